@@ -33,19 +33,18 @@ from redpaxos.paxos.effects import (
     Effects,
     Send,
     StartTimer,
-    merge_effects,
     sending,
     sending_local,
 )
 from redpaxos.paxos.groups import members_number
 from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.membership.gate import VotingGate
 from redpaxos.paxos.membership.state_transfer import Refresh, StateTransfer
 from redpaxos.paxos.messages.local import Admitted, Begin, Expired, Message
 from redpaxos.paxos.messages.membership import AskState, Members, RegisterStore, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.replicas import AskSnapshot
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
-from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, Heartbeat, Prepare, Probe, Report
-from redpaxos.paxos.role_group import Role, RoleGroup
+from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, Heartbeat, Prepare, Report
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import PeerStore
 
@@ -57,7 +56,6 @@ ACCEPTOR_STORE = "acceptor"
 # A new store listens for a rival a little longer than a leader pauses between two heartbeats.
 _LISTEN_HEARTBEATS = 1.2
 _LONGEST_LISTEN_SECONDS = 1.0
-_MAX_PROBES = 100
 # An acceptor that is not admitted yet sends only these messages, and a StoreRegistered without `is_founded`.
 _UNADMITTED = (
     RegisterStore,
@@ -259,7 +257,7 @@ class Admission:
 
 def admission_of(
     context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False
-) -> Admission | StateTransfer:
+) -> VotingGate:
     """Return what has to happen before the store may vote.
 
     While the cluster has its first members, a store needs the admission. After a change of the members, every store
@@ -271,41 +269,3 @@ def admission_of(
     if has_first_members or admission.is_admitted:
         return admission
     return StateTransfer(context, store_reader, store_id, has_replica=has_replica)
-
-
-class GuardedRoleGroup(RoleGroup):
-    """A role group that handles only the admission's messages until the store is admitted.
-
-    Where the store abstains, it handles none.
-    """
-
-    def __init__(self, node: str, group: str, roles: tuple[Role, ...], admission: Admission | StateTransfer) -> None:
-        super().__init__(node, roles)
-        self._admission = admission
-        # Only a refresh changes this, and the actor makes its role groups again after a refresh has written.
-        self._abstains = isinstance(admission, Admission) and admission.keeps_out_of(group)
-        # The last pre-vote of each candidate, which is answered after the admission.
-        # So an election that is under way need not ask again.
-        self._probes: dict[str, Probe] = {}
-
-    def handle(self, source: str, message: Message) -> Effects:
-        """Let the roles handle the message if the store may vote."""
-        if self._abstains:
-            return NOTHING
-        if self._admission.is_admitted:
-            # No admission is taken back, so this object's handle() becomes the plain one, which spares the checks.
-            self.handle = super().handle  # type: ignore[method-assign]
-            return self.handle(source, message)
-        if isinstance(message, Probe) and len(self._probes) < _MAX_PROBES:
-            self._probes[source] = message
-        if not isinstance(message, self._admission.handles):
-            return NOTHING
-        return RoleGroup.handle(self, source, message) + self._answer_probes()
-
-    def _answer_probes(self) -> Effects:
-        """Answer the pre-votes that waited, if the store may vote now."""
-        if not self._admission.is_admitted:
-            return NOTHING
-        probes = self._probes
-        self._probes = {}
-        return merge_effects([RoleGroup.handle(self, source, probe) for source, probe in probes.items()])

@@ -30,7 +30,7 @@ from redpaxos.paxos.messages.local import Begin, Doubted, Expired, Refreshed, St
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.records import KnownChosen, Promised, Record, Truncated, Voted
+from redpaxos.paxos.storage.records import KnownChosen, PeerStore, Promised, Record, Truncated, Voted
 
 StateTransferMessage = Begin | Expired | StatePage | SnapshotPage | Doubted
 
@@ -101,10 +101,14 @@ class StateSource:
 
 
 class StateTransfer:
-    """The new member's side, in place of an admission. Afterwards the store is admitted, and the node restarts."""
+    """The new member's side, and its VotingGate. Afterwards the store is admitted, and the node restarts."""
 
     handles = get_args(StateTransferMessage)
+    # Only the Admission after that restart lets the store vote, or refreshes it.
     is_admitted = False
+    refresh = None
+    # A new member never bootstraps a cluster, so rivals do not concern it.
+    awaits_rival = False
 
     def __init__(
         self, context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False
@@ -142,6 +146,17 @@ class StateTransfer:
         self._is_asking = False
         # The acceptor store of each member, on which all answers so far agree.
         self._stores: dict[str, str] = {}
+
+    def keeps_out_of(self, group: str) -> bool:
+        """Return False: abstentions take effect after the restart, and until then the store votes nowhere."""
+        return False
+
+    def reload(self, store_reader: StoreReader) -> None:
+        """Do nothing, because there is no refresh."""
+
+    def remember_rival(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
+        """Return no record, because a new member never bootstraps a cluster."""
+        return ()
 
     def handle(self, source: str, message: StateTransferMessage) -> Effects:
         """Request a page, or keep what it brings."""

@@ -120,7 +120,7 @@ class ConsistencyCheck:
                 if message.digest or message.ballot == self._ballot:
                     effects = self._executed(message)
                 # `raised_slot` is the last slot in which a command raised, until the log confirms a digest of it.
-                if self._replica.executor.raised_slot is not None and not self._is_asking:
+                if self._replica.executor.digests.raised_slot is not None and not self._is_asking:
                     effects += self._ask_for_check()
                 return effects
             case StateDigest():
@@ -144,7 +144,7 @@ class ConsistencyCheck:
                 self._due_at = -1
                 self._silence = _Silence()
                 # Clients whose results are dropped here ask the next leader.
-                has_raised = self._replica.executor.raised_slot is not None
+                has_raised = self._replica.executor.digests.raised_slot is not None
                 self._urgency = _Urgency(is_needed=self._ballot != ZERO and has_raised)
                 return self._propose_check()
             case _:
@@ -297,7 +297,7 @@ class ConsistencyCheck:
 
     def _ask_for_check(self) -> Effects:
         """As a follower, ask the leader for a check if a command has raised since the last confirmed digest."""
-        slot = self._replica.executor.raised_slot
+        slot = self._replica.executor.digests.raised_slot
         self._is_asking = False
         if slot is None or self._leader in ("", self._node):
             return NOTHING

@@ -90,7 +90,7 @@ class Snapshots:
 
     def is_unconfirmed(self, executor: Executor) -> bool:
         """Return whether another replica provided the state, and no majority digest has confirmed it since."""
-        return self._was_copied and not executor.is_confirmed
+        return self._was_copied and not executor.digests.is_confirmed
 
     # ---- saving ------------------------------------------------------------------------------------------------------
 

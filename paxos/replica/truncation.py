@@ -72,7 +72,7 @@ class Truncation:
     @property
     def _obsolete_end(self) -> int:
         """The slots below are obsolete."""
-        return max(self._replica.executor.old_calls_end, self._replica.executor.compacted_end)
+        return max(self._replica.executor.conversions.old_calls_end, self._replica.executor.compacted_end)
 
     def handle(self, source: str, message: TruncationMessage) -> Effects:
         """Note the snapshots of other nodes, and truncate the log when the replica has a new position."""
@@ -114,7 +114,7 @@ class Truncation:
         # A cluster's only learner never truncates. So after a compaction, a node that has its snapshot stops telling
         # the others at the longest pause, until the next slot.
         has_done_its_part = self._snapshots.saved_slot >= end_slot and self._pause_seconds == _LONGEST_PAUSE_SECONDS
-        has_old_calls = self._truncated_slot < self._replica.executor.old_calls_end
+        has_old_calls = self._truncated_slot < self._replica.executor.conversions.old_calls_end
         if self._truncated_slot >= end_slot or (has_done_its_part and not has_old_calls):
             self._pause_seconds = 0.0
             return effects

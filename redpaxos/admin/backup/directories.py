@@ -4,12 +4,9 @@ Opening a store writes to it, so this reads copies. It takes no part in the clus
 may still vote.
 
 The log that has learned the most gives the state. But a write is acknowledged once a quorum has voted for it, and may
-then be in no log. So the state goes on as a new leader would, with the vote of the highest ballot in each further slot
+then be in no log. Recovery continues as a new leader would, with the vote of the highest ballot in each further slot
 (Lamport, "Paxos Made Simple", section 2.2). It ends at the first slot without a vote: slots are executed in order, so a
 state with a gap never existed.
-
-A *decree* is a single named value that is decided apart from the log. A *history* is the sequence of decisions of one
-cluster; a cluster that was copied or restored has another one. A *verdict* is the result of checking a snapshot.
 """
 
 import fcntl
@@ -121,7 +118,7 @@ def back_up_directories(
         try:
             empty = SqliteStorage.open(scratch / "log.sqlite3", cluster=cluster, node=copies[0].node)
             stack.callback(empty.close)
-            state = _Merged(copies, empty, cluster_id, machines)
+            state = _recover(copies, empty, cluster_id, machines)
             return save(state, cluster, path, force=force, allow_missing_machines=allow_missing_machines)
         except StorageError as error:
             raise NotDoneError(f"cannot use the copies of the directories: {error}") from error
@@ -232,49 +229,83 @@ def _untrimmed_part(learned: Learned) -> Batch:
     return replace(batch, actions=tuple(action for action in batch.actions if not isinstance(action, Command)))
 
 
-class _Merged(State):
-    """The state of the newest log, with all that the other stores add to it.
+class _RecoveredState(State):
+    """The state of a recovered replica, whose backup handler answers as on a running node."""
 
-    A real replica executes the slots, and its backup handler answers as on a running node. The store `empty` stands
-    in for the newest log if no log has a state.
+    def __init__(self, node: str, cluster_id: str, handler: BackupHandler, copies: Sequence[_Copy]) -> None:
+        self._handler = handler
+        self._copies = copies
+        self.stopped_nodes = tuple(sorted({copy.node for copy in copies}))
+        super().__init__(node, cluster_id, has_quorum=False)
+
+    def _ask(self, request: ReadBackup) -> BackupPage:
+        """Return the backup handler's answer, which is the one message that it sends for a request."""
+        page = self._handler.handle("", request).send[0].message
+        assert isinstance(page, BackupPage)
+        return page
+
+    def _decrees(self) -> Iterator[DecreeRecord]:
+        """Yield for each name that it is forgotten, or else a learned value, or else the vote of the highest ballot."""
+        stored = (_decrees_in(store) for copy in self._copies for store in (copy.log, copy.acceptor))
+        for _, found in groupby(heapq.merge(*stored, key=_name_of), _name_of):
+            decree, _ = max(found, key=_precedence)
+            yield decree
+
+
+def _recover(copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, machines: Machines) -> State:
+    """Return the state of the newest log, with all that the other stores add to it.
+
+    The store `empty` stands in for the newest log if no log has a state.
     """
+    # Begin with the log that has learned the most, among those from which a state can be built.
+    snapshots = {copy: _check_snapshot(copy.log) for copy in copies}
+    usable = [copy for copy in copies if _has_state(copy.log, snapshots[copy])]
+    newest = max(usable or copies, key=lambda copy: copy.end_slot)
+    log = newest.log if usable else empty
+    snapshot = snapshots[newest] if usable else Verdict()
 
-    def __init__(self, copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, machines: Machines) -> None:
+    recovery = _Recovery(copies, machines)
+    replica = Replica(LOG, log)
+    replica.executor = recovery.replay(log, snapshot)
+    recovery.roll_forward(replica, log)
+    _check_nothing_dropped(replica.next_slot, snapshots)
+    lacking = recovery.users_machines - dict(machines).keys()
+    if lacking and replica.executor.release >= QUOTA_RELEASE:
+        # Only now are the names known. Their machines may have filled the quota, so execute the log again.
+        replica.executor = recovery.replay(log, snapshot, stand_ins=lacking)
+    # A running replica frees the memory of deleted keys bit by bit, and begins no backup until it has.
+    keys = replica.executor.key_value
+    assert keys is not None
+    keys.free_leftovers(keys.leftover_count())
+
+    no_voters = Quorum(frozenset(), prepare_count=0, accept_count=0)  # The handler asks no other node.
+    handler = BackupHandler(NodeContext(newest.node, no_voters, machines=machines), log, replica)
+    state = _RecoveredState(newest.node, cluster_id, handler, copies)
+    state.unconfirmed_slot_count = recovery.unconfirmed_slot_count
+    state.moment = replace(state.moment, machines=tuple(sorted(recovery.users_machines)))
+    return state
+
+
+class _Recovery:
+    """Executes the slots of the copies, and notes which machines they use."""
+
+    def __init__(self, copies: Sequence[_Copy], machines: Machines) -> None:
         self._copies = copies
         self._makers = dict(machines)
-        # The names of the users' machines, also of those that this process does not have.
         self._machines = set(self._makers)
-        # Begin with the log that has learned the most, among those from which a state can be built.
-        snapshots = {copy: _check_snapshot(copy.log) for copy in copies}
-        usable = [copy for copy in copies if _has_state(copy.log, snapshots[copy])]
-        newest = max(usable or copies, key=lambda copy: copy.end_slot)
-        log = newest.log if usable else empty
-        replica = Replica(LOG, log)
-        snapshot = snapshots[newest] if usable else Verdict()
-        replica.executor = self._replay(log, snapshot)
-        # Add the slots that only other stores have.
-        self._go_on(replica, log)
-        _check_nothing_dropped(replica.next_slot, snapshots)
-        # The loader restores machines, and is none of the users'. The empty name is that of keep-alives.
-        users_machines = self._machines - {KEY_VALUE, LOADER, ""}
-        lacking = users_machines - self._makers.keys()
-        if lacking and replica.executor.release >= QUOTA_RELEASE:
-            # Only now are the names known. Their machines may have filled the quota, so execute the log again.
-            replica.executor = self._replay(log, snapshot, stand_ins=lacking)
-        # A running replica frees the memory of deleted keys bit by bit, and begins no backup until it has.
-        self._keys.free_leftovers(self._keys.leftover_count())
-        no_voters = Quorum(frozenset(), prepare_count=0, accept_count=0)  # The handler asks no other node.
-        context = NodeContext(newest.node, no_voters, machines=machines)
-        self._handler = BackupHandler(context, log, replica)
-        self.stopped_nodes = tuple(sorted({copy.node for copy in copies}))
-        super().__init__(newest.node, cluster_id, has_quorum=False)
-        self.moment = replace(self.moment, machines=tuple(sorted(users_machines)))
+        # How many executed slots had only a vote.
+        self.unconfirmed_slot_count = 0
 
-    def _replay(self, log: SqliteStorage, snapshot: Verdict, *, stand_ins: Collection[str] = ()) -> Executor:
+    @property
+    def users_machines(self) -> set[str]:
+        """The names of the users' machines so far, also of those that this process does not have."""
+        # The loader restores machines, and is none of the users'. The empty name is that of keep-alives.
+        return self._machines - {KEY_VALUE, LOADER, ""}
+
+    def replay(self, log: SqliteStorage, snapshot: Verdict, *, stand_ins: Collection[str] = ()) -> Executor:
         """Return an executor with the machines as of the log's end."""
-        self._keys = KeyValue()
         given = {name: checked(name, make()) for name, make in self._makers.items()}
-        executor = Executor({name: StandIn() for name in stand_ins} | given | {KEY_VALUE: self._keys})
+        executor = Executor({name: StandIn() for name in stand_ins} | given | {KEY_VALUE: KeyValue()})
         slot = snapshot.slot
         if snapshot.origin is not None:  # There is a usable snapshot, and its origin names the machines in it.
             self._machines.update(snapshot.origin.machines)
@@ -287,7 +318,7 @@ class _Merged(State):
             slot = page[-1].slot + 1
         return executor
 
-    def _go_on(self, replica: Replica, log: SqliteStorage) -> None:
+    def roll_forward(self, replica: Replica, log: SqliteStorage) -> None:
         """Execute each further slot that another log has learned, or else that an acceptor has voted in."""
         while found := self._value_of(replica.next_slot):
             if isinstance(found, Voted):
@@ -327,19 +358,6 @@ class _Merged(State):
         return replace(
             batch, actions=tuple(action for action in batch.actions if not isinstance(action, MajorityDigest))
         )
-
-    def _ask(self, request: ReadBackup) -> BackupPage:
-        """Return the backup handler's answer, which is the one message that it sends for a request."""
-        page = self._handler.handle("", request).send[0].message
-        assert isinstance(page, BackupPage)
-        return page
-
-    def _decrees(self) -> Iterator[DecreeRecord]:
-        """Yield for each name that it is forgotten, or else a learned value, or else the vote of the highest ballot."""
-        stored = (_decrees_in(store) for copy in self._copies for store in (copy.log, copy.acceptor))
-        for _, found in groupby(heapq.merge(*stored, key=_name_of), _name_of):
-            decree, _ = max(found, key=_precedence)
-            yield decree
 
 
 def _name_of(found: tuple[DecreeRecord, Ballot]) -> str:

@@ -134,7 +134,7 @@ MISTAKES = (
     ),
     Mistake(
         "an executor does not compare digests",
-        "Executor._check_majority_digest",
+        "Digests.check",
         "mine != most",
         "False",
         "a replica that differs stops",
@@ -142,8 +142,8 @@ MISTAKES = (
     ),
     Mistake(
         "an audit leaves out what machines hold",
-        "Executor._store_digest",
-        "sorted(self.machines.items())",
+        "Digests.take",
+        "sorted(self._machines.items())",
         "()",
         "a replica that differs stops",
         EXECUTOR + "test_the_requested_digest_covers_machine_state_that_no_result_shows",

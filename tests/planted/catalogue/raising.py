@@ -8,7 +8,7 @@ CHECK = "tests/unit/replica/test_check_after_raising.py::"
 MISTAKES = (
     Mistake(
         "replicas compare the text of an exception",
-        "Executor.execute",
+        "Digests.add_results",
         "raised.type_name.encode()",
         "raised.reason",
         "no healthy node is stopped",
@@ -24,7 +24,7 @@ MISTAKES = (
     ),
     Mistake(
         "replicas do not compare the type of an exception",
-        "Executor.execute",
+        "Digests.add_results",
         "(_RAISED_PREFIX, raised.type_name.encode())",
         "(_RAISED_PREFIX,)",
         "a replica whose results differ stops",
@@ -81,8 +81,8 @@ MISTAKES = (
     Mistake(
         "a follower that raised waits for a regular check",
         "Executor._execute_new",
-        "self.raised_slot = self.end_slot",
-        "self.raised_slot = None",
+        "self.digests.raised_slot = self.end_slot",
+        "self.digests.raised_slot = None",
         "a replica that alone raises stops",
         RAISING + "test_an_exception_is_in_doubt_until_the_log_confirms_a_digest_that_has_it",
     ),

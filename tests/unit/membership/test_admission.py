@@ -14,10 +14,10 @@ from redpaxos.paxos.membership.admission import (
     LISTEN,
     REGISTER_STORE,
     Admission,
-    GuardedRoleGroup,
     should_remember_store,
 )
 from redpaxos.paxos.membership.facts import ADMITTED, CORRECTED
+from redpaxos.paxos.membership.gate import GuardedRoleGroup
 from redpaxos.paxos.messages.local import Admitted, Begin, Expired
 from redpaxos.paxos.messages.membership import RegisterStore, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.wire import (

@@ -350,3 +350,12 @@ def test_a_new_member_without_a_replica_waits_for_none() -> None:
     assert NEXT_STATE in started(effects)
     newcomer.handle("a4", Expired(NEXT_STATE))
     assert newcomer.handle("a2", LAST_PAGE).send_local == (StateTransferred(("a1", "a2")),)
+
+
+def test_a_new_member_has_no_refresh_and_remembers_no_rival() -> None:
+    store = empty_store()
+    gate = admission_of(context("a4", membership=MEMBERS), store, "store-1")
+    gate.reload(store)
+    assert gate.remember_rival(is_refused=True) == ()
+    assert (gate.is_admitted, gate.refresh, gate.awaits_rival) == (False, None, False)
+    assert not gate.keeps_out_of(LOG), "its pages arrive in the log's group"

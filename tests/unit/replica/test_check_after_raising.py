@@ -161,7 +161,7 @@ def test_a_follower_that_alone_raised_gets_the_digest_of_the_others_at_once():
 
 def test_a_follower_asks_for_a_check_until_the_log_confirms_its_digest():
     stage = Stage(leads=False)
-    stage.executor.raised_slot = 3
+    stage.executor.digests.raised_slot = 3
     assert stage.check.handle("a1", Executed(3, FIRST, ())) == NOTHING, "there is no leader to ask"
     for message in (Following("a2"), Expired(ASK_FOR_CHECK)):
         effects = stage.check.handle("a1", message)
@@ -170,13 +170,13 @@ def test_a_follower_asks_for_a_check_until_the_log_confirms_its_digest():
             (StartTimer(ASK_FOR_CHECK, 2 * SETTINGS.audit_seconds),),
         )
     assert stage.check.handle("a1", Executed(4, FIRST, ())) == NOTHING
-    stage.executor.raised_slot = None
+    stage.executor.digests.raised_slot = None
     assert stage.check.handle("a1", Expired(ASK_FOR_CHECK)) == NOTHING
-    stage.executor.raised_slot = 5
+    stage.executor.digests.raised_slot = 5
     assert stage.check.handle("a1", Executed(5, FIRST, ())).send == (Send("a2", AskCheck(5)),)
 
 
 def test_a_new_leader_checks_an_exception_that_is_still_in_doubt():
     stage = Stage(leads=False)
-    stage.executor.raised_slot = 3
+    stage.executor.digests.raised_slot = 3
     assert stage.hear(Elected(FIRST, 0)) == (REQUEST,)

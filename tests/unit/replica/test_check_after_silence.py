@@ -49,7 +49,7 @@ class Stage:
     def compare(self, **differences):
         """Carry out a check in which these replicas report, and return what the leader proposes at its end."""
         slot = self.execute(DigestRequest())
-        digest = self.executor.digest_after(slot)
+        digest = self.executor.digests.after(slot)
         self.check.handle("a1", Executed(slot, FIRST, (), digest=digest))
         for replica, difference in differences.items():
             self.check.handle(replica, StateDigest(slot, digest + difference))
@@ -58,7 +58,7 @@ class Stage:
     def report_late(self, replica, difference):
         """Have a replica report after the end of the last check, and return what the leader proposes."""
         slot = self.executor.end_slot - 1
-        return self.check.handle(replica, StateDigest(slot, self.executor.digest_after(slot) + difference)).send_local
+        return self.check.handle(replica, StateDigest(slot, self.executor.digests.after(slot) + difference)).send_local
 
 
 def test_a_silence_after_a_call_takes_one_check_whose_result_goes_into_the_log():
@@ -93,7 +93,7 @@ def test_late_digests_that_make_a_majority_go_into_the_log_once():
     stage = after_a_check_without_answers()
     slot = stage.executor.end_slot - 1
     assert stage.report_late("a2", 1) == ()
-    assert stage.report_late("a3", 0) == (Propose((MajorityDigest(slot, stage.executor.digest_after(slot)),)),)
+    assert stage.report_late("a3", 0) == (Propose((MajorityDigest(slot, stage.executor.digests.after(slot)),)),)
     assert stage.report_late("a3", 0) == ()
 
 
@@ -129,7 +129,7 @@ def test_the_digest_of_an_earlier_slot_does_not_cover_a_call():
     stage = Stage()
     slot = stage.execute(DigestRequest())
     stage.call()
-    stage.execute(MajorityDigest(slot, stage.executor.digest_after(slot)))
+    stage.execute(MajorityDigest(slot, stage.executor.digests.after(slot)))
     assert stage.wait(2) == [REQUEST]
 
 

@@ -86,7 +86,7 @@ class Node:
         return ClassChange(NO_CALL, self.machine.converter()(), self.replica.next_slot)
 
     def confirm_digest(self):
-        self.execute(MajorityDigest(1, self.replica.executor.digest_after(1)))
+        self.execute(MajorityDigest(1, self.replica.executor.digests.after(1)))
 
     def save(self, store):
         parts = list(self.replica.begin_saving().save)

@@ -386,7 +386,7 @@ def test_the_digest_depends_on_earlier_results() -> None:
 def test_a_replica_stops_if_its_digest_differs_from_the_majoritys() -> None:
     executor, _ = opened()
     executor.execute(1, batch(operation(1, b"a"), DigestRequest()))
-    executor.execute(2, batch(MajorityDigest(1, executor.digest_after(1))))
+    executor.execute(2, batch(MajorityDigest(1, executor.digests.after(1))))
     with pytest.raises(StateDiffersError, match=r"after slot 1 most replicas had the digest 5, .* found at slot 3"):
         executor.execute(3, batch(MajorityDigest(1, 5)))
 
@@ -425,11 +425,11 @@ def test_a_replay_accepts_another_digest_of_a_machine_but_no_other_results() -> 
     executor, _ = opened()
     log = [batch(OPEN), batch(operation(1, b"a"), DigestRequest())]
     executor.execute(1, log[1])
-    log.append(batch(MajorityDigest(1, executor.digest_after(1))))
+    log.append(batch(MajorityDigest(1, executor.digests.after(1))))
     newer = Executor({"echo": Newer()})
     for slot, value in enumerate(log):
         newer.execute(slot, value, is_replay=True)
-    assert newer.digest_after(1) != executor.digest_after(1)
+    assert newer.digest_after(1) != executor.digests.after(1)
     with pytest.raises(StateDiffersError):
         newer.execute(3, log[2])
     changed = Executor({"echo": Changed()})
@@ -469,7 +469,7 @@ def test_the_requested_digest_fits_a_message_and_has_the_results_in_its_highest_
     for slot in range(1, 40):
         machine.told.append(b"not a result")
         executor.execute(slot, batch(DigestRequest()))
-        found.add(executor.digest_after(slot))
+        found.add(executor.digests.after(slot))
     assert len(found) == 39
     assert {digest >> 30 for digest in found} == {executor.digest}
     assert max(found) < 2**62

@@ -66,7 +66,7 @@ def compared(machine):
     """What must be the same on all replicas after a command and its repetition."""
     executor = turned(machine)
     executor.execute(1, batch(operation(1, b"bad"), operation(1, b"bad"), DigestRequest()))
-    return executor.digest_after(1), executor.sessions.result_bytes
+    return executor.digests.after(1), executor.sessions.result_bytes
 
 
 def test_replicas_agree_if_only_the_texts_differ():
@@ -103,10 +103,10 @@ def test_an_exception_is_in_doubt_until_the_log_confirms_a_digest_that_has_it():
     executor = turned(Picky(ValueError()))
     executor.execute(1, batch(DigestRequest()))
     executor.execute(2, batch(operation(1, b"bad"), DigestRequest()))
-    executor.execute(3, batch(MajorityDigest(1, executor.digest_after(1))))
-    assert executor.raised_slot == 2
-    executor.execute(4, batch(MajorityDigest(2, executor.digest_after(2))))
-    assert executor.raised_slot is None
+    executor.execute(3, batch(MajorityDigest(1, executor.digests.after(1))))
+    assert executor.digests.raised_slot == 2
+    executor.execute(4, batch(MajorityDigest(2, executor.digests.after(2))))
+    assert executor.digests.raised_slot is None
 
 
 @pytest.mark.parametrize(

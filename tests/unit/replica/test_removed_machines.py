@@ -73,11 +73,11 @@ def test_a_machine_that_was_never_called_can_be_removed_and_added_again():
     stage.save_and_truncate()
     stage.execute(DigestRequest())
     slot = stage.replica.next_slot - 1
-    digest = stage.replica.executor.digest_after(slot)
+    digest = stage.replica.executor.digests.after(slot)
     stage.restart()
     assert (stage.replica.problem, stage.replica.executor.key_value.revision) == ("", 1)
     stage.execute(MajorityDigest(slot, digest))
-    assert stage.replica.executor.is_confirmed
+    assert stage.replica.executor.digests.is_confirmed
     stage.save_and_truncate()
     stage.restart("switch")
     assert stage.replica.executor.unused_machines() == ("switch",)

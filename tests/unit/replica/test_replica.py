@@ -346,7 +346,7 @@ def test_a_machine_with_results_in_the_log_cannot_be_removed() -> None:
     node = Node(empty_store())
     node.execute(0, 1)
     node.end_cycle(node.replica.handle("n", Chosen(2, FIRST, encode_batch(FIRST, (DigestRequest(),)))))
-    majority = MajorityDigest(2, node.replica.executor.digest_after(2))
+    majority = MajorityDigest(2, node.replica.executor.digests.after(2))
     node.end_cycle(node.replica.handle("n", Chosen(3, FIRST, encode_batch(FIRST, (majority,)))))
     with pytest.raises(InvariantViolation, match="give this node the state machines that the other nodes have"):
         Replica(LOG, node.store_reader, {"another": Count()})
@@ -438,7 +438,7 @@ def test_an_executed_slot_is_reported_with_the_logs_clock_and_the_requested_dige
     ]
     assert [(each.digest, each.clock) for each in told if isinstance(each, Executed)] == [
         (0, 70),
-        (replica.executor.digest_after(1), 70),
+        (replica.executor.digests.after(1), 70),
     ]
 
 

@@ -390,7 +390,7 @@ def test_a_copied_state_is_unconfirmed_until_a_majority_digest_matches(
             node.handle("n", ChosenPage(slot, ((FIRST, encode_batch(FIRST, (DigestRequest(),))),), slot + 1)),
         )
     found.append(replica.is_unconfirmed)
-    majority = encode_batch(FIRST, (MajorityDigest(15, replica.executor.digest_after(15)),))
+    majority = encode_batch(FIRST, (MajorityDigest(15, replica.executor.digests.after(15)),))
     end_cycle_and_save(store_reader, node, node.handle("n", ChosenPage(16, ((FIRST, majority),), 17)))
     assert [*found, replica.is_unconfirmed] == [True, True, False]
     end_cycle_and_save(store_reader, node, node.handle("n", Stopping()))

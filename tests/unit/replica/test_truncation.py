@@ -25,7 +25,7 @@ class Node:
             durable_slot=begins_at, executed_bytes=0, saved_bytes=0, log_positions=[LogPosition(begins_at)]
         )
         self.state = SimpleNamespace(group=LOG, next_slot=begins_at, snapshots=self.snapshots)
-        self.state.executor = SimpleNamespace(old_calls_end=0, compacted_end=0)
+        self.state.executor = SimpleNamespace(conversions=SimpleNamespace(old_calls_end=0), compacted_end=0)
         self.stride_bytes = kept_slots * SLOT_BYTES // 32
         settings = Settings(kept_log_bytes=max(1, kept_slots * SLOT_BYTES))
         names = tuple(f"a{number}" for number in range(1, members + 1))
@@ -139,7 +139,7 @@ def test_old_calls_of_a_class_are_truncated_in_a_quiet_cluster_as_soon_as_enough
     node.state.begin_saving = lambda: saving
     node.snapshots.saved_slot = 0
     node.execute(12, saves=False)
-    node.state.executor.old_calls_end = 13
+    node.state.executor.conversions.old_calls_end = 13
     first, second = node.execute(2, saves=False)
     assert (first.timers, second.timers) == ((StartTimer(OBSOLETE, 0.1),), ())
     assert node.truncation.handle("a1", Expired("other")) is NOTHING

@@ -29,7 +29,7 @@ def restored(kind, *actions):
 
 def test_a_log_of_changes_gives_the_same_digest_without_the_class():
     actions = (*changes_of(add(5, 1)), DigestRequest())
-    assert restored(GONE, *actions).executor.digest_after(3) == restored(Sum, *actions).executor.digest_after(3) != 0
+    assert restored(GONE, *actions).executor.digests.after(3) == restored(Sum, *actions).executor.digests.after(3) != 0
 
 
 def test_a_log_without_a_change_needs_the_class():

@@ -254,14 +254,14 @@ def test_before_the_turn_the_log_has_the_calls_and_then_the_leader_converts_the_
     node.call(add(4, 3))
     (outdated,) = node.run()
     node.execute(late, outdated)
-    assert node.executor.old_calls_end == 0
+    assert node.executor.conversions.old_calls_end == 0
     node.execute(*node.run())
-    assert node.executor.old_calls_end == node.executor.end_slot
+    assert node.executor.conversions.old_calls_end == node.executor.end_slot
     node.execute(add(100, 4), *node.run())
     assert node.results == [(1, 1), (2, 3), (3, 7)]
     restored = Executor({"sum": checked("sum", Sum()), "kv": KeyValue()})
     restored.restore(node.executor.snapshot(node.executor.end_slot - 1))
-    assert restored.old_calls_end == node.executor.old_calls_end
+    assert restored.conversions.old_calls_end == node.executor.conversions.old_calls_end
 
 
 def test_a_state_that_cannot_be_stored_at_the_turn_goes_on_as_before_and_is_named():

@@ -1,0 +1,86 @@
+"""Keeps an acceptor silent until its store may vote."""
+
+from typing import Protocol
+
+from redpaxos.paxos.effects import NOTHING, Effects, merge_effects
+from redpaxos.paxos.membership.state_transfer import Refresh
+from redpaxos.paxos.messages.local import Message
+from redpaxos.paxos.messages.wire import Probe
+from redpaxos.paxos.role_group import Role, RoleGroup
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import PeerStore
+
+_MAX_PROBES = 100
+
+
+class VotingGate(Role, Protocol):
+    """The role that decides when an acceptor's store may vote: an Admission or a StateTransfer.
+
+    The store may vote in a group if it `is_admitted`, and not `keeps_out_of(group)`.
+    """
+
+    # Once true, it stays true.
+    is_admitted: bool
+    # The members that have answered, and how many have to.
+    answered_by: set[str]
+    needed_count: int
+
+    @property
+    def refresh(self) -> Refresh | None:
+        """The role that copies the votes of a quorum after a removal, while that is in progress."""
+        ...
+
+    @property
+    def awaits_rival(self) -> bool:
+        """Whether a rival keeps the store from bootstrapping a cluster."""
+        ...
+
+    def keeps_out_of(self, group: str) -> bool:
+        """Return whether the store ignores all messages of this group, even once it is admitted."""
+        ...
+
+    def reload(self, store_reader: StoreReader) -> None:
+        """Read what the refresh has written to the store."""
+        ...
+
+    def remember_rival(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
+        """Return the records to sync, so that the store bootstraps no cluster beside a rival after a restart."""
+        ...
+
+
+class GuardedRoleGroup(RoleGroup):
+    """A role group that handles only the admission's messages until the store is admitted.
+
+    Where the store abstains, it handles none.
+    """
+
+    def __init__(self, node: str, group: str, roles: tuple[Role, ...], admission: VotingGate) -> None:
+        super().__init__(node, roles)
+        self._admission = admission
+        # Only a refresh changes this, and the actor makes its role groups again after a refresh has written.
+        self._abstains = admission.keeps_out_of(group)
+        # The last pre-vote of each candidate, which is answered after the admission.
+        # So an election that is under way need not ask again.
+        self._probes: dict[str, Probe] = {}
+
+    def handle(self, source: str, message: Message) -> Effects:
+        """Let the roles handle the message if the store may vote."""
+        if self._abstains:
+            return NOTHING
+        if self._admission.is_admitted:
+            # No admission is taken back, so this object's handle() becomes the plain one, which spares the checks.
+            self.handle = super().handle  # type: ignore[method-assign]
+            return self.handle(source, message)
+        if isinstance(message, Probe) and len(self._probes) < _MAX_PROBES:
+            self._probes[source] = message
+        if not isinstance(message, self._admission.handles):
+            return NOTHING
+        return RoleGroup.handle(self, source, message) + self._answer_probes()
+
+    def _answer_probes(self) -> Effects:
+        """Answer the pre-votes that waited, if the store may vote now."""
+        if not self._admission.is_admitted:
+            return NOTHING
+        probes = self._probes
+        self._probes = {}
+        return merge_effects([RoleGroup.handle(self, source, probe) for source, probe in probes.items()])

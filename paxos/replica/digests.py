@@ -1,0 +1,91 @@
+"""Computes a replica's digests, and compares them with the majority's (consistency_check.py).
+
+A running digest covers all results. When a batch requests a digest, one of the sessions and machines is added. A later
+batch may say which digest most replicas had after that slot; a replica that had another one must stop. A replica that
+replays its log compares only the results, since another version of a machine may compute its digest in another way.
+
+Of an exception that is a command's result, the digest has only the type (paxos/machines/raised.py).
+"""
+
+import zlib
+from collections import OrderedDict
+from collections.abc import Iterable, Mapping
+
+from redpaxos.paxos.errors import NoMajorityDigestError, StateDiffersError
+from redpaxos.paxos.machines.port import Machine
+from redpaxos.paxos.machines.stored import OLD_STATE_ADVICE, StoredClass
+from redpaxos.paxos.messages.wire import Result, ResultKind
+from redpaxos.paxos.replica.sessions import Sessions, raised_in
+from redpaxos.paxos.values import MajorityDigest
+
+# The majority's digest is in one of the next batches, or never comes.
+_DIGEST_COUNT = 100
+
+# The lowest bits of a requested digest are of the state, the others of the results.
+_STATE_BITS = 30
+
+# Tells an exception in the digest from a result that is the name of its type.
+_RAISED_PREFIX = b"\xffraised\0"
+
+
+class Digests:
+    """The digests of one replica, and how far the log has confirmed them."""
+
+    def __init__(self, machines: Mapping[str, Machine], initial_digests: Mapping[str, int]) -> None:
+        self._machines = machines
+        # A machine with its initial digest is left out of requested digests. So a machine can be added later, and the
+        # digests in the log still match.
+        self._initial_digests = initial_digests
+        # A checksum of all results so far, in order.
+        self.of_results = 0
+        # The digest after each of the latest slots that requested one, since the start.
+        self._by_slot: OrderedDict[int, int] = OrderedDict()
+        # The last slot in which a command raised, until the log confirms a digest of that slot or a later one.
+        self.raised_slot: int | None = None
+        # Whether the log has confirmed a digest that this replica computed since its start.
+        self.is_confirmed = False
+
+    def add_results(self, replies: Iterable[tuple[str, Result]]) -> None:
+        """Add the results of a slot, each with its client, to the running digest."""
+        for client, result in replies:
+            # Nearly all results are DONE, and need no call.
+            raised = None if result.kind is ResultKind.DONE else raised_in(result)
+            compared = result.bodies if raised is None else (_RAISED_PREFIX, raised.type_name.encode())
+            # One by one, since all results together may be large.
+            self.of_results = zlib.crc32(b"".join((client.encode(), *compared)), self.of_results)
+
+    def after(self, slot: int) -> int:
+        """Return the digest after a recent slot that requested one, or 0."""
+        return self._by_slot.get(slot, 0)
+
+    def take(self, slot: int, sessions: Sessions) -> None:
+        """Store a digest of all results and of the state after this slot."""
+        digests = [(name, machine.digest()) for name, machine in sorted(self._machines.items())]
+        machines = [(name, digest) for name, digest in digests if digest != self._initial_digests[name]]
+        state = f"{sessions.clock} {sessions.opened_count} {len(sessions)} {machines}"
+        state_digest = zlib.crc32(state.encode()) >> (32 - _STATE_BITS)
+        self._by_slot[slot] = (self.of_results << _STATE_BITS) | state_digest
+        if len(self._by_slot) > _DIGEST_COUNT:
+            self._by_slot.popitem(last=False)
+
+    def check(self, slot: int, majority: MajorityDigest, *, is_replay: bool) -> None:
+        """Compare the majority's digest with the one that this replica had, and raise if they differ."""
+        ignored_bits = _STATE_BITS if is_replay else 0
+        most = majority.digest >> ignored_bits
+        # A replica that has no digest of that slot, as after a start from a later snapshot, has nothing to compare.
+        mine = self._by_slot.get(majority.slot, majority.digest) >> ignored_bits
+        if mine != most:
+            # Different results in a replay may come from another version of a machine, which all replicas may have.
+            error = NoMajorityDigestError if is_replay else StateDiffersError
+            classes = (machine for machine in self._machines.values() if isinstance(machine, StoredClass))
+            has_run_old_calls = any(machine.old_use_count for machine in classes)
+            advice = f"; {OLD_STATE_ADVICE}" if has_run_old_calls else ""
+            raise error(
+                f"state differs: after slot {majority.slot} most replicas had the digest {most}, "
+                f"this one {mine}, found at slot {slot}; "
+                f"give this node the state machines that the other nodes have, in the same versions{advice}"
+            )
+        if self.raised_slot is not None and majority.slot >= self.raised_slot:
+            self.raised_slot = None
+        if majority.slot in self._by_slot and not is_replay:
+            self.is_confirmed = True
