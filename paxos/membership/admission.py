@@ -3,23 +3,16 @@
 An emptied disk looks like a first start, but it may have forgotten promises that others count on. So a new store asks
 all acceptors to register it. Each acceptor registers the first store of every member, and never another one.
 `Quorum.admits` asks for so many acceptors that two stores of one member are never both admitted
-(docs/design.md#lost-disks; ladder 8 in docs/protocol.md). An admitted store stays admitted, so a restart waits for no
-answers. A restart before the admission keeps the answers that came.
+(docs/design.md#lost-disks; sequence diagram 8 in docs/protocol.md). An admitted store stays admitted, so a restart
+waits for no answers. A restart before the admission keeps the answers that came.
 
 Nodes remember from which store a member's votes and promises came, and ignore any other store of that member. Messages
 from before a store's admission do not make nodes remember the store. So an emptied disk that was started by mistake
 does not shut out the admitted store.
 
-A cluster is *founded* once it has decided its id. A new store joins a founded cluster if an admitted member of that
-cluster has registered the store. Otherwise the store helps to found a cluster, but listens first. The store founds none
-if it has an id or was given one, and none if it has ever heard a *rival*, which is a founded cluster of the same name.
-A rival that is silent may only be restarting, so the store keeps on disk that it has heard one.
-
-After a member was removed, each store *refreshes*: it copies the votes of a quorum (state_transfer.py). A store
-*abstains* from a decree for which it has copied two values at one ballot.
-
-A *seat* is a node's place among the members; a name that returns on a new disk gets a new one. A *decree* is a named
-value that is decided once, apart from the log.
+A new store joins an existing cluster if an admitted member of that cluster has registered the store. Otherwise the
+store helps to bootstrap a cluster, but listens first. It bootstraps none if it has an id or was given one, or if it has
+ever heard a rival. A rival that is silent may only be restarting, so the store keeps on disk that it has heard one.
 """
 
 from collections.abc import Iterable
@@ -197,18 +190,18 @@ class Admission:
                 assert_never(message)
 
     def _is_admissible(self) -> bool:
-        """Return whether enough members have registered this store, and the store may join or found a cluster.
+        """Return whether enough members have registered this store, and the store may join or bootstrap a cluster.
 
-        It may join if an admitted member of a founded cluster has registered it, which is an invitation.
+        It may join if an admitted member of an existing cluster has registered it, which is an invitation.
         """
         has_id = bool(self._context.cluster_id.expected)
-        may_found = self._has_listened and not has_id and not self.awaits_rival
-        return self._quorum.admits(self.answered_by) and (self._is_invited or may_found)
+        may_bootstrap = self._has_listened and not has_id and not self.awaits_rival
+        return self._quorum.admits(self.answered_by) and (self._is_invited or may_bootstrap)
 
     def _ask_registration(self) -> Effects:
         """Ask all acceptors to register this store, and repeat that after a pause.
 
-        Their answers also reveal a founded cluster.
+        Their answers also reveal an existing cluster.
         """
         pause = StartTimer(REGISTER_STORE, self._pause_seconds, self._pause_seconds)
         self._pause_seconds = min(2 * self._pause_seconds, self._settings.backoff_cap_seconds)
@@ -224,7 +217,7 @@ class Admission:
         if known != message.store_id:
             return sending(source, StoreMismatch(ACCEPTOR_STORE, known, message.store_id))
         if self.awaits_rival:
-            # With this store's answer, members that have not heard the rival could found a cluster.
+            # With this store's answer, members that have not heard the rival could bootstrap a cluster.
             return NOTHING
         self._known[f"{source}/introduced"] = known
         # The record is kept by seat, because a name that returns on a new disk gets a new seat (paxos/members.py).

@@ -3,9 +3,6 @@
 Only a node that counts the latest members proposes the next ones. So the memberships form one chain, and the members of
 each decide the next. A node that learns of a decision restarts with the new members, and the other nodes hear of the
 decision from that node.
-
-Each change has a number, and is a *decree*: a single value that is decided once, apart from the log. A *seat* is a
-node's place among the members; a name that returns on a new disk gets a new seat.
 """
 
 from redpaxos.paxos.batch import decode_batch
@@ -30,7 +27,7 @@ class DecisionWatch:
         return sending_local(MembersDecided())
 
 
-class FoundingWatch:
+class BootstrapWatch:
     """Takes the cluster's id when the node has learned its decree.
 
     The acceptors that voted for the id take it from this node's frames.
@@ -55,8 +52,8 @@ class FoundingWatch:
 def learned_members(node: str, members: Membership, store_reader: StoreReader) -> Membership:
     """Return the latest members whose decrees the store has, or `members` if the node has lost its seat in the change.
 
-    A member that leaves goes on until another node counts the new members, because the other nodes may need its vote to
-    learn the decision.
+    A member that leaves continues until another node counts the new members, because the other nodes may need its vote
+    to learn the decision.
     """
     latest, _ = _follow(members, store_reader)
     keeps_seat = node in latest.members and latest.seat_of(node) == members.seat_of(node)

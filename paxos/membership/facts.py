@@ -1,7 +1,6 @@
 """The facts that a store keeps about itself, as PeerStore records.
 
-Their names begin with a slash, which no node's name does. A *seat* is a node's place among the members; a name that
-returns on a new disk gets a new one. A *life* is one run of a store (marks.py).
+Their names begin with a slash, which no node's name does.
 
 name                  value    meaning
 /admitted             own id   the store may vote
@@ -10,16 +9,16 @@ name                  value    meaning
 /refreshed/NUMBER     own id   the acceptor has refreshed its votes among the members of this number
 /seat/SEAT            own id   the store took this seat under a former member's name, before it had voted
 /copied               own id   the store is behind a copy that has taken part, and may never take part again
-/heard                own id   before its admission, the store has heard a founded cluster, and so founds none
+/heard                own id   before its admission, the store has heard an existing cluster, and so bootstraps none
 /heard/N              own id   the same for a cluster without an id, after N corrections of the first members
 /namesake/STATE       own id   another node has answered under this node's name; STATE is `waiting` or `admitted`
-/life/INCARNATION     N:HEX    a former life made N synced writes, of which the last had these stamps
+/life/INCARNATION     N:HEX    a former incarnation made N synced writes, of which the last had these stamps
 /members              names    the first members
 /members-corrected/N  names    the first members, as they were corrected before the store took part
 /members/NUMBER       JSON     the members after a change
 /cluster-id           the id   the cluster's id (paxos/storage/cluster_id.py)
 /founder              empty    a node of release 4 or later has made this log store (paxos/replica/upgrade.py)
-/release/NUMBER       empty    the cluster has turned to this release (paxos/storage/releases.py)
+/release/NUMBER       empty    the cluster runs as this release (paxos/storage/releases.py)
 """
 
 from redpaxos.paxos.members import Membership, decode_members, encode_members
@@ -34,8 +33,8 @@ _REFRESHED = "/refreshed/"
 _SEAT = "/seat/"
 _COPIED = "/copied"
 _HEARD = "/heard"
-_NAMESAKE = "/namesake/"
-_LIFE = "/life/"
+_DUPLICATE_NAME = "/namesake/"
+_INCARNATION = "/life/"
 _FIRST = "/members"
 _LATER = "/members/"
 
@@ -56,19 +55,19 @@ class StoreFacts:
         self._registered_by = f"{_REGISTERED_BY}{self._correction_count}/" if self._correction_count else _REGISTERED_BY
         # Whether the store may vote, or once was allowed to.
         self.is_admitted = self._known.get(ADMITTED) == self.store_id
-        # Whether the store was found to be an old copy, and so may never take part again.
+        # Whether the store was found to be stale, and so may never take part again.
         self.is_copied = _COPIED in self._known
         # The groups in which the acceptor takes no part.
         self.abstentions = frozenset(self._under(ABSTAINS))
         # A cluster without an id cannot invite a store. So a store that heard it through a typo in --members has to
         # forget it with the correction, or could never join it.
         self._heard_without_id = f"{_HEARD}/{self._correction_count}"
-        # Whether the store has heard a founded cluster before its admission.
+        # Whether the store has heard an existing cluster before its admission.
         self.has_heard_cluster = _HEARD in self._known or self._heard_without_id in self._known
-        # A namesake that the store heard while it waited is gone once the store has the seat.
-        self._namesake = _NAMESAKE + ("admitted" if self.is_admitted else "waiting")
+        # A node of the same name that the store heard while it waited is gone once the store has the seat.
+        self._duplicate_name = _DUPLICATE_NAME + ("admitted" if self.is_admitted else "waiting")
         # Whether another node has answered under this node's name.
-        self.has_heard_namesake = self._namesake in self._known
+        self.has_heard_namesake = self._duplicate_name in self._known
 
     def _under(self, prefix: str) -> dict[str, str]:
         """Return the facts whose names begin with the prefix, by the rest of their names."""
@@ -96,13 +95,16 @@ class StoreFacts:
         return max(filter(None, found), key=lambda members: members.number, default=Membership())
 
     @property
-    def former_lives(self) -> list[Mark]:
-        """Return the last mark of each life before the one that began last."""
-        lives = {int(incarnation): text.split(":") for incarnation, text in self._under(_LIFE).items()}
-        return [Mark(incarnation, int(count), bytes.fromhex(trail)) for incarnation, (count, trail) in lives.items()]
+    def former_incarnations(self) -> list[Mark]:
+        """Return the last mark of each incarnation before the one that began last."""
+        by_incarnation = {int(incarnation): text.split(":") for incarnation, text in self._under(_INCARNATION).items()}
+        return [
+            Mark(incarnation, int(count), bytes.fromhex(trail))
+            for incarnation, (count, trail) in by_incarnation.items()
+        ]
 
-    def note_former_life(self, last: Mark) -> PeerStore:
-        return PeerStore(f"{_LIFE}{last.incarnation}", f"{last.write_count}:{last.trail.hex()}")
+    def note_former_incarnation(self, last: Mark) -> PeerStore:
+        return PeerStore(f"{_INCARNATION}{last.incarnation}", f"{last.write_count}:{last.trail.hex()}")
 
     def note_admitted(self) -> PeerStore:
         return PeerStore(ADMITTED, self.store_id)
@@ -123,11 +125,11 @@ class StoreFacts:
         return PeerStore(_COPIED, self.store_id)
 
     def note_heard_cluster(self, cluster_id: str) -> PeerStore:
-        """Return the record of a founded cluster. One that runs as release 3 or earlier has an empty id."""
+        """Return the record of an existing cluster. One that runs as release 3 or earlier has an empty id."""
         return PeerStore(_HEARD if cluster_id else self._heard_without_id, self.store_id)
 
     def note_namesake(self) -> PeerStore:
-        return PeerStore(self._namesake, self.store_id)
+        return PeerStore(self._duplicate_name, self.store_id)
 
     def note_first_members(self, members: Membership) -> PeerStore:
         """Return the record of the first members. A record is never replaced, so each correction has a new name."""

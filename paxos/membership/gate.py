@@ -60,7 +60,7 @@ class GuardedRoleGroup(RoleGroup):
         # Only a refresh changes this, and the actor makes its role groups again after a refresh has written.
         self._abstains = admission.keeps_out_of(group)
         # The last pre-vote of each candidate, which is answered after the admission.
-        # So an election that is under way need not ask again.
+        # So an election that is in progress need not ask again.
         self._probes: dict[str, Probe] = {}
 
     def handle(self, source: str, message: Message) -> Effects:

@@ -9,12 +9,9 @@ its disk. If a new acceptor took that id, the former clients would trust the new
 - from an admitted acceptor that answers this very store's request to be registered;
 - or from the acceptor in its own process.
 
-So each id goes back to votes in the actor's own cluster. To *found* a cluster is to decide its id, which only the first
-members do. A node that cannot found a cluster, such as a node without an acceptor, takes the first id that it hears.
-That is why an ordinary frame of a log store proves nothing.
-
-A *frame* is what one actor publishes at a time, and its *envelope* names the sender's store and cluster. An acceptor's
-store is *admitted* once it may vote. The id is decided as a *decree*: a single value, apart from the log.
+So each id goes back to votes in the actor's own cluster. Only the first members bootstrap a cluster. A node that
+cannot, such as a node without an acceptor, takes the first id that it hears. That is why an ordinary frame of a log
+store proves nothing.
 """
 
 from redpaxos.paxos.batch import decode_batch
@@ -62,9 +59,9 @@ class IdProof:
         if is_remembered and has_first_hand_id:
             return True
         messages = [letter.message for letter in envelope.letters]
-        cannot_found = not self._acceptor_store_id or self._is_newcomer()
+        cannot_bootstrap = not self._acceptor_store_id or self._is_newcomer()
         # Such an actor takes the id from any store that has shown that it takes part in the cluster.
-        if cannot_found:
+        if cannot_bootstrap:
             return is_remembered or should_remember_store(envelope.store, messages, self._store)
         is_invited = StoreRegistered(self._store_id, is_founded=True) in messages
         return is_invited or self._has_voted_for(envelope.cluster_id)
@@ -81,18 +78,18 @@ class IdProof:
         return Send(self._context.node, AskReport())
 
     def _is_newcomer(self) -> bool:
-        """Return whether this is an acceptor that is no first member and is not admitted, and so can found no cluster.
+        """Return whether this is an acceptor that is no first member and is not admitted, and so cannot bootstrap.
 
         Such an acceptor votes only after it has copied the votes of the cluster's members.
         """
         quorum = self._context.quorum
-        may_found = quorum.number == 0 and self._context.node in quorum.members
-        if self._store != ACCEPTOR_STORE or may_found:
+        may_bootstrap = quorum.number == 0 and self._context.node in quorum.members
+        if self._store != ACCEPTOR_STORE or may_bootstrap:
             return False
         return not StoreFacts(self._store_reader).is_admitted
 
     def _has_voted_for(self, cluster_id: str) -> bool:
-        """Return whether this store has a vote for that id in the decree that founds the cluster."""
+        """Return whether this store has a vote for that id in the decree that bootstraps the cluster."""
         # The store returns one vote however small the limit is, and a decree has no more.
         votes = self._store_reader.votes(FOUNDING, first_slot=0, last_slot=0, limit_bytes=1)
         actions = (action for vote in votes for action in decode_batch(vote.value).actions)

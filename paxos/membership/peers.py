@@ -4,18 +4,11 @@ Each actor remembers one store for every actor of another node. Messages from an
 rejected, because a node that lost its disk may have forgotten promises. That node is told, and stops if too few members
 accept its store. docs/design.md#lost-disks has the reasons; admission.py decides which stores are remembered.
 
-A copy of a store has the id of its original, so lineage.py has to find copies. A *twin* is another process that runs on
-a copy of this actor's store. Before the cluster turns to release 4 nothing tells the copy from the original, so both
-twins stop.
+A copy of a store has the id of its original, so paxos/rollback_detection/ has to find copies. Before release 4 nothing
+tells a clone from its original, so both stop.
 
-A *rival* is another cluster of the same name. Nothing shows which of the two is older, so an actor that has a cluster
-id never stops at a rival's word, and tells no rival to stop.
-
-A *seat* is a node's place among the members; a name that returns on a new disk gets a new seat.
-
-A *frame* is what an actor or client publishes at a time. Its *envelope* names the sender, and has one message in each
-*letter*. An *incarnation* is one run of a node, from the opening of its stores to its end. Its number is the store's
-boot count, and a random *nonce* in the low bits. A cluster *turns* when all its nodes begin to run as a later release.
+Nothing shows which of two rivals is older, so an actor that has a cluster id never stops at a rival's request, and
+tells no rival to stop.
 """
 
 from collections import Counter
@@ -51,7 +44,7 @@ _KNOWN_COUNT = 1000
 _CLIENT_COUNT = 20_000
 _REASON_LENGTH = 400
 _REFUSAL_TIMEOUTS = 3
-"""A refused leader is reported for so many election time-outs."""
+"""A refused leader is reported for so many election timeouts."""
 _ASK_EVERY = 10
 """If a node has other members, one in this many of its envelopes is answered, even if this node knows of no change."""
 
@@ -63,9 +56,9 @@ class PeerStoreMismatchError(PaxosError):
 class StoreBehindError(PeerStoreMismatchError):
     """A copy of this node's store has made promises that this one lacks, so this one is never used again."""
 
-    def __init__(self, node: str, store: str, teller: str) -> None:
+    def __init__(self, node: str, store: str, reporter: str) -> None:
         super().__init__(
-            f"the {store} store of node {node} is an old copy: it lacks writes that {teller} knew of, "
+            f"the {store} store of node {node} is an old copy: it lacks writes that {reporter} knew of, "
             "and may have forgotten promises. "
             f"Start the node with --rejoins, which sets the store aside, or {REPLACE_ADVICE}"
         )
@@ -267,9 +260,9 @@ class Peers(RefusalNotes):
             return False
         if not envelope.store_id:
             return envelope.cluster_id in ("", cluster_id)
-        may_be_twin = envelope.source == self._node and envelope.store == self._store
-        # Each frame of a possible twin is checked, and so is each frame of a client that names a store.
-        if may_be_twin or envelope.source.startswith(CLIENT_PREFIX):
+        may_be_clone = envelope.source == self._node and envelope.store == self._store
+        # Each frame of a possible clone is checked, and so is each frame of a client that names a store.
+        if may_be_clone or envelope.source.startswith(CLIENT_PREFIX):
             return False
         return envelope.cluster_id == cluster_id and f"{envelope.source}/{envelope.store}" in self.known
 
@@ -297,7 +290,7 @@ class Peers(RefusalNotes):
                 return ()
             raise self._other_cluster(envelope, self._id_proof.ask())
         self.refused_members.pop(envelope.source, None)
-        # The offer is the highest release to which the sender would turn. Only a checked frame can correct it here.
+        # The offer is the highest release to which the sender would upgrade. Only a checked frame can correct it here.
         if envelope.offer != self._releases.offered.get(envelope.source):
             self._passed.clear()
         self._releases.offered[envelope.source] = envelope.offer
@@ -325,12 +318,12 @@ class Peers(RefusalNotes):
         """
         mine = self._cluster_id
         theirs = envelope.cluster_id
-        # A sender with an id is of a founded cluster, and may be a rival. A sender without one may only have missed the
-        # id: it passes if this actor knows the id, or if both run on one node.
+        # A sender with an id is of an existing cluster, and may be a rival. A sender without one may only have missed
+        # the id: it passes if this actor knows the id, or if both run on one node.
         if theirs:
             mine.note_rival(envelope.source, theirs, self._context.time.milliseconds)
         elif mine.known and _refuses_store(envelope):
-            # The sender may be founding a rival. A member of this cluster repeats its refusal once it has the id.
+            # The sender may be bootstrapping a rival. A member of this cluster repeats its refusal once it has the id.
             raise self._other_cluster(envelope)
         elif mine.known or envelope.source == self._node:
             return
@@ -347,7 +340,7 @@ class Peers(RefusalNotes):
         theirs = envelope.cluster_id
         mine = self._cluster_id.expected
         reason = f"{envelope.source} has the cluster id {theirs or 'none'}, and this node {mine or 'none'}"
-        # A missing id is no lasting fault, because each node hears the id a moment after it is decided.
+        # A missing id is no lasting error, because each node hears the id a moment after it is decided.
         ids_differ = bool(theirs and mine) and theirs != mine
         is_transient = not ids_differ
         if ids_differ:
@@ -367,7 +360,7 @@ class Peers(RefusalNotes):
         source = envelope.source
         theirs = [letter.message.membership for letter in envelope.letters if isinstance(letter.message, Members)]
         if any(isinstance(letter.message, Heartbeat) for letter in envelope.letters) and not self._cluster_id.known:
-            # A cluster of an earlier release has no id, and shows by its leader that it is founded.
+            # A cluster of an earlier release has no id, and shows by its leader that it is bootstrapped.
             self._cluster_id.note_rival(source, envelope.cluster_id, self._context.time.milliseconds)
         # The sender knows later members, so this node has missed a change.
         if any(other.follows(mine) for other in theirs):
@@ -398,7 +391,7 @@ class Peers(RefusalNotes):
         found = message.found_store_id
         is_about_own_store = message.store == self._store and found == self._identity.store_id
         # Both actors of a node get the message, and only the one whose store it names acts on it. Under this node's own
-        # name only a twin sends it, which _check_own_store() handles.
+        # name only a clone sends it, which _check_own_store() handles.
         if not is_about_own_store or source == self._node:
             return ""
         warning = f"has {self._store} store {found}, but {source} remembers {message.expected_store_id}"
@@ -450,9 +443,9 @@ class Peers(RefusalNotes):
         return (PeerStore(store, envelope.store_id),)
 
     def _check_own_store(self, channel: str, envelope: Envelope) -> None:
-        """Check a frame that has this actor's own node and store name. Raise StoreBehindError if a twin sent it.
+        """Check a frame that has this actor's own node and store name. Raise StoreBehindError if a clone sent it.
 
-        A twin that sends as this very incarnation is found in every release. Before release 4, stores have no marks
+        A clone that sends as this very incarnation is found in every release. Before release 4, stores have no marks
         that tell a copy from its original, so any process on a copy stops this one. Late frames of this node's former
         stores and runs may raise EnvelopeRejectedError.
         """
@@ -467,7 +460,7 @@ class Peers(RefusalNotes):
         # This actor has not sent a frame with so high a number, so a machine that was cloned with its memory has.
         if envelope.incarnation == mine and envelope.sequence > self._last_sent(channel):
             raise StoreBehindError(self._node, self._store, "its twin")
-        # From release 4 on, lineage.py finds the other twins.
+        # From release 4 on, paxos/rollback_detection/ finds the other clones.
         if max(envelope.release, self._releases.cluster) >= ROLLBACK_DETECTION_RELEASE:
             return
         # Each opening of a store has its own boot count. Only a copy can have the same count with another nonce.

@@ -1,9 +1,5 @@
 """Check at a node's start that its stores belong together, and that the node has a seat.
 
-A *seat* is a node's place among the members. A name that returns on a new disk gets a new seat, so that the old disk
-can never vote again. The *first members* are those with which the cluster began. A store is *admitted* once it may
-vote.
-
 Each function returns why the node must not start, or an empty string.
 """
 
@@ -33,7 +29,7 @@ def objection_to_stores(node: str, stores: Mapping[str, StoreReader]) -> str:
 def objection_to_correction(node: str, name: str, stores: Mapping[str, StoreReader], asked: Membership) -> str:
     """Object to correcting the first members of the store `name` to `asked`, once the node has taken part.
 
-    Until then an operator may mend a typo in --members by a restart. A new store has no members to correct.
+    Until then an operator may fix a typo in --members by a restart. A new store has no members to correct.
     The caller has found that `asked` differs from the store's members.
     """
     facts = StoreFacts(stores[name])

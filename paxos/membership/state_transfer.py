@@ -8,13 +8,6 @@ former one. Until the transfer is over, the new acceptor takes no part. docs/des
 
 The new acceptor inherits these votes: it reports them to proposers, but never to learners. Slots that members have
 truncated have no votes. So this node's replica needs a snapshot of those slots before the acceptor may vote.
-
-A member is *doubted* while its store may be an old copy (lineage.py). After a removal, the remaining members copy each
-other's votes in the same way, which is a *refresh*. An acceptor *abstains* from a group if it cannot know what may be
-chosen there. A *group* is the log or one decree.
-
-A *cycle* is one round of the actor: it handles the waiting messages, writes once, and then sends. A store is *admitted*
-once it may vote.
 """
 
 from collections.abc import Iterable
@@ -43,7 +36,7 @@ _PAGE_BYTES = 256 * 1024
 _RECORD_BYTES = 64
 # A page has at most so many groups, because each takes a look-up, and votes wait meanwhile.
 _GROUP_COUNT = 100
-_PATIENCE_FACTOR = 4
+_TIMEOUT_FACTOR = 4
 _PAGES_PER_SPEEDUP = 64
 """After so many pages of one member the pauses are half as long, and so on.
 
@@ -83,7 +76,7 @@ class StateSource:
             found = self._store_reader.votes(group, slot, END_SLOT, _PAGE_BYTES - size)
             votes += (GroupVote(group, vote.slot, vote.ballot, vote.value) for vote in found)
             size += sum(len(vote.value) + _RECORD_BYTES for vote in found)
-            # If the limit has cut this group's votes short, the next page goes on in the same group.
+            # If the limit has cut this group's votes short, the next page continues in the same group.
             if found and self._has_votes_after(group, found[-1].slot):
                 slot = found[-1].slot + 1
             else:
@@ -187,10 +180,10 @@ class StateTransfer:
         self._is_asking = True
         # The answer to this request is newer than all doubts so far.
         self._doubted.discard(source)
-        patience = StartTimer(STATE_LOST, self._settings.retry_seconds * _PATIENCE_FACTOR)
+        timeout = StartTimer(STATE_LOST, self._settings.retry_seconds * _TIMEOUT_FACTOR)
         return Effects(
             send=(Send(EVERYONE, Members(self._membership)), Send(source, self._next_requests[source])),
-            timers=(patience,),
+            timers=(timeout,),
         )
 
     def _expired(self, message: Expired) -> Effects:
@@ -204,7 +197,7 @@ class StateTransfer:
         return self._ask() if message.timer in (STATE_LOST, NEXT_STATE) else NOTHING
 
     def _take(self, source: str, page: StatePage) -> Effects:
-        """Keep what the awaited page brings, and go on with the next page or the next member."""
+        """Keep what the awaited page brings, and continue with the next page or the next member."""
         is_from_asked_member = self._is_asking and source == self._sources[0]
         # Any other page is late or repeated.
         if not is_from_asked_member or page.asked != self._next_requests[source]:
@@ -227,18 +220,18 @@ class StateTransfer:
             if source not in self._has_ended:
                 self._has_ended.add(source)
                 self._take_back_doubted()
-        return effects + self._go_on()
+        return effects + self._advance()
 
     def _take_back_doubted(self) -> None:
         """Ask the doubted members for their last page again.
 
-        The member that has just sent its last page may know that their stores are old copies. This happens only once
+        The member that has just sent its last page may know that their stores are stale. This happens only once
         for each member that ends, because under load there are always doubts, and the transfer has to end.
         """
         self._sources += sorted(self.answered_by & self._doubted)
         self.answered_by -= self._doubted
 
-    def _go_on(self) -> Effects:
+    def _advance(self) -> Effects:
         """Wait for the replica's snapshot, ask for the next page after a pause, or finish.
 
         The snapshot comes first, because the node restarts when the snapshot arrives, and then asks for all pages
@@ -269,13 +262,13 @@ class StateTransfer:
         return Effects(send=sends, timers=(timer,))
 
     def _replica_answered(self, source: str, page: SnapshotPage) -> Effects:
-        """Go on once this node's replica shows a snapshot that covers the truncated slots."""
+        """Continue once this node's replica shows a snapshot that covers the truncated slots."""
         is_awaited = self._awaits_replica and source == self._node
         if not is_awaited or page.slot < self._truncated_slot:
             return NOTHING
         self._awaits_replica = False
         self._saved_slot = page.slot
-        return Effects(timers=(CancelTimer(REPLICA),)) + self._go_on()
+        return Effects(timers=(CancelTimer(REPLICA),)) + self._advance()
 
     def _check_stores(self, source: str, page: StatePage) -> None:
         """Raise ConflictingStoresError if members know different stores of one of them.
@@ -341,7 +334,7 @@ class StateTransfer:
 
 
 class Refresh(StateTransfer):
-    """After a removal, each remaining member copies the promises and votes of a quorum, while it goes on voting.
+    """After a removal, each remaining member copies the promises and votes of a quorum, while it continues voting.
 
     Three of five members may have chosen a value. If one of them is removed, every quorum of the four still knows the
     value. After a second removal, a quorum of the three might not. So a member takes no part in deciding the next
@@ -369,8 +362,8 @@ class Refresh(StateTransfer):
             self.backlog.append((source, message))
             return NOTHING
         if isinstance(message, Begin):
-            # The only member has no other to ask, and finishes at once.
-            return self._note_writes(self._go_on())
+            # The only member has no other to ask, and finishes immediately.
+            return self._note_writes(self._advance())
         return self._note_writes(super().handle(source, message))
 
     def work(self) -> Effects:

@@ -1,10 +1,6 @@
-"""Messages by which stores find old copies and twins (paxos/rollback_detection/detector.py). Release 4 added them.
+"""The messages of paxos/rollback_detection/, which defines their terms. They need release 4.
 
 They travel in frames of their own, which have no sequence number. Each may be repeated.
-
-A *mark* names a point in the history of a store's synced writes. An *old copy* is a store that lacks a mark which
-others know of it. A *twin* is another process on a copy of the same store. An *incarnation* is one run of a store, from
-a start to the next.
 """
 
 from typing import Annotated
@@ -66,4 +62,4 @@ class FramesHeard(Struct, frozen=True, array_like=True, tag=106, gc=False):
 
 
 RollbackMessage = LookForTwin | TwinFound | Marks | CheckMarks | MarksChecked | StoreBehind | FramesHeard
-"""Every message about the lineage of stores."""
+"""Every message of rollback detection."""

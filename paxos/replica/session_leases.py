@@ -9,9 +9,6 @@ last confirmed keep-alive, even if the leader changes (docs/design.md#sessions).
 efficient fault-tolerant mechanism for distributed file cache consistency" (1989).
 
 A session's `ends_at` is its end by the log's clock, which only the log changes (sessions.py).
-
-The *log's clock* counts the milliseconds for which any node has led. A *cycle* is one round of the actor: it handles
-the waiting messages, writes once, and then sends.
 """
 
 import heapq

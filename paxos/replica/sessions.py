@@ -5,8 +5,8 @@ or when the leader has not heard of it for as long as it lasts (paxos/replica/se
 is no leader. The log's clock is the highest timestamp of any batch so far; a leader advances it by the time that it has
 led.
 
-The client numbers its operations, and *settles* a result by telling the session that it has it. A session keeps the
-unsettled results, and answers a repeated operation with the same result. Unsettled results are limited:
+The client numbers its operations. A session keeps the unsettled results, and answers a repeated operation with the same
+result. Unsettled results are limited:
 - Beyond KEPT_RESULT_BYTES the session's operations are refused; beyond KEPT_RESULT_COUNT it ends.
 - Beyond ALL_KEPT_RESULT_BYTES in all sessions, the one with the most ends.
 Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.

@@ -5,10 +5,9 @@ version of a class does not fit the slots before that class's conversion (paxos/
 and serves the log, but it neither executes nor leads. It asks the other replicas for a snapshot, stores that part by
 part as its own, and then the node restarts with it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
 
-A snapshot consists of numbered *parts*, of which only the last has a digest. A *page* carries a piece of one part.
-A snapshot is named by its slot. The first request names slot 0, and goes to all replicas: it asks for the first page of
-any snapshot that reaches `from_slot`. The *copier* checks each part that has come, and makes it this store's own. A
-replica's *horizon* says how far its log is trimmed.
+A page carries a piece of one part, and only the last part has a digest. A snapshot is named by its slot. The first
+request names slot 0, and goes to all replicas: it asks for the first page of any snapshot that reaches `from_slot`.
+Each part that has arrived is checked, and rewritten as this store's own.
 """
 
 from collections import OrderedDict

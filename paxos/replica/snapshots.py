@@ -2,10 +2,6 @@
 
 The machines live in memory. From time to time the replica saves a snapshot of them, part by part while it goes on
 executing. So a restart executes only the log after the snapshot, and the log before it can be truncated.
-
-The *executor* holds the machines and sessions. A snapshot's *origin* names the store and the machines that it belongs
-to. A *position* is a slot at which the log may be truncated. A *cycle* is one round of the actor: it handles the
-waiting messages, writes once, and then sends.
 """
 
 from msgspec import Struct

@@ -7,11 +7,9 @@ kept behind the snapshot, for nodes that were away for a moment; a node that was
 Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5. docs/design.md#snapshots-and-truncation says why nothing is
 lost.
 
-A *position* is a slot at which the log may be cut. The replica notes one at regular distances in bytes (snapshots.py).
-
-*Old calls* are those of a replicated class from before its conversion (paxos/machines/stored.py). Another version of
-the class would give them other results. So they are deleted at once, also in a quiet cluster: each node saves a
-snapshot, and tells the others until it may truncate. A new member then gets the state, and runs no old call.
+Another version of a replicated class would give its old calls other results. So they are deleted right after the
+conversion, also in a quiet cluster: each node saves a snapshot, and tells the others until it may truncate. A new
+member then gets the state, and runs no old call.
 
 The slots before a compaction (compaction.py) go in the same way, because they would bring the removed state back into
 the memory of a node that executes them. Both kinds of slot are *obsolete*.

@@ -1,4 +1,4 @@
-"""Turn the cluster to a later release, by a decision in its log, once every node has that release.
+"""Finalise the upgrade to a later release, by a decision in its log, once every node has that release.
 
 Each message of a node says which release the node *offers*. When all members offer a later one, the leader asks every
 node for a report, because nodes that are no members are mostly silent. If all members answer, the leader proposes
@@ -8,18 +8,15 @@ older release cannot decode the action, and so never executes a later slot.
 A member that is about to be removed or replaced need not answer: that change may need the later release, and the member
 may be lost.
 
-A cluster that runs as ID_RELEASE needs an id. The leader draws one, and has it decided in a group of its own. That
-decision names a release, so it turns a cluster without taking a slot. This matters while the log is empty, because
-programs may expect their first value in slot 0. A cluster that has an id and an empty log turns after its first write,
-or when a client needs the release.
+A cluster that runs as ID_RELEASE needs an id. The leader draws a random one, and has it decided in a group of its own.
+That decision names a release, so it finalises an upgrade without taking a slot. This matters while the log is empty,
+because programs may expect their first value in slot 0. A cluster that has an id and an empty log upgrades after its
+first write, or when a client needs the release.
 
 The *founder* is the first leader of a new cluster. It lets commands wait for the id, so that none runs as release 1.
 The founder draws as soon as all members offer ID_RELEASE, and names the lowest offer. After an election time-out, as
 many members as may begin a cluster are enough. If the founder hears a node older than ID_RELEASE, it stops waiting,
 because that node could not follow.
-
-To *turn* is to begin to run as the later release. To *draw* an id is to make a random one and have it decided. A
-*round* is one request for all nodes' reports, and the wait until the leader may ask again.
 """
 
 from collections.abc import Callable

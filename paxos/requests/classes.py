@@ -10,11 +10,8 @@ A change is *stale* if it does not fit the replica's version, or if the log has 
 nothing and leaves no result in the session. So its call is still open: this leader runs it again, or the client sends
 it to the next leader.
 
-Until the cluster *turns* to release 5, the log carries the calls themselves, and every replica runs them. What they
-have made is the class's *old state*. After the turn the leader *converts* that state: it proposes one change that has
-all fields (paxos/machines/stored.py). A *term* is the time for which this node leads at one ballot.
-
-A *cycle* is one round of the actor: it handles the waiting messages, calls each role's flush(), writes once, and sends.
+Once the upgrade to release 5 is finalised, the leader converts a class's old state: it proposes one change that has all
+fields (paxos/replica/conversions.py). Until then it proposes the calls themselves, and every replica runs them.
 """
 
 from collections import deque
@@ -98,9 +95,9 @@ class ClassQueue:
     @property
     def takes_reads(self) -> bool:
         """Whether reads go to the runner, and not to the replica."""
-        has_turned = max(self._context.releases.cluster, self._executor.release) >= CHANGES_RELEASE
+        is_upgraded = max(self._context.releases.cluster, self._executor.release) >= CHANGES_RELEASE
         # Reads wait for the runner during a conversion too, because a read on the old state would void it.
-        return self._is_converting or (has_turned and not self._machine.has_old_state)
+        return self._is_converting or (is_upgraded and not self._machine.has_old_state)
 
     @property
     def trouble(self) -> str:
@@ -159,14 +156,14 @@ class ClassQueue:
         self._converted_use_count = None
         self._why_old = ""
 
-    def go_on(self, *, is_leading: bool) -> Effects:
+    def advance(self, *, is_leading: bool) -> Effects:
         """Begin the next job if one is due. `is_leading` if this node leads, and has executed all former slots."""
         # The runner is busy, or the state still lacks changes of its last job.
         if self._job_began_at is not None or self._machine.met_count < self._awaited_count:
             return NOTHING
-        has_turned = self._executor.release >= CHANGES_RELEASE
-        is_old = self._machine.has_old_state or not has_turned
-        is_convertible = is_old and has_turned and not self._why_old
+        is_upgraded = self._executor.release >= CHANGES_RELEASE
+        is_old = self._machine.has_old_state or not is_upgraded
+        is_convertible = is_old and is_upgraded and not self._why_old
         if is_leading and is_convertible:
             return self._begin_conversion()
         effects = self._propose_calls() if is_leading and is_old else NOTHING
@@ -288,7 +285,7 @@ class ClassHandler:
         is_leading = self._executor.end_slot >= self._ready_slot
         effects = NOTHING
         for queue in self.queues.values():
-            effects += queue.go_on(is_leading=is_leading)
+            effects += queue.advance(is_leading=is_leading)
         return effects
 
     def troubles(self) -> dict[str, str]:

@@ -1,14 +1,12 @@
-"""Look for a twin: another process that runs on a copy of this actor's store.
+"""Search for a clone of this actor when it starts.
 
-An actor that starts asks everyone several times, a heartbeat apart. If a twin runs, the twin answers, and the actor
+An actor that starts asks everyone several times, a heartbeat apart. If a clone runs, the clone answers, and the actor
 stops. During the search the actor sends nothing else. So no member records the start of a copy, which would make the
-original look like an old copy.
+original look stale.
 
-A question counts only when Redis has delivered it back to the actor, so that an outage of Redis hides no twin. If two
-twins search at the same time, the twin with the lower incarnation prolongs its search, until the other twin has
+A question counts only when Redis has delivered it back to the actor, so that an outage of Redis hides no clone. If two
+clones search at the same time, the clone with the lower incarnation prolongs its search, until the other clone has
 finished and can answer.
-
-An *incarnation* is the number of one opening of the store, so twins that started apart have different ones.
 """
 
 import math
@@ -21,7 +19,7 @@ LOOK = "look"
 
 
 class CloneSearch:
-    """One actor's search, which takes about an election time-out."""
+    """One actor's search, which takes about an election timeout."""
 
     def __init__(self, context: NodeContext, incarnation: int) -> None:
         self._incarnation = incarnation
@@ -34,7 +32,7 @@ class CloneSearch:
 
     @property
     def is_over(self) -> bool:
-        """Return whether a twin had time to answer."""
+        """Return whether a clone had time to answer."""
         return self._number >= self._end_number
 
     def ask(self) -> Effects:
@@ -44,12 +42,13 @@ class CloneSearch:
         )
 
     def hear(self, incarnation: int, message: LookForTwin) -> None:
-        """Count the actor's own question, or prolong the search after the question of a twin with a higher incarnation.
+        """Count the actor's own question, or prolong the search after that of a clone with a higher incarnation.
 
         A question of a lower incarnation is ignored, because it may be a late frame of this store's former start.
         """
         if incarnation > self._incarnation:
-            # A whole search and one question more outlast the twin's search, so the twin can answer the last question.
+            # A whole search and one question more outlast the clone's search, so the clone can answer the last
+            # question.
             self._end_number = self._number + self._needed_count + 1
         elif incarnation == self._incarnation and message.number == self._number:
             self._number += 1

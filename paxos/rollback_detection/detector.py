@@ -1,19 +1,6 @@
-"""Detect old copies of a store, and keep their votes out of every quorum that has a member which knows better.
+"""Detect stale stores, and keep their votes out of every quorum that has a member which knows better.
 
-An old copy, such as a restored snapshot of a volume, has the right store id but has forgotten promises. Nothing on it
-shows that, so the other nodes have to remember how far the store had got. The words for that:
-
-life     one run of a store, from a start to the next; its number is the incarnation
-mark     a point in a store's history: a life, and the number of synced writes in that life (marks.py)
-behind   a store is behind if another node knows a mark of the store that the store has never reached
-witness  what this actor knows of one other store (witness.py)
-doubt    a mark that a third node has passed on, and that the store has not yet shown to have reached
-check    the question to a store whether it has reached some marks
-twin     another process that runs on a copy of the same store; the process that started on the copy is a clone
-frame    what an actor publishes at a time; its envelope has the messages, and names the sender's store and mark
-turn     the moment from which the whole cluster runs as a new release
-
-The rules hold from the turn to release 4 on:
+The rules hold once the upgrade to release 4 is finalised:
 
 1. Each synced write includes the store's next mark, and each frame carries the last synced mark. So a store that has
    only crashed has reached every mark that it ever sent.
@@ -24,17 +11,17 @@ The rules hold from the turn to release 4 on:
    heard all that the sender has recorded. Nearly always the frame itself shows both. Otherwise the actor holds the
    frame, and sends a check to that store. So a late frame costs a round trip but stops no node, and a restart needs no
    member whose vote is not needed anyway.
-5. When the actor gets a doubt about an acceptor, the roles take back that acceptor's answers. So an old copy never
-   forms a quorum with a member that has recorded its later life, whichever of the two answers first.
-6. A life begins only after a search for a twin (twins.py), and others record it only after a check. A store that hears
-   its twin makes one more synced write, which leaves the twin behind for good.
+5. When the actor gets a doubt about an acceptor, the roles take back that acceptor's answers. So a stale store never
+   forms a quorum with a member that has recorded its later incarnation, whichever of the two answers first.
+6. An incarnation begins only after a search for a clone (clones.py), and others record it only after a check. A store
+   that hears its clone makes one more synced write, which leaves the clone behind for good.
 7. A machine that is reverted with its memory may have synced nothing since the snapshot, but it repeats the numbers of
    its frames. The receivers report that to the node. The node then restarts, because it has forgotten what it proposed
    at its ballot.
 
-What remains is a quorum in which no member had recorded the later life. Rule 5 is that of the crash vectors in Michael,
-Ports, Sharma, Szekeres, "Recovering Shared Objects Without Stable Storage" (2017). docs/design.md#old-copies-and-twins
-has the reasons.
+What remains is a quorum in which no member had recorded the later incarnation. Rule 5 is that of the crash vectors in
+Michael, Ports, Sharma, Szekeres, "Recovering Shared Objects Without Stable Storage" (2017).
+docs/design.md#old-copies-and-twins has the reasons.
 """
 
 from collections import deque
@@ -88,14 +75,14 @@ class RollbackDetector:
         """Read the marks of the own store, and those that the actor has recorded of other stores.
 
         - `known` has the remembered store ids, as Peers.known.
-        - `has_looked` says whether this process has searched for a twin already.
+        - `has_looked` says whether this process has searched for a clone already.
         - `has_acceptor` says whether this process runs an acceptor; a member may be started without its own.
         """
         self._context = context
         self._node = context.node
         self._own_store = OwnStore(context, store_reader, store)
-        # The lives and marks of the own store.
-        self.own = self._own_store.lineage
+        # The incarnations and marks of the own store.
+        self.own = self._own_store.write_counter
         self._others = OtherStores(context, store_reader, self._own_store.name, known)
         self._answers = CheckAnswers(context.node, self.own, self._others, has_acceptor=has_acceptor)
         # How often this incarnation has recorded new marks.
@@ -103,18 +90,18 @@ class RollbackDetector:
         self.record_count = 0
         # The own mark when the actor last sent `Marks`.
         self._announced: Mark | None = None
-        # Whether the cluster has turned to release 4.
+        # Whether the cluster runs as release 4.
         self.has_turned = False
-        # Whether this life has begun.
+        # Whether this incarnation has begun.
         self.is_alive = False
-        # The search for a twin, while it runs between the turn and the beginning of this life.
+        # The search for a clone, while it runs between the upgrade and the beginning of this incarnation.
         self.search: CloneSearch | None = None
         # A new store has met no other store, and needs no search. Names with a leading slash are no stores (facts.py).
-        self._may_have_twin = not has_looked and any(not name.startswith("/") for name in known)
-        # Before the turn, twins that hear each other both stop (peers.py). So an actor that still runs at this time has
-        # no twin, and a later turn needs no search.
+        self._may_have_clone = not has_looked and any(not name.startswith("/") for name in known)
+        # Before release 4, a clone and its original both stop (peers.py). So an actor that still runs at this time has
+        # no clone, and a later upgrade needs no search.
         self._searches_until = context.time.milliseconds + 1000 * context.settings.election_timeout_seconds
-        # The frames that came before this life began.
+        # The frames that came before this incarnation began.
         self._early: deque[Frame] = deque(maxlen=_EARLY_COUNT)
         # Whether the actor has to sync in this cycle, even if its roles do not.
         self.needs_sync = False
@@ -130,20 +117,20 @@ class RollbackDetector:
         return {witness.node: witness.store for witness in self._others.witnesses.values() if witness.is_behind}
 
     def turn(self) -> Effects:
-        """Search for a twin, or begin this life.
+        """Search for a clone, or begin this incarnation.
 
-        The actor calls this once, as soon as it knows that the cluster has turned.
+        The actor calls this once, as soon as it knows that the cluster runs as release 4.
         """
         self.has_turned = True
-        if not self._may_have_twin or self._context.time.milliseconds > self._searches_until:
-            return self._begin_life()
+        if not self._may_have_clone or self._context.time.milliseconds > self._searches_until:
+            return self._begin_incarnation()
         self.search = CloneSearch(self._context, self._own_store.incarnation)
         return self.search.ask()
 
     def expired(self, timer: str) -> Effects:
-        """Handle a timer: ask for a twin again, or record the marks that have changed.
+        """Handle a timer: ask for a clone again, or record the marks that have changed.
 
-        The timer RECORD also judges the frames that had to wait for the first synced mark of this life.
+        The timer RECORD also judges the frames that had to wait for the first synced mark of this incarnation.
         """
         if timer == LOOK:
             return NOTHING if self.search is None else self.search.ask()
@@ -156,11 +143,11 @@ class RollbackDetector:
         Raise StoreBehindError or TwinRunsError if this node has to stop.
         """
         is_from_client = not envelope.store_id or envelope.source.startswith(CLIENT_PREFIX)
-        # A client has no store to judge. Its frame waits only while the actor searches for a twin.
+        # A client has no store to judge. Its frame waits only while the actor searches for a clone.
         if is_from_client:
             return None if self.search is None else self._keep_for_later(channel, envelope)
         name = f"{envelope.source}/{envelope.store}/{envelope.store_id}"
-        # A lineage message travels in a frame of its own, so the first letter tells the kind of the frame.
+        # A RollbackMessage travels in a frame of its own, so the first message tells the kind of the frame.
         message = envelope.letters[0].message if envelope.letters else None
         if name == self._own_store.name:
             return self._receive_own(envelope, message)
@@ -175,13 +162,13 @@ class RollbackDetector:
             return None
         has_known_marks = witness is not None and bool(witness.marks)
         if envelope.mark is None and not has_known_marks:
-            # The sender has not heard of the turn yet.
-            # No node has recorded a mark of the sender, so the sender is no old copy.
+            # The sender has not heard of the upgrade yet.
+            # No node has recorded a mark of the sender, so the sender is not stale.
             return None
         if all(isinstance(letter.message, StoreMismatch) for letter in envelope.letters):
             # The sender refuses this store, so it would not answer a check.
             return None
-        # The frame does not show that its sender is no old copy, so it waits for the answer to a check (rule 4).
+        # The sender may be stale, so the frame waits for the answer to a check (rule 4).
         witness = self._others.witness(name)
         witness.held.append((channel, envelope))
         return self._others.check(witness)
@@ -205,9 +192,9 @@ class RollbackDetector:
 
     # ---- the own store -----------------------------------------------------------------------------------------------
 
-    def _begin_life(self) -> Effects:
-        """End the search for a twin, have the first mark of this life synced, and judge the frames that waited."""
-        # If the search has shown this store to be an old copy, the error that was put off is raised now.
+    def _begin_incarnation(self) -> Effects:
+        """End the clone search, have the first mark of this incarnation synced, and judge the frames that waited."""
+        # If the search has shown this store to be stale, the error that was put off is raised now.
         self._own_store.stop_if_accused()
         self.search = None
         self.is_alive = True
@@ -219,39 +206,41 @@ class RollbackDetector:
         return NOTHING
 
     def _receive_early(self) -> Effects:
-        """Judge the frames that came before this life began."""
+        """Judge the frames that came before this incarnation began."""
         early = self._early
         self._early = deque(maxlen=_EARLY_COUNT)
         return self._receive_again(early)
 
     def _receive_own(self, envelope: Envelope, message: object) -> Effects | None:
-        """Do what receive() does for a frame with this store's own id, from this life, a former life or a twin."""
+        """Do what receive() does for a frame with this store's own id, which may also be late or from a clone."""
         sender = envelope.incarnation
-        # During the search, only a twin's answer and the questions for a twin matter.
+        # During the search, only a clone's answer and the questions for a clone matter.
         if self.search is not None:
             if message == TwinFound(self._own_store.incarnation):
                 raise TwinRunsError(self._node)
             if isinstance(message, LookForTwin):
                 self.search.hear(sender, message)
-            return self._begin_life() if self.search.is_over else NOTHING
+            return self._begin_incarnation() if self.search.is_over else NOTHING
         if envelope.mark is not None:
-            self._own_store.stop_if_twin_is_ahead(sender, envelope.mark)
-        # The frame is the actor's own, or no life has begun to compare it with. The roles get all but lineage messages.
+            self._own_store.stop_if_clone_is_ahead(sender, envelope.mark)
+        # The frame is the actor's own, or no incarnation has begun to compare it with. The roles get no
+        # RollbackMessage.
         if sender == self._own_store.incarnation or not self.is_alive:
             return NOTHING if type(message) in ROLLBACK_MESSAGES else None
-        if self._own_store.note_twin(sender):
-            # One more synced write leaves the twin behind for good.
+        if self._own_store.note_clone(sender):
+            # One more synced write leaves the clone behind for good.
             self.needs_sync = True
-        # A sender without a mark has not begun its life, so that sender is the one to stop.
+        # A sender without a mark has not begun its incarnation, so that sender is the one to stop.
         return sending(self._node, TwinFound(sender)) if envelope.mark is None else NOTHING
 
-    def _judge_own_store(self, teller: Witness, envelope: Envelope, recorded: Iterable[Marked]) -> bool:
+    def _judge_own_store(self, reporter: Witness, envelope: Envelope, recorded: Iterable[Marked]) -> bool:
         """Return whether the own store has reached all its marks in `recorded`. Raise StoreBehindError if it must stop.
 
-        The error waits for the end of the search for a twin, because a clone has to stop with TwinRunsError instead.
-        After StoreBehindError a node may rejoin on a new store, and a clone would then replace its running original.
+        The error waits for the end of the search for a clone, because the later process has to stop with TwinRunsError
+        instead. After StoreBehindError a node may rejoin on a new store, and a clone would then replace its running
+        original.
         """
-        has_reached = self._own_store.has_reached(teller, envelope.incarnation, recorded)
+        has_reached = self._own_store.has_reached(reporter, envelope.incarnation, recorded)
         if not has_reached and self.search is None:
             self._own_store.stop_if_accused()
         return has_reached
@@ -259,10 +248,10 @@ class RollbackDetector:
     # ---- the other stores --------------------------------------------------------------------------------------------
 
     def _handle(self, sender: Witness, channel: str, envelope: Envelope, message: RollbackMessage) -> Effects:
-        """Handle another store's message about marks or twins. The roles never get such a message."""
+        """Handle another store's message about marks or clones. The roles never get such a message."""
         match message:
             case LookForTwin():
-                # The asker has just started. From these marks it learns at once if it is an old copy.
+                # The asker has just started. From these marks it learns immediately if it is stale.
                 return sending(sender.node, Marks(self._others.latest_marks())) if self.is_alive else NOTHING
             case Marks():
                 return self._take_passed_on(sender, envelope, message)
@@ -291,7 +280,7 @@ class RollbackDetector:
         Otherwise check the sender first, because it may be a clone that has recorded other clones.
         """
         self._judge_own_store(sender, envelope, message.recorded)
-        # During the search the actor sends no check. Without a mark, the sender cannot show that it is no old copy.
+        # During the search the actor sends no check. Without a mark, the sender cannot show that it is not stale.
         if self.search is not None or envelope.mark is None:
             return NOTHING
         if not sender.follow(envelope.mark):
@@ -316,13 +305,13 @@ class RollbackDetector:
     def _answer_check(self, asker: Witness, channel: str, envelope: Envelope, check: CheckMarks) -> Effects:
         """Confirm a check if the check is for this store, and this store has reached the marks in it.
 
-        Raise StoreBehindError if the marks show that this store is an old copy, which must stop.
+        Raise StoreBehindError if the marks show that this store is stale.
         """
         has_reached = self._judge_own_store(asker, envelope, check.recorded)
         if self.own.mark is None:
-            # The answer needs a mark of this life.
+            # The answer needs a mark of this incarnation.
             return self._keep_for_later(channel, envelope)
-        # An old copy must confirm nothing. A node has one store for its acceptor and one for its log. The actors of
+        # A stale store must confirm nothing. A node has one store for its acceptor and one for its log. The actors of
         # both get each check, and only that of the named store answers.
         if not has_reached or check.store != self._own_store.store:
             return NOTHING
@@ -331,18 +320,18 @@ class RollbackDetector:
     def _take_answer(self, sender: Witness, envelope: Envelope, answer: MarksChecked) -> Effects:
         """Take the answer to a check: resume the frames that came before the check, and judge the later ones again.
 
-        A new life of the sender's store is recorded at once, with a sync.
+        A new incarnation of the sender's store is recorded immediately, with a sync.
         """
         question = sender.question
         # The answer is late or repeated.
         if question is None or question.number != answer.number:
             return NOTHING
-        is_new_life = not sender.is_in_life(envelope.incarnation)
+        is_new_incarnation = not sender.is_in_incarnation(envelope.incarnation)
         # The answer vouches only for the frames that came before the check was sent.
         covered_frames = sender.confirm(question, answer.mark, envelope.record_count)
         self._judge_own_store(sender, envelope, answer.recorded)
         effects = self._others.take_marks(sender.node, answer.recorded)
-        if is_new_life and self.is_alive:
+        if is_new_incarnation and self.is_alive:
             self.needs_sync = True
             effects += self._record()
         later_frames = list(sender.held)

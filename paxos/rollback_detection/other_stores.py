@@ -1,9 +1,5 @@
 """Remember how far the stores of the other actors got, and exchange checks with those actors.
 
-A *mark* names a point in the history of a store's synced writes (marks.py). A *witness* holds what this actor knows of
-one other store (witness.py). A *doubt* is a mark that a third node has passed on, and that the store has not yet shown
-to have reached. A *check* asks a store whether it has reached some marks. lineage.py has the rules.
-
 A store's full name is NODE/STORE/ID, such as n2/acceptor/ID.
 """
 
@@ -37,7 +33,7 @@ class OtherStores:
         self._recorded = {name: marks for name, marks in store_reader.marks().items() if name != OWN}
         self._question_number = context.first_number
         # After a start, each store has to confirm again what the actor had recorded of that store.
-        # The teller's name is empty, because these marks come from the own disk.
+        # The reporter's name is empty, because these marks come from the own disk.
         self.take_marks("", (Marked(name, marks) for name, marks in self._recorded.items()))
 
     def witness(self, name: str) -> Witness:
@@ -51,16 +47,16 @@ class OtherStores:
         store = f"{self._context.node}/{ACCEPTOR_STORE}"
         return self.witnesses.get(f"{store}/{self._known.get(store)}")
 
-    def take_marks(self, teller: str, recorded: Iterable[Marked]) -> Effects:
-        """Keep the marks that the node `teller` has passed on as doubts.
+    def take_marks(self, reporter: str, recorded: Iterable[Marked]) -> Effects:
+        """Keep the marks that the node `reporter` has passed on as doubts.
 
-        An acceptor with a new doubt may be an old copy, so the roles are told to take back that acceptor's answers.
+        An acceptor with a new doubt may be stale, so the roles are told to take back that acceptor's answers.
         """
         doubted = []
         for row in recorded:
             if row.store != self._own_name and self._is_present(row.store):
                 witness = self.witness(row.store)
-                new_doubts = witness.doubt(teller, row.marks)
+                new_doubts = witness.doubt(reporter, row.marks)
                 if new_doubts and witness.store == ACCEPTOR_STORE:
                     doubted.append(Doubted(witness.node))
         return sending_local(*doubted) if doubted else NOTHING

@@ -1,8 +1,6 @@
-"""Decide whether the actor's own store is an old copy. This is rule 3 of lineage.py.
+"""Decide whether the actor's own store is stale. This is rule 3 of detector.py.
 
-A *mark* names a point in the history of a store's synced writes, and a *life* is one run of a store (marks.py). If
-another node knows a mark that this store has never reached, this store has forgotten writes, and its node must stop.
-A *twin* is another process that runs on a copy of the same store (twins.py). An *incarnation* is the number of a life.
+If another node knows a mark that this store has never reached, this store has forgotten writes, and its node must stop.
 """
 
 from collections.abc import Iterable
@@ -28,47 +26,48 @@ class OwnStore:
         self.incarnation = store_reader.identity.incarnation
         # The name under which other nodes record this store's marks.
         self.name = f"{context.node}/{store}/{self.store_id}"
-        self.lineage = WriteCounter(StoreFacts(store_reader), store_reader.marks(), self.incarnation)
+        self.write_counter = WriteCounter(StoreFacts(store_reader), store_reader.marks(), self.incarnation)
         # Who knows a mark that this store has not reached, in words for the error; empty if nobody does.
         self._accuser = ""
-        # The incarnation of the twin that was heard last.
-        self._last_twin = 0
+        # The incarnation of the clone that was heard last.
+        self._last_clone = 0
 
-    def has_reached(self, teller: Witness, teller_incarnation: int, recorded: Iterable[Marked]) -> bool:
-        """Return whether this store has reached every mark of it that the store `teller` has recorded.
+    def has_reached(self, reporter: Witness, reporter_incarnation: int, recorded: Iterable[Marked]) -> bool:
+        """Return whether this store has reached every mark of it that the store `reporter` has recorded.
 
-        If not, the teller becomes the accuser, and stop_if_accused() raises. But a teller with this node's name may
-        belong to a twin's process. So it is believed only in a life in which it has answered this actor's question
-        about its own marks, or if there is no other member to tell.
+        If not, the reporter becomes the accuser, and stop_if_accused() raises. But a reporter with this node's name may
+        belong to a clone's process. So it is believed only in an incarnation in which it has answered this actor's
+        question about its own marks, or if there is no other member to tell.
         """
         own_marks = (mark for row in recorded if row.store == self.name for mark in row.marks)
-        if not any(map(self.lineage.lacks, own_marks)):
+        if not any(map(self.write_counter.lacks, own_marks)):
             return True
-        if teller.node != self._node:
-            self._accuser = teller.node
-        elif teller.is_in_life(teller_incarnation) or self._is_only_member:
-            self._accuser = f"its {teller.store} store"
+        if reporter.node != self._node:
+            self._accuser = reporter.node
+        elif reporter.is_in_incarnation(reporter_incarnation) or self._is_only_member:
+            self._accuser = f"its {reporter.store} store"
         return False
 
     def stop_if_accused(self) -> None:
-        """Raise StoreBehindError if has_reached() has found that this store is an old copy."""
+        """Raise StoreBehindError if has_reached() has found that this store is stale."""
         if self._accuser:
             raise StoreBehindError(self._node, self.store, self._accuser)
 
-    def stop_if_twin_is_ahead(self, incarnation: int, mark: Mark) -> None:
+    def stop_if_clone_is_ahead(self, incarnation: int, mark: Mark) -> None:
         """Raise StoreBehindError if this mark, from a frame with this store's own id, proves that the store is behind.
 
-        A later mark in one of this store's own lives is such a proof. If the twin is in a life of its own, either
-        process may be the copy. Then the other members decide: they stop the process whose life they have not recorded.
-        A cluster of one member has no others to decide, so there any mark that this store lacks stops the node.
+        A later mark in one of this store's own incarnations is such a proof. If the clone is in an incarnation of its
+        own, either process may be the copy. Then the other members decide: they stop the process whose incarnation they
+        have not recorded. A cluster of one member has no others to decide, so there any mark that this store lacks
+        stops the node.
         """
-        if self.lineage.lacks(mark) and (self.lineage.has_lived(incarnation) or self._is_only_member):
+        if self.write_counter.lacks(mark) and (self.write_counter.has_incarnation(incarnation) or self._is_only_member):
             raise StoreBehindError(self._node, self.store, "its twin")
 
-    def note_twin(self, incarnation: int) -> bool:
-        """Note a frame that another incarnation sent with this store's id. Return whether the sender is a new twin."""
-        # A twin is noted once, and a frame of one of the store's own lives is only late.
-        if incarnation == self._last_twin or self.lineage.has_lived(incarnation):
+    def note_clone(self, incarnation: int) -> bool:
+        """Note a frame that another incarnation sent with this store's id. Return whether the sender is a new clone."""
+        # A clone is noted once, and a frame of one of the store's own incarnations is only late.
+        if incarnation == self._last_clone or self.write_counter.has_incarnation(incarnation):
             return False
-        self._last_twin = incarnation
+        self._last_clone = incarnation
         return True

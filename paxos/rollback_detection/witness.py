@@ -1,12 +1,4 @@
-"""What one actor knows of another actor's store, and the frames of that store that wait for a check.
-
-A *mark* names a point in the history of a store's synced writes. Its *trail* has a stamp for each of the latest writes,
-and its *life* is the run of the store that made them (marks.py). A mark *contains* the marks that the store passed on
-its way there. A *doubt* is a mark that a third node has passed on, and that the store has not yet shown to have
-reached. A *check* asks the store about its marks, because an old copy has not reached them all (lineage.py).
-
-A *frame* is what the store's actor publishes at a time, with its latest mark.
-"""
+"""What one actor knows of another actor's store, and the frames of that store that wait for a check."""
 
 from collections import deque
 from collections.abc import Iterable
@@ -21,7 +13,7 @@ Frame = tuple[str, Envelope]
 """A channel, and the envelope that came on it."""
 
 _HELD_COUNT = 256
-# Besides the highest mark of a life, so many lower ones are kept.
+# Besides the highest mark of an incarnation, so many lower ones are kept.
 _LOWER_COUNT = 3
 _CHECKED_COUNT = 64
 
@@ -39,15 +31,15 @@ class Question(Struct):
 def _ends(marks: Iterable[Mark]) -> tuple[Mark, ...]:
     """Return a few marks that stand for all of these, so that a check stays small.
 
-    A mark is dropped if a later one is known to contain it. Of the rest, each life keeps its highest and its lowest
-    three. The highest alone is not enough: it may come from a machine that was reverted with its memory, and has since
-    made more writes.
+    A mark is dropped if a later one is known to contain it. Of the rest, each incarnation keeps its highest and its
+    lowest three. The highest alone is not enough: it may come from a machine that was reverted with its memory, and has
+    since made more writes.
     """
-    lives: dict[int, list[Mark]] = {}
+    by_incarnation: dict[int, list[Mark]] = {}
     for mark in sorted(set(marks), key=lambda mark: (mark.incarnation, mark.write_count, mark.trail)):
-        lower = [each for each in lives.get(mark.incarnation, ()) if not contains(mark, each)]
-        lives[mark.incarnation] = [*lower[:_LOWER_COUNT], mark]
-    return tuple(mark for life in lives.values() for mark in life)
+        lower = [each for each in by_incarnation.get(mark.incarnation, ()) if not contains(mark, each)]
+        by_incarnation[mark.incarnation] = [*lower[:_LOWER_COUNT], mark]
+    return tuple(mark for history in by_incarnation.values() for mark in history)
 
 
 class Witness:
@@ -70,7 +62,7 @@ class Witness:
         self.question: Question | None = None
         # The latest frames that wait for the next question. Older ones are lost, as on a network.
         self.held: deque[Frame] = deque(maxlen=_HELD_COUNT)
-        # Whether the store has announced that it stops as an old copy.
+        # Whether the store has announced that it stops as a stale store.
         # A later mark or answer clears this, since another copy then runs.
         self.is_behind = False
         # The earliest time at which the store is told again that it repeats frames, in milliseconds.
@@ -117,8 +109,8 @@ class Witness:
         """Return the marks that the store has to contain, without those that a later one is known to contain."""
         return _ends(self.marks) if self.doubts else self.marks
 
-    def is_in_life(self, incarnation: int) -> bool:
-        """Return whether this is the life in which the store has last confirmed a check."""
+    def is_in_incarnation(self, incarnation: int) -> bool:
+        """Return whether this is the incarnation in which the store has last confirmed a check."""
         return self.mark is not None and self.mark.incarnation == incarnation
 
     def follow(self, mark: Mark) -> bool:
@@ -142,18 +134,18 @@ class Witness:
             self.doubts = {key: doubt for key, doubt in self.doubts.items() if not contains(later, doubt)}
         return True
 
-    def doubt(self, teller: str, marks: Iterable[Mark]) -> list[Mark]:
-        """Keep as doubts the marks from the node `teller` that the store is not known to have reached.
+    def doubt(self, reporter: str, marks: Iterable[Mark]) -> list[Mark]:
+        """Keep as doubts the marks from the node `reporter` that the store is not known to have reached.
 
         Return the doubts that are new.
         """
         unproven = [mark for mark in marks if not self._has_reached(mark)]
         new_doubts = [mark for mark in unproven if mark not in self._checked and mark not in self.doubts.values()]
         if new_doubts:
-            # The teller's former and new doubts are thinned out together, so that their number stays small.
-            former_doubts = [self.doubts.pop(key) for key in list(self.doubts) if key[0] == teller]
+            # The reporter's former and new doubts are thinned out together, so that their number stays small.
+            former_doubts = [self.doubts.pop(key) for key in list(self.doubts) if key[0] == reporter]
             for index, mark in enumerate(_ends(former_doubts + new_doubts)):
-                self.doubts[teller, index] = mark
+                self.doubts[reporter, index] = mark
         return new_doubts
 
     def _has_reached(self, mark: Mark) -> bool:
@@ -170,8 +162,8 @@ class Witness:
     def confirm(self, question: Question, mark: Mark, record_count: int) -> list[Frame]:
         """Take the store's answer, in which the store confirms the question's marks and names its present `mark`.
 
-        Return the frames that waited for the answer, without those of another life than the answer's: the process
-        that has answered cannot vouch for another one.
+        Return the frames that waited for the answer, without those of another incarnation than the answer's: the
+        process that has answered cannot vouch for another one.
         """
         self.question = None
         self.record_count = record_count
@@ -186,7 +178,7 @@ class Witness:
         ]
 
     def _begin_trail(self, mark: Mark) -> None:
-        """Go on from a mark that cannot be joined to the known mark, such as the mark of a new life."""
+        """Continue from a mark that cannot be joined to the known mark, such as the mark of a new incarnation."""
         former = self.mark
         self._trail = Trail(mark)
         self.doubts = {key: doubt for key, doubt in self.doubts.items() if not contains(mark, doubt)}

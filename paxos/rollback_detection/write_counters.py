@@ -1,14 +1,10 @@
-"""Make and compare marks. A mark names a point in the history of a store's synced writes.
+"""Count a store's synced writes, and compare marks.
 
-A *life* of a store lasts from one start to the next. Its name is the incarnation, which includes a random nonce. So a
-copy that is started never has the same life as its original. A mark names a life, and counts the synced writes in it.
+Each incarnation counts from zero. Its number includes a random nonce, so a copy that is started never has the same
+incarnation as its original.
 
-A machine that is reverted with its memory stays in the same life, and reaches the same counts with other writes. To
-tell those apart, each write gets a *stamp* from the clock, and a mark also has a *trail*: the stamps of the latest
-writes.
-
-A *check* is another node's question whether this store has reached some marks (lineage.py). An *incarnation* is the
-number of one opening of the store.
+A machine that is reverted with its memory stays in the same incarnation, and reaches the same counts with other writes.
+The trail of a mark tells those apart.
 """
 
 from collections.abc import Mapping
@@ -33,7 +29,7 @@ def shortened(mark: Mark, trail_bytes: int = _SHORT_BYTES) -> Mark:
 
 
 def contains(later: Mark, earlier: Mark) -> bool | None:
-    """Return whether a store passed `earlier` on its way to `later`, in one life; None if the trail is too short."""
+    """Return whether one incarnation passed `earlier` on its way to `later`; None if the trail is too short."""
     if later.incarnation != earlier.incarnation or later.write_count < earlier.write_count:
         return False
     # Without the stamps of the writes since `earlier`, the later trail has to end as the earlier trail does.
@@ -59,7 +55,7 @@ def extended(known: Mark, found: Mark) -> Mark | None:
 
 
 class Trail:
-    """The stamps of the latest writes of one life. Each vote adds a stamp, so add() must not copy the others."""
+    """The stamps of the latest writes of one incarnation. Each vote adds a stamp, so add() must not copy the others."""
 
     __slots__ = ("_stamps", "last")
 
@@ -81,34 +77,34 @@ class Trail:
 
 
 class WriteCounter:
-    """The lives of the actor's own store, and how far the synced writes of each got."""
+    """The incarnations of the actor's own store, and how far the synced writes of each got."""
 
     def __init__(self, facts: StoreFacts, stored: Mapping[str, tuple[Mark, ...]], incarnation: int) -> None:
         self._facts = facts
-        # The own mark on disk, which the former life wrote last; empty if there is none.
+        # The own mark on disk, which the former incarnation wrote last; empty if there is none.
         self._stored = stored.get(OWN, ())
-        # The writes of each life, by its incarnation.
-        self._lives = {mark.incarnation: Trail(mark) for mark in (*facts.former_lives, *self._stored)}
+        # The writes of each incarnation.
+        self._trails = {mark.incarnation: Trail(mark) for mark in (*facts.former_incarnations, *self._stored)}
         self._incarnation = incarnation
-        # What frames announce: the mark of the last synced write, or None before the first one of this life.
+        # What frames announce: the mark of the last synced write, or None before the first one of this incarnation.
         self.mark: Mark | None = None
 
     def begin(self) -> tuple[PeerStore, ...]:
-        """Begin this life. Return the record of the former one, which has to be in the same write as the first mark."""
-        self._lives.setdefault(self._incarnation, Trail(Mark(self._incarnation, 0, b"")))
+        """Begin this incarnation. Return the former one's record, which must be in one write with the first mark."""
+        self._trails.setdefault(self._incarnation, Trail(Mark(self._incarnation, 0, b"")))
         former = (mark for mark in self._stored if mark.incarnation != self._incarnation)
-        return tuple(map(self._facts.note_former_life, former))
+        return tuple(map(self._facts.note_former_incarnation, former))
 
     def next_record(self, milliseconds: int) -> Marked:
         """Return the record of the next mark, stamped with this time, for a write that is about to be synced."""
-        last = self._lives[self._incarnation].last
+        last = self._trails[self._incarnation].last
         trail = last.trail + (milliseconds % _STAMP_END).to_bytes(STAMP_BYTES)
         return Marked(OWN, (Mark(last.incarnation, last.write_count + 1, trail[-_SHORT_BYTES:]),))
 
     def note_synced(self, record: Marked) -> None:
         """Announce this record's mark from now on, because it is on disk."""
         (self.mark,) = record.marks
-        self._lives[self._incarnation].add(self.mark)
+        self._trails[self._incarnation].add(self.mark)
 
     @property
     def answer(self) -> Mark:
@@ -116,13 +112,13 @@ class WriteCounter:
 
         Its longer trail also covers the older marks that nodes may still pass on.
         """
-        return shortened(self._lives[self._incarnation].long_mark, _ANSWER_BYTES)
+        return shortened(self._trails[self._incarnation].long_mark, _ANSWER_BYTES)
 
-    def has_lived(self, incarnation: int) -> bool:
-        """Return whether this is the present life or a former one."""
-        return incarnation in self._lives
+    def has_incarnation(self, incarnation: int) -> bool:
+        """Return whether this is the present incarnation or a former one."""
+        return incarnation in self._trails
 
     def lacks(self, mark: Mark) -> bool:
         """Return whether this store never got to that mark. Where the stamps are forgotten, the count decides."""
-        life = self._lives.get(mark.incarnation)
-        return life is None or contains(life.long_mark, mark) is False
+        history = self._trails.get(mark.incarnation)
+        return history is None or contains(history.long_mark, mark) is False

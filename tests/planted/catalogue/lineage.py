@@ -14,15 +14,15 @@ MISTAKES = (
     Mistake(
         "a store knows no nonces, only counts",
         "WriteCounter.lacks",
-        "life is None or",
-        "life is not None and",
+        "history is None or",
+        "history is not None and",
         _COUNTS,
         _UNIT + "test_a_copy_that_lacks_a_start_stops_before_any_member_records_it",
     ),
     Mistake(
         "a store compares its lives, but not their writes",
         "WriteCounter.lacks",
-        "contains(life.long_mark, mark) is False",
+        "contains(history.long_mark, mark) is False",
         "False",
         _COUNTS,
         _UNIT + "test_a_snapshot_of_a_running_store_is_behind_however_often_it_restarts",
@@ -38,7 +38,7 @@ MISTAKES = (
     Mistake(
         "a store forgets its former lives",
         "WriteCounter.__init__",
-        "(*facts.former_lives, *self._stored)",
+        "(*facts.former_incarnations, *self._stored)",
         "self._stored",
         _HEALTHY,
         _UNIT + "test_a_restart_needs_no_third_member_however_many_starts_were_missed",
@@ -119,7 +119,7 @@ MISTAKES = (
         "members do not take what others pass on",
         "OtherStores.take_marks",
         "row.store != self._own_name",
-        "not teller",
+        "not reporter",
         _QUORUM,
         _UNIT + "test_members_pass_on_what_they_have_recorded",
     ),
@@ -190,7 +190,7 @@ MISTAKES = (
     Mistake(
         "a start looks for no twin",
         "RollbackDetector.turn",
-        "not self._may_have_twin",
+        "not self._may_have_clone",
         "True",
         _ALONE,
         _UNIT + "test_a_clone_stops_alone_and_is_behind_for_good",
@@ -198,7 +198,7 @@ MISTAKES = (
     Mistake(
         "an original does not outrun its clone",
         "RollbackDetector._receive_own",
-        "self._own_store.note_twin(sender)",
+        "self._own_store.note_clone(sender)",
         "False",
         _ALONE,
         _UNIT + "test_a_clone_stops_alone_and_is_behind_for_good",
@@ -214,7 +214,7 @@ MISTAKES = (
     Mistake(
         "an original believes its clone's other store",
         "OwnStore.has_reached",
-        "teller.is_in_life(teller_incarnation)",
+        "reporter.is_in_incarnation(reporter_incarnation)",
         "True",
         _ALONE,
         _UNIT + "test_a_clone_that_has_missed_its_twin_does_not_make_it_look_old",

@@ -114,7 +114,7 @@ MISTAKES = (
     ),
     Mistake(
         "a newcomer is admitted whose replica lacks the state",
-        "StateTransfer._go_on",
+        "StateTransfer._advance",
         "self._has_replica and self._saved_slot < self._truncated_slot",
         "False",
         _KNOWN,
