@@ -54,7 +54,7 @@ equipped: $(VENV)/.ready-dev ## With Redis, Java, strace and root: what a bare m
 # A program that uses Celery has the redis-py that Celery wants.
 oldest: $(VENV)-oldest/.ready ## Test the transports with the oldest redis-py that is promised, and the port without uvloop
 	@$(VENV)-oldest/bin/python -m pytest --quiet $(BY_FILE) tests/transport \
-		$(addprefix tests/port/test_,messages.py protocol.py rights.py running.py)
+		$(addprefix tests/gateway/test_,messages.py protocol.py rights.py running.py)
 
 site: $(VENV)/.ready-dev ## Build the documentation with its API reference in build/site
 	@$(BIN)/sphinx-build --quiet --fail-on-warning --conf-dir docs . build/site

@@ -30,7 +30,7 @@ from benchmarks.rounds import opened
 from benchmarks.systems.processes import cpu_seconds_of
 from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
 from redpaxos.cli.child_process import die_with
-from tests.port.ports import ProcessPort
+from tests.gateway.gateways import ProcessGateway
 
 NATIVE = "`cluster.lock()`"
 THROUGH_PORT = "redis-py's lock through the port"
@@ -93,15 +93,15 @@ def run_port(plan: Plan, note: Callable[[str], None], data_directory: Path | Non
         conditions = gather(directory)
         system = RedpaxosCluster(directory / "nodes", client_count=0)
         stack.enter_context(opened([system]))
-        port = stack.enter_context(ProcessPort(system.url, CLUSTER))
+        port = stack.enter_context(ProcessGateway(system.url, CLUSTER))
         cluster = stack.enter_context(redpaxos.connect(system.url, cluster=CLUSTER))
         server = stack.enter_context(redis.Redis("127.0.0.1", port.number))
 
         common = {"caller": [os.getpid()], **system.processes()}
-        of_port = {"port": [port.process.pid], "calculator": [port.calculator_pid()]}
+        of_gateway = {"port": [port.process.pid], "calculator": [port.calculator_pid()]}
         cases = {
             NATIVE: (cluster.lock("free"), common),
-            THROUGH_PORT: (server.lock("free", timeout=10), common | of_port),
+            THROUGH_PORT: (server.lock("free", timeout=10), common | of_gateway),
         }
         rounds = _take_turns(plan, cases, note)
         note("waiters poll one lock")
@@ -194,7 +194,7 @@ def _poll_together(number: int, pause_seconds: float, seconds: float) -> float:
 # ---- idle connections ------------------------------------------------------------------------------------------------
 
 
-def _weigh_connections(port: ProcessPort) -> dict[int, int]:
+def _weigh_connections(port: ProcessGateway) -> dict[int, int]:
     """Return the memory of port and calculator, without and with connections that have each run one command."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))

@@ -35,8 +35,8 @@ PLANTED_IMPORTS = (
     ("rpc.planted", "redpaxos", "top"),
     ("cli.planted", "redpaxos", "top"),
     ("", "redpaxos.cli", "program"),
-    ("client.planted", "redpaxos.port", "layers"),
-    ("asyncio.planted", "redpaxos.port", "port"),
+    ("client.planted", "redpaxos.gateway", "layers"),
+    ("asyncio.planted", "redpaxos.gateway", "port"),
     ("channels.planted", "redpaxos.actors", "layers"),
     *(
         (f"{part}.actor_user", "redpaxos.actors", "clients")

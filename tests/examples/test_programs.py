@@ -19,8 +19,8 @@ import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.testing import LocalCluster
 from redpaxos.testing.contract import TransportContract
+from tests.gateway.gateways import ThreadGateway
 from tests.needs import NODE_PATH
-from tests.port.ports import ThreadPort
 from tests.readme.pages import blocks
 from tests.transport.inbox import wait_until
 
@@ -115,7 +115,7 @@ def test_javascript_repeats_until_the_nodes_answer_and_appends_once(redis_server
 @pytest.mark.needs("redis-semaphore")
 def test_javascript_takes_a_lock_at_the_port_and_its_late_write_is_refused(redis_server):
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    with LocalCluster(transport="memory") as nodes, ThreadPort(nodes.connect) as port:
+    with LocalCluster(transport="memory") as nodes, ThreadGateway(nodes.connect) as port:
         command = ("node", "fenced_write.js", f"redis://127.0.0.1:{port.number}", redis_server.url)
         start = partial(subprocess.Popen, command, cwd=EXAMPLES, env=ENVIRONMENT, text=True, **pipes)
         with start() as former:
@@ -138,7 +138,7 @@ def test_javascript_takes_a_lock_at_the_port_and_its_late_write_is_refused(redis
 @pytest.mark.needs("redis-semaphore")
 def test_the_javascript_of_the_ports_page_prints_a_token():
     (block,) = [block for block in blocks("docs/port.md") if block.language == "js"]
-    with LocalCluster(transport="memory") as nodes, ThreadPort(nodes.connect) as port:
+    with LocalCluster(transport="memory") as nodes, ThreadGateway(nodes.connect) as port:
         body = block.text.replace(":6380", f":{port.number}")
         done = run("node", "--eval", f"(async () => {{ {body} port.disconnect(); }})()")
     assert done.returncode == 0, done.stderr

@@ -10,8 +10,8 @@ import pytest
 import redis
 
 from redpaxos.testing import LocalCluster
+from tests.gateway.gateways import ThreadGateway
 from tests.needs import NODE_PATH
-from tests.port.ports import ThreadPort
 from tests.readme.pages import read
 from tests.recipe_safety.schedules import every_schedule
 from tests.recipe_safety.sources import block_with, execute
@@ -22,9 +22,9 @@ PAUSE = "const pause = () => { fs.writeSync(1, 'paused\\n'); fs.readSync(%d, Buf
 
 
 @pytest.fixture(scope="module")
-def port():
-    with LocalCluster("memory") as nodes, ThreadPort(nodes.connect) as port:
-        yield port
+def gateway():
+    with LocalCluster("memory") as nodes, ThreadGateway(nodes.connect) as gateway:
+        yield gateway
 
 
 def run_node(copy, source, before, *arguments, line=""):
@@ -49,9 +49,9 @@ def run_node(copy, source, before, *arguments, line=""):
 
 
 @pytest.mark.needs("redis-semaphore")
-def test_the_fenced_write_keeps_the_text_of_the_latest_holder(port, redis_server):
-    arguments = (r"await (port\.|storage\.|mutex\.release)", f"redis://127.0.0.1:{port.number}", redis_server.url)
-    locks = port.redis()
+def test_the_fenced_write_keeps_the_text_of_the_latest_holder(gateway, redis_server):
+    arguments = (r"await (gateway\.|storage\.|mutex\.release)", f"redis://127.0.0.1:{gateway.number}", redis_server.url)
+    locks = gateway.redis()
     holders = []
 
     def write(copy):
@@ -71,27 +71,27 @@ def test_the_fenced_write_keeps_the_text_of_the_latest_holder(port, redis_server
     assert endings == {"written", "a later holder has written", "the lock was lost before the work began"}
 
 
-def fence_in_python(copy, port):
-    source = block_with("port.md", 'execute_command("FENCE"').replace(":6380", f":{port.number}")
+def fence_in_python(copy, gateway):
+    source = block_with("port.md", 'execute_command("FENCE"').replace(":6380", f":{gateway.number}")
     source = source.replace("    token =", "    pause(); token =") + "    print(token); pause()"
     with suppress(RuntimeError, redis.exceptions.LockNotOwnedError):
         execute(source, copy)
 
 
-def fence_in_javascript(copy, port):
-    body = block_with("port.md", 'port.call("FENCE"').replace(":6380", f":{port.number}")
+def fence_in_javascript(copy, gateway):
+    body = block_with("port.md", 'gateway.call("FENCE"').replace(":6380", f":{gateway.number}")
     source = f"(async () => {{\n{body}\n}})().finally(() => process.exit())"
-    copy.output = [int(line) for line in run_node(copy, source, r"await (port\.|mutex\.release)")]
+    copy.output = [int(line) for line in run_node(copy, source, r"await (gateway\.|mutex\.release)")]
 
 
 @pytest.mark.parametrize(
     "fence", [fence_in_python, pytest.param(fence_in_javascript, marks=pytest.mark.needs("redis-semaphore"))]
 )
-def test_a_former_holder_gets_a_lower_token_or_none(port, fence):
-    locks = port.redis()
+def test_a_former_holder_gets_a_lower_token_or_none(gateway, fence):
+    locks = gateway.redis()
     seen = set()
     for _, (first, second) in every_schedule(
-        lambda copy: fence(copy, port), expire=lambda _: locks.delete("report", "mutex:report")
+        lambda copy: fence(copy, gateway), expire=lambda _: locks.delete("report", "mutex:report")
     ):
         tokens = first.output + second.output
         assert tokens == sorted(set(tokens))

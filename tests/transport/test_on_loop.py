@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from redpaxos.port.serving.loops import run_on_new_loop
+from redpaxos.gateway.serving.loops import run_on_new_loop
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis.fallbacks import WRITABLE
 from redpaxos.transport.redis.on_loop import polled_by_loop

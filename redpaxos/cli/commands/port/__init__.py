@@ -1,6 +1,6 @@
 """`redpaxos port`: let the Redis lock libraries of any language use the cluster.
 
-run       runs a port
+run       runs a gateway
 password  `port hash` prints the hash of a password
 """
 

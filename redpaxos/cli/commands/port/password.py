@@ -14,7 +14,7 @@ def hash_password() -> None:
 
     It asks for the password on a terminal, and otherwise reads it from standard input, without the last line end.
     """
-    from redpaxos.port.passwords import make_hash
+    from redpaxos.gateway.passwords import make_hash
 
     if sys.stdin.isatty():
         password = click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True).encode()

@@ -19,14 +19,14 @@ from redpaxos.cli.output_thread import write_in_background
 from redpaxos.cli.repeated import CheckedCommand
 
 if TYPE_CHECKING:
-    from redpaxos.port.serving.server import Port
+    from redpaxos.gateway.serving.server import Gateway
 
 _log = logging.getLogger("redpaxos")
 
 _SPARE_FILE_COUNT = 256
 
 
-@click.command(cls=CheckedCommand, short_help="Run a port until SIGTERM or Ctrl-C.")
+@click.command(cls=CheckedCommand, short_help="Run a gateway until SIGTERM or Ctrl-C.")
 @env_option(
     "--listen",
     default="127.0.0.1:6380",
@@ -72,36 +72,36 @@ _SPARE_FILE_COUNT = 256
 def run(
     context: click.Context, /, *, calculator: str, log_format: str, cluster: Cluster, as_json: bool, **options: str
 ) -> None:
-    """Run a port until SIGTERM or Ctrl-C: a client of the cluster that answers as a Redis server does.
+    """Run a gateway until SIGTERM or Ctrl-C: a client of the cluster that answers as a Redis server does.
 
-    A lock library of any language only changes its URL. The port keeps no state, so any number may run. It prints one
+    A lock library of any language only changes its URL. The gateway keeps no state, so any number may run. It prints one
     line when it is up. Before it stops, it answers the commands that have begun.
     """
     from redpaxos.cli.logs import FoldingHandler, JsonLines
-    from redpaxos.port.serving.loops import run_on_new_loop
-    from redpaxos.port.serving.options import PortOptions
-    from redpaxos.port.serving.server import Port
+    from redpaxos.gateway.serving.loops import run_on_new_loop
+    from redpaxos.gateway.serving.options import GatewayOptions
+    from redpaxos.gateway.serving.server import Gateway
 
-    port = Port(PortOptions(calculator=_find_calculator(calculator), **options))
-    write_in_background()  # A reader of the log that stands still must not stop the port.
+    port = Gateway(GatewayOptions(calculator=_find_calculator(calculator), **options))
+    write_in_background()  # A reader of the log that stands still must not stop the gateway.
     handler = FoldingHandler(sys.stderr, JsonLines("port", cluster.name) if log_format == "json" else None)
     context.call_on_close(handler.end_bursts)
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     _allow_files()
     serving = _serve(port, cluster, as_json=as_json or log_format == "json")
     run_on_new_loop(serving, has_tls=bool(options["tls_cert_file"]))
-    _log.info("the port has stopped", extra={"event": "stopped"})
+    _log.info("the gateway has stopped", extra={"event": "stopped"})
 
 
-async def _serve(port: "Port", cluster: Cluster, *, as_json: bool) -> None:
+async def _serve(port: "Gateway", cluster: Cluster, *, as_json: bool) -> None:
     import asyncio
 
     def stop(number: signal.Signals) -> None:
-        _log.info("the port stops, because it got %s", number.name, extra={"event": "stopping"})
+        _log.info("the gateway stops, because it got %s", number.name, extra={"event": "stopping"})
         port.stop()
 
     stop_signals = [signal.SIGTERM, signal.SIGINT, signal.SIGQUIT]
-    # As for a node, SIGHUP means the end only if it is the terminal's. The port reads changed files without a signal.
+    # As for a node, SIGHUP means the end only if it is the terminal's. The gateway reads changed files without a signal.
     if foreground_group() is not None and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
         stop_signals.append(signal.SIGHUP)
     for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
@@ -112,9 +112,9 @@ async def _serve(port: "Port", cluster: Cluster, *, as_json: bool) -> None:
 
 
 def _announce(cluster: str, listen: str, http: str, *, as_json: bool) -> None:
-    """Print that the port is up."""
+    """Print that the gateway is up."""
     if http:
-        _log.info("the port serves http://%s/metrics", http, extra={"event": "serving"})
+        _log.info("the gateway serves http://%s/metrics", http, extra={"event": "serving"})
     if as_json:
         print_json({"cluster": cluster, "event": "up", "listen": listen, "http": http})
     else:
@@ -130,7 +130,7 @@ def _find_calculator(given: str) -> str:
     try:
         found = shutil.which(given) if given else find_server()
     except ServerError as error:
-        raise click.ClickException(f"the port needs a calculator, and there is {error}") from error
+        raise click.ClickException(f"the gateway needs a calculator, and there is {error}") from error
     if found is None:
         raise click.BadParameter(f"there is no program {given}", param_hint="--calculator")
     return os.path.abspath(found)
@@ -140,7 +140,7 @@ def _allow_files() -> None:
     """Let the process open a file for each connection, as far as the system allows."""
     import resource
 
-    from redpaxos.port.limits import CONNECTION_COUNT
+    from redpaxos.gateway.limits import CONNECTION_COUNT
 
     allowed, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = CONNECTION_COUNT + _SPARE_FILE_COUNT

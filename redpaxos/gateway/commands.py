@@ -1,0 +1,129 @@
+"""Which commands the gateway has, where their keys are, and why it refuses the others.
+
+The calculator computes the *computed* commands, and the gateway itself answers its *own*. A command's *arity* is the
+number of its words, with the name. A negative arity is the least number, as in the reply to Redis's COMMAND.
+"""
+
+from collections.abc import Callable
+from typing import TypeAlias
+
+from redpaxos.gateway import limits
+from redpaxos.gateway.refusals import RefusalError, shown
+
+_KeyFinder: TypeAlias = Callable[[list[bytes]], list[bytes]]
+
+
+def _at(first: int, end: int | None = None, step: int = 1) -> _KeyFinder:
+    """The keys are these words."""
+    return lambda words: words[first:end:step]
+
+
+def _counted(place: int, *, has_destination: bool = False) -> _KeyFinder:
+    """The word at this place says how many keys follow it. The calculator refuses a count that is no number."""
+
+    def find(words: list[bytes]) -> list[bytes]:
+        is_number = words[place].isdigit() and len(words[place]) < 10
+        count = int(words[place]) if is_number else 0
+        destination = words[1:2] if has_destination else []
+        return destination + words[place + 1 : place + 1 + count]
+
+    return find
+
+
+def _arities(text: str) -> dict[bytes, int]:
+    """Read a table such as "GET:2 SET:-3"."""
+    entries = (entry.split(":") for entry in text.split())
+    return {name.encode(): int(arity) for name, arity in entries}
+
+
+_SCRIPTS = "EVAL:-3 EVAL_RO:-3 EVALSHA:-3 EVALSHA_RO:-3"
+_COMPUTED: dict[str, _KeyFinder] = {
+    "PING:-1 ECHO:2 TIME:1 PUBLISH:3": _at(0, 0),
+    # Any key.
+    "TYPE:2 TTL:2 PTTL:2 EXPIRETIME:2 PEXPIRETIME:2 PERSIST:2": _at(1, 2),
+    "EXPIRE:-3 PEXPIRE:-3 EXPIREAT:-3 PEXPIREAT:-3": _at(1, 2),
+    "DEL:-2 UNLINK:-2 EXISTS:-2": _at(1),
+    # Strings.
+    "GET:2 GETDEL:2 GETEX:-2 GETRANGE:4 SUBSTR:4 STRLEN:2 GETSET:3 APPEND:3 SETRANGE:4": _at(1, 2),
+    "SET:-3 SETEX:4 PSETEX:4 SETNX:3 INCR:2 INCRBY:3 INCRBYFLOAT:3 DECR:2 DECRBY:3": _at(1, 2),
+    "MGET:-2": _at(1),
+    "MSET:-3 MSETNX:-3": _at(1, None, 2),
+    "LCS:-3": _at(1, 3),
+    # Hashes.
+    "HGET:3 HMGET:-3 HGETALL:2 HKEYS:2 HVALS:2 HLEN:2 HSTRLEN:3 HEXISTS:3 HSCAN:-3": _at(1, 2),
+    "HSET:-4 HMSET:-4 HSETNX:4 HDEL:-3 HINCRBY:4 HINCRBYFLOAT:4": _at(1, 2),
+    # Sets.
+    "SADD:-3 SREM:-3 SCARD:2 SISMEMBER:3 SMISMEMBER:-3 SMEMBERS:2 SSCAN:-3": _at(1, 2),
+    "SDIFF:-2 SINTER:-2 SUNION:-2 SDIFFSTORE:-3 SINTERSTORE:-3 SUNIONSTORE:-3": _at(1),
+    "SMOVE:4": _at(1, 3),
+    "SINTERCARD:-3": _counted(1),
+    # Sorted sets.
+    "ZADD:-4 ZINCRBY:4 ZREM:-3 ZPOPMIN:-2 ZPOPMAX:-2 ZREMRANGEBYLEX:4 ZREMRANGEBYRANK:4 ZREMRANGEBYSCORE:4": _at(1, 2),
+    "ZCARD:2 ZCOUNT:4 ZLEXCOUNT:4 ZSCORE:3 ZMSCORE:-3 ZRANK:-3 ZREVRANK:-3 ZSCAN:-3": _at(1, 2),
+    "ZRANGE:-4 ZRANGEBYLEX:-4 ZRANGEBYSCORE:-4 ZREVRANGE:-4 ZREVRANGEBYLEX:-4 ZREVRANGEBYSCORE:-4": _at(1, 2),
+    "ZRANGESTORE:-5": _at(1, 3),
+    "ZDIFF:-3 ZINTER:-3 ZUNION:-3 ZINTERCARD:-3 ZMPOP:-4": _counted(1),
+    "ZDIFFSTORE:-4 ZINTERSTORE:-4 ZUNIONSTORE:-4": _counted(2, has_destination=True),
+    _SCRIPTS: _counted(2),
+}
+_OWN = (
+    "HELLO:-1 AUTH:-2 SELECT:2 INFO:-1 CLIENT:-2 WAIT:3 QUIT:-1 RESET:1 "
+    "MULTI:1 EXEC:1 DISCARD:1 WATCH:-2 UNWATCH:1 SCRIPT:-2 SCAN:-2 KEYS:2 FLUSHDB:-1 FLUSHALL:-1 "
+    "SUBSCRIBE:-2 PSUBSCRIBE:-2 UNSUBSCRIBE:-1 PUNSUBSCRIBE:-1 FENCE:3 LOCK:-4 RENEW:4 UNLOCK:3"
+)
+_REFUSED = {
+    "it has no lists, because it is no broker": "LINDEX LINSERT LLEN LMOVE LMPOP LPOP LPOS LPUSH LPUSHX LRANGE LREM "
+    "LSET LTRIM RPOP RPOPLPUSH RPUSH RPUSHX SORT SORT_RO",
+    "it has no blocking commands, but for LOCK": "BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN",
+    "it has no streams, because it is no broker": "XACK XADD XAUTOCLAIM XCLAIM XDEL XGROUP XINFO XLEN XPENDING XRANGE "
+    "XREAD XREADGROUP XREVRANGE XSETID XTRIM",
+    "it makes no random choices": "SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER RANDOMKEY",
+    "it has times for keys, and none for fields": "HEXPIRE HEXPIREAT HEXPIRETIME HPEXPIRE HPEXPIREAT HPEXPIRETIME "
+    "HPERSIST HTTL HPTTL HGETEX HSETEX",
+    "it has no functions; use EVAL": "FCALL FCALL_RO FUNCTION",
+    "it is neither a Redis cluster nor a sentinel; connect as to a single server": "CLUSTER ASKING READONLY READWRITE "
+    "SENTINEL ROLE REPLICAOF SLAVEOF FAILOVER SYNC PSYNC REPLCONF SPUBLISH SSUBSCRIBE SUNSUBSCRIBE",
+    "it is set up by the options of redpaxos gateway run": "CONFIG ACL MODULE DEBUG SHUTDOWN SAVE BGSAVE BGREWRITEAOF",
+}
+
+KEY_FINDERS = {name: finder for text, finder in _COMPUTED.items() for name in _arities(text)}
+"""The computed commands, each with the function that returns its keys."""
+ARITIES = _arities(" ".join([*_COMPUTED, _OWN]))
+SCRIPT_COMMANDS = frozenset(_arities(_SCRIPTS))
+IN_SCRIPTS = sorted(KEY_FINDERS.keys() - SCRIPT_COMMANDS)
+"""The commands that a script may call."""
+_REASONS = {name.encode(): reason for reason, names in _REFUSED.items() for name in names.split()}
+
+
+def checked_command(words: list[bytes]) -> bytes:
+    """Return a request's command in capitals. Raises RefusalError if the gateway lacks it, or its arity is wrong."""
+    command = words[0].upper()
+    arity = ARITIES.get(command)
+    if arity is None:
+        if command in _REASONS:
+            raise RefusalError(f"the gateway refuses {command.decode()}: {_REASONS[command]}")
+        # Libraries know these first words, and then do without the command.
+        scope = "the gateway has the commands for strings, hashes, sets and sorted sets"
+        raise RefusalError(f"unknown command {shown(words[0])}: {scope}")
+    fits = len(words) == arity if arity > 0 else len(words) >= -arity
+    if not fits:
+        raise wrong_arity(command)
+    return command
+
+
+def wrong_arity(command: bytes) -> RefusalError:
+    """Return the error for a command with too few or too many words."""
+    return RefusalError(f"wrong number of arguments for '{command.decode().lower()}' command")
+
+
+def checked_name(noun: str, name: bytes) -> str:
+    """Return the name of a key, channel or lock as text. Raises RefusalError if the store cannot have it."""
+    if len(name) > limits.NAME_BYTES:
+        raise RefusalError(f"the name of a {noun} has at most {limits.NAME_BYTES} bytes, found {len(name)}")
+    # The calculator's ACL cannot tell a zero byte from a space.
+    if b"\0" in name:
+        raise RefusalError(f"the name of a {noun} has no zero byte, found {shown(name)}")
+    try:
+        return name.decode()
+    except UnicodeDecodeError:
+        raise RefusalError(f"the name of a {noun} must be UTF-8, found {shown(name)}") from None

@@ -1,0 +1,93 @@
+"""What the gateway last knew of each key. A wrong guess is safe, and only costs a round trip."""
+
+import math
+import time
+from collections import OrderedDict
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from redpaxos.gateway import limits
+from redpaxos.gateway.refusals import RefusalError
+from redpaxos.kv import TimeLeft
+
+_OVERHEAD_BYTES = 400
+"""The memory that a guess takes besides its key and value."""
+# A guess of a key's end may be so much too late, or too early, and still count as right.
+_LATE_SECONDS = 0.01
+_EARLY_SECONDS = 0.25
+
+
+class KeyGuess(NamedTuple):
+    """A key as it was at some moment."""
+
+    revision: int  # 0 if the key does not exist.
+    value: bytes = b""
+    ends_at: float = math.inf  # By the monotonic clock, so that the gateway's date does not matter.
+    timed_at: float = 0.0  # When the gateway began to set or read that time.
+
+    @property
+    def has_old_time(self) -> bool:
+        """Whether the end may be far off: the log's clock stands while no node leads, and an answer may be late."""
+        return self.ends_at < math.inf and time.monotonic() - self.timed_at > _EARLY_SECONDS
+
+    def agrees_with(self, truth: "KeyGuess") -> bool:
+        """Return whether a reply that was computed from this guess holds for the key as it was just read."""
+        has_its_time = truth.ends_at - _EARLY_SECONDS <= self.ends_at <= truth.ends_at + _LATE_SECONDS
+        return self.revision == truth.revision and has_its_time
+
+
+ABSENT = KeyGuess(0)
+
+
+def guess_from(found: TimeLeft, *, asked_at: float) -> KeyGuess:
+    """Return a key as the store has just reported it. Raises RefusalError if the store has left it out."""
+    if found.more:
+        raise RefusalError(f"the keys of one command contain at most {limits.READ_BYTES} bytes together")
+    if not found.items or found.ttl is None:
+        return ABSENT
+    # The time counts from the answer and not from the question, so that a script which adds to it never shortens it.
+    ends_at = time.monotonic() + found.ttl
+    return KeyGuess(found.items[0].revision, found.items[0].value, ends_at, timed_at=asked_at)
+
+
+class Guesses:
+    """The keys that were used last. Any other key is guessed to be absent."""
+
+    def __init__(self) -> None:
+        self._by_key: OrderedDict[str, KeyGuess] = OrderedDict()  # The key that was noted last comes last.
+        self._size_bytes = 0
+
+    def of(self, keys: Iterable[str]) -> dict[str, KeyGuess]:
+        """Return a guess for each key. Together they are no larger than what one transaction can read."""
+        guesses = {key: self._by_key.get(key, ABSENT) for key in keys}
+        if sum(len(guess.value) for guess in guesses.values()) > limits.READ_BYTES:
+            return dict.fromkeys(guesses, ABSENT)
+        return guesses
+
+    def learn(self, key: str, truth: KeyGuess) -> KeyGuess:
+        """Remember a key as it was just read, and return it.
+
+        The store starts a time a moment after its write. A guess that agrees keeps its end, so that PTTL does not rise.
+        """
+        known = self._by_key.get(key, ABSENT)
+        if known.agrees_with(truth):
+            truth = truth._replace(ends_at=min(known.ends_at, truth.ends_at))
+        self.note(key, truth)
+        return truth
+
+    def note(self, key: str, guess: KeyGuess) -> None:
+        """Remember a key, and forget the oldest ones if that makes too many."""
+        self._forget(key)
+        if guess.revision:
+            self._by_key[key] = guess
+            self._size_bytes += _size_of(key, guess)
+        while self._size_bytes > limits.GUESS_BYTES:
+            self._forget(next(iter(self._by_key)))
+
+    def _forget(self, key: str) -> None:
+        if key in self._by_key:
+            self._size_bytes -= _size_of(key, self._by_key.pop(key))
+
+
+def _size_of(key: str, guess: KeyGuess) -> int:
+    return len(key) + len(guess.value) + _OVERHEAD_BYTES

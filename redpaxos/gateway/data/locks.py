@@ -1,0 +1,221 @@
+"""LOCK, RENEW and UNLOCK: the fair lock that Python's cluster.lock() takes too.
+
+As with the drop-in lock, a claim's value is its owner, and the holder's claim has a time to live. So it outlasts its
+gateway, and the owner can go on at any other. A waiting claim has a short time, which its gateway renews.
+
+An owner that sends LOCK again takes its claim over, while its former command may still run at another gateway, or be
+executed late. So each command writes or removes a claim only at the revision that it has read, and LOCK never shortens
+a time that another command has given.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.gateway import limits, resp
+from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.store import LoopStore
+from redpaxos.gateway.refusals import RefusalError
+from redpaxos.kv import (
+    Append,
+    CompareAndSet,
+    Condition,
+    Delete,
+    Expiring,
+    Found,
+    Item,
+    Operation,
+    Put,
+    Range,
+    Subject,
+    Transaction,
+    appended_key,
+)
+from redpaxos.rpc.kv_messages import expect
+
+_WAITING_SECONDS = 10.0
+"""The time of a waiting claim, and so how long the waiters of a dead gateway delay those behind them."""
+_RENEWAL_SECONDS = _WAITING_SECONDS / 3
+_PAUSE_SECONDS = 0.05
+
+
+class FairLocks:
+    """Carries out the three commands."""
+
+    def __init__(self, store: LoopStore) -> None:
+        self._store = store
+        self.removals: set[asyncio.Task[None]] = set()  # Of the claims of those who wait no longer.
+
+    async def lock(self, asker: Asker, words: list[bytes]) -> bytes:
+        """LOCK name owner ms [wait-ms]"""
+        if len(words) > 5:
+            raise RefusalError("syntax error: write LOCK name owner ms [wait-ms]")
+        prefix = self._prefix(asker, words)
+        seconds = _seconds_in(words[3], least=1)
+        wait_seconds = _seconds_in(words[4], least=0) if words[4:] else 0.0
+        waiter = _Waiter(self._store, asker, prefix, owner=words[2])
+        try:
+            token = await waiter.acquire(seconds, wait_until=asker.began_at + wait_seconds)
+        finally:
+            if waiter.written is not None:
+                removal = asyncio.create_task(self._remove(waiter.written))
+                self.removals.add(removal)
+                removal.add_done_callback(self.removals.discard)
+                await asyncio.wait([removal], timeout=waiter.asker.deadline - time.monotonic())
+        return resp.nil(asker.protocol) if token is None else resp.integer(token)
+
+    async def renew(self, asker: Asker, words: list[bytes]) -> bytes:
+        """RENEW name owner ms"""
+        seconds = _seconds_in(words[3], least=1)
+        return await self._if_held(asker, words, lambda claim: Expiring(Put(claim.key, claim.value), seconds))
+
+    async def unlock(self, asker: Asker, words: list[bytes]) -> bytes:
+        """UNLOCK name owner"""
+        return await self._if_held(asker, words, lambda claim: Delete(claim.key))
+
+    def _prefix(self, asker: Asker, words: list[bytes]) -> str:
+        """Check a command's name and owner, and return what the lock's claims begin with."""
+        if not 0 < len(words[2]) <= limits.OWNER_BYTES:
+            raise RefusalError(f"the owner of a lock has 1 to {limits.OWNER_BYTES} bytes, found {len(words[2])}")
+        return self._store.claims_prefix(asker.user.lock(words[1]))
+
+    async def _if_held(self, asker: Asker, words: list[bytes], change: Callable[[Item], Operation]) -> bytes:
+        """Change the first claim and reply 1 if it is the owner's, and otherwise reply 0."""
+        first = Range(self._prefix(asker, words), limit=1)
+        while claim := _claim_of(words[2], await self._store.page(asker, first)):
+            branch = await self._store.transact(asker, _unless_changed(claim, change(claim)))
+            if branch.succeeded:
+                return resp.integer(1)
+        return resp.integer(0)
+
+    async def _remove(self, claim: Item) -> None:
+        """Remove a claim, however long the cluster is away. Otherwise it would get the lock, for nobody."""
+        while True:
+            try:
+                await self._store.execute(Asker.of_gateway(), CompareAndSet(claim.key, claim.revision, None))
+                return
+            except RejectedError:
+                return  # Then the claim's time ends it.
+            except (NotDoneError, OutcomeUnknownError):
+                await asyncio.sleep(_PAUSE_SECONDS)
+
+
+class _Waiter:
+    """One LOCK, from its beginning until it has the lock or gives up."""
+
+    def __init__(self, store: LoopStore, asker: Asker, prefix: str, *, owner: bytes) -> None:
+        self.asker = asker  # Gets its whole time again after each wait.
+        self.written: Item | None = None  # The claim as this command has written it last, unless it is granted.
+        self._store = store
+        self._prefix = prefix
+        self._owner = owner
+        self._renew_at = 0.0
+
+    async def acquire(self, seconds: float, wait_until: float) -> int | None:
+        """Return the token once the owner holds the lock for `seconds`, or None if it does not in time."""
+        while True:
+            try:
+                queue = await self._store.page(self.asker, Range(self._prefix))
+                claim = _claim_of(self._owner, queue)
+                await self._drop_duplicate(claim)
+                is_next = not queue.items or queue.items[0] is claim
+                if is_next:
+                    if token := await self._take(claim, seconds):
+                        return token
+                elif time.monotonic() >= wait_until:
+                    return None
+                else:
+                    await self._stand_in_line(queue, claim, wait_until)
+            except NotDoneError:
+                # While it may wait, a caller also waits for the cluster to come back.
+                if time.monotonic() >= wait_until or self.asker.ending.done():
+                    raise
+                await asyncio.sleep(_PAUSE_SECONDS)
+                self.asker = self.asker.anew()
+
+    async def _take(self, claim: Item | None, seconds: float) -> int:
+        """Take a lock that was free, or whose first claim is the owner's. Return the token, or 0 after a race."""
+        if claim is None:
+            is_held = await self._append(seconds)
+        else:
+            is_held = await self._write_again(claim, max(seconds, await self._seconds_given(claim)))
+        if not is_held:
+            return 0
+        assert self.written is not None
+        token = self.written.created
+        self.written = None
+        return token
+
+    async def _seconds_given(self, claim: Item) -> float:
+        """Return what is left of a time that another command has given the claim. The owner may count on it."""
+        if self.written is not None and self.written.revision == claim.revision:
+            return 0.0
+        (found,) = await self._store.read(self.asker, [claim.key])
+        return min(found.ttl or 0.0, limits.TIME_SECONDS)
+
+    async def _stand_in_line(self, queue: Found, claim: Item | None, wait_until: float) -> None:
+        """Take one step as a waiter: make a claim, renew it, or wait for the one before it to go."""
+        if claim is None:
+            if queue.more:
+                raise RefusalError(f"{len(queue.items)} callers wait for this lock already, which is the limit")
+            await self._append(_WAITING_SECONDS)
+            self._renew_at = time.monotonic() + _RENEWAL_SECONDS
+        elif time.monotonic() >= self._renew_at:
+            if await self._write_again(claim, _WAITING_SECONDS):
+                self._renew_at = time.monotonic() + _RENEWAL_SECONDS
+        else:
+            ahead = queue.items[queue.items.index(claim) - 1]
+            await self._await_removal(ahead, queue.revision, min(wait_until, self._renew_at))
+
+    async def _append(self, seconds: float) -> bool:
+        """Make a claim, and return whether it is first."""
+        append = Expiring(Append(self._prefix, self._owner), seconds)
+        branch = await self._store.transact(self.asker, Transaction((), (append, Range(self._prefix, limit=1)), ()))
+        key = appended_key(self._prefix, branch.revision)
+        self.written = Item(key, self._owner, branch.revision, created=branch.revision, version=1)
+        self._renew_at = 0.0
+        return expect(branch.results[1], Found).items[0].key == key
+
+    async def _write_again(self, claim: Item, seconds: float) -> bool:
+        """Give a claim this time, and return True, unless it has been written or removed since it was read."""
+        renewal = Expiring(Put(claim.key, claim.value), seconds)
+        branch = await self._store.transact(self.asker, _unless_changed(claim, renewal))
+        if branch.succeeded:
+            self.written = Item(claim.key, claim.value, branch.revision, claim.created, claim.version + 1)
+        return branch.succeeded
+
+    async def _drop_duplicate(self, claim: Item | None) -> None:
+        """Remove this command's claim if the owner has an earlier one, because it has sent LOCK twice at once."""
+        if claim is not None and self.written is not None and claim.key != self.written.key:
+            await self._store.execute(self.asker, CompareAndSet(self.written.key, self.written.revision, None))
+            self.written = None
+            self._renew_at = 0.0
+
+    async def _await_removal(self, ahead: Item, revision: int, until: float) -> None:
+        watching = asyncio.create_task(self._store.await_removal(ahead.key, revision, until - time.monotonic()))
+        await asyncio.wait([watching, self.asker.ending], return_when=asyncio.FIRST_COMPLETED)
+        self.asker = self.asker.anew()
+        if watching.done():
+            watching.result()  # Raises what the watch has raised.
+        watching.cancel()
+        if self.asker.ending.done():
+            raise NotDoneError("the gateway closes this connection, so the lock is awaited no longer")
+
+
+def _unless_changed(claim: Item, operation: Operation) -> Transaction:
+    return Transaction((Condition(claim.key, Subject.REVISION, "=", claim.revision),), (operation,), ())
+
+
+def _claim_of(owner: bytes, queue: Found) -> Item | None:
+    """Return the owner's first claim. One that belongs to a session is a Python client's, whatever its value."""
+    return next((claim for claim in queue.items if claim.value == owner and not claim.session), None)
+
+
+def _seconds_in(word: bytes, *, least: int) -> float:
+    milliseconds = resp.integer_in(word)
+    if not least <= milliseconds <= limits.TIME_SECONDS * 1000:
+        raise RefusalError(
+            f"a lock's milliseconds must be at least {least} and at most 100 years, found {milliseconds}"
+        )
+    return milliseconds / 1000

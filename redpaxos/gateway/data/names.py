@@ -1,0 +1,16 @@
+"""The names of the gateway's keys in the store. Users keep these keys, so the names never change.
+
+redis/DB/NAME          a client's key, with the number of its database (contents.py says what the value is)
+redis/script/SHA1      the text of a script that was loaded, for a day
+redis/cursor/REVISION  the name after which a SCAN goes on, for an hour
+redis/message/CHANNEL  a message, which its transaction writes and removes again
+"""
+
+SCRIPTS = "redis/script/"
+CURSORS = "redis/cursor/"
+MESSAGES = "redis/message/"
+
+
+def database_prefix(database: int) -> str:
+    """Return what the keys of a database begin with."""
+    return f"redis/{database}/"

@@ -1,0 +1,146 @@
+"""The cluster's key-value store, for the gateway's event loop.
+
+No caller blocks, so a thousand commands may wait at once. Over Redis the client runs on the same loop, and over any
+other transport on a thread of its own.
+"""
+
+import asyncio
+import threading
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, TypeVar
+
+from redpaxos.client import Client
+from redpaxos.errors import NotDoneError, OutcomeUnknownError
+from redpaxos.gateway.data.asker import Asker
+from redpaxos.kv import Branch, Found, GetTtl, Range, TimeLeft, Transaction
+from redpaxos.locks.claims import ClaimQueue, await_change
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changed, Changes, KeyValueCommand, KeyValueResult
+from redpaxos.paxos.releases import KEEP_RELEASE
+from redpaxos.rpc.futures import FOREVER_SECONDS, Reply
+from redpaxos.rpc.kv_messages import decode_answer, encode_query, expect
+from redpaxos.rpc.loop import Work
+from redpaxos.rpc.sessions import PendingOperation
+
+T = TypeVar("T")
+
+_WRITE_SECONDS = 0.25
+"""No write begins with less time than this, because an outcome that is unknown is worse than one that is not done."""
+
+
+class LoopStore:
+    """The store of one client. Every read is linearizable."""
+
+    def __init__(self, client: Client) -> None:
+        self._kv = client.kv
+        self._session = client.kv.session
+        self._thread = self._session.thread
+        self._engine = self._thread.engine
+        self._loop = asyncio.get_running_loop()
+        self._loop_thread_id = threading.get_ident()
+
+    async def require_release(self, asker: Asker) -> None:
+        """Return once the cluster supports the gateway. Raises RejectedError if it runs as an older release."""
+        if self._kv.release < KEEP_RELEASE:
+            await self._run(self._engine.leaders.require_release, KEEP_RELEASE, "the gateway", asker.seconds_left())
+
+    async def execute(self, asker: Asker, command: KeyValueCommand) -> KeyValueResult:
+        """Have a command executed, and return its result. Raises the error of any other outcome."""
+        await self.require_release(asker)
+        seconds = asker.seconds_left(least=_WRITE_SECONDS)
+        pending = PendingOperation(KEY_VALUE, encode_query(command), decode_answer, timeout=seconds)
+        result: asyncio.Future[KeyValueResult] = self._future_of(pending.reply)
+        self._session.submit(pending)
+        # The command may wait for a leader. If the connection closes meanwhile, it is not sent any more.
+        withdraw = partial(self._withdraw, pending)
+        asker.gone.add_done_callback(withdraw)
+        try:
+            return await result
+        finally:
+            asker.gone.remove_done_callback(withdraw)
+
+    async def transact(self, asker: Asker, transaction: Transaction) -> Branch:
+        """Have a transaction executed, as execute() does."""
+        return expect(await self.execute(asker, transaction), Branch)
+
+    async def read(self, asker: Asker, keys: Sequence[str]) -> list[TimeLeft]:
+        """Return these keys with their times, all as of one moment."""
+        if len(keys) == 1:
+            return [expect(await self._ask(asker, GetTtl(keys[0])), TimeLeft)]
+        try:
+            branch = await self.transact(asker, Transaction((), tuple(map(GetTtl, keys)), ()))
+        except OutcomeUnknownError as error:  # The transaction only reads, so the command has done nothing.
+            raise NotDoneError("the cluster has not answered a read in time") from error
+        return [expect(result, TimeLeft) for result in branch.results]
+
+    async def page(self, asker: Asker, question: Range) -> Found:
+        """Return the first keys of a range."""
+        return expect(await self._ask(asker, question), Found)
+
+    async def may_have_changed(self, asker: Asker, key: str, revision: int) -> bool:
+        """Return whether a key has changed after this revision, or the store's history can no longer tell."""
+        position = Changes(key, revision + 1)
+        while True:
+            page = expect(await self._ask(asker, position), Changed)
+            if page.lost or any(change.key == key for change in page.changes):
+                return True
+            if not page.changes:
+                return False
+            position = Changes(key, page.next_revision, page.next_skip)  # The changes were those of longer keys.
+
+    async def changes(self, position: Changes) -> Changed:
+        """Wait for the next changes, for however long the cluster is down. The page may be empty."""
+        body = await self._run(self._engine.reads.watch, KEY_VALUE, encode_query(position), "", FOREVER_SECONDS)
+        assert body is not None
+        return expect(decode_answer(body), Changed)
+
+    async def await_removal(self, key: str, revision: int, seconds: float) -> None:
+        """Wait until a key is removed after this revision, but at most `seconds`."""
+        await self._run(partial(await_change, only_removal=True), self._engine, key, revision, seconds)
+
+    def claims_prefix(self, lock: str) -> str:
+        """Return what the claims to a lock begin with. Raises RejectedError if no lock can have the name."""
+        return ClaimQueue(self._kv, lock, holder="port").line.prefix
+
+    async def _ask(self, asker: Asker, question: GetTtl | Range | Changes) -> KeyValueResult:
+        await self.require_release(asker)
+        ask = self._engine.reads.ask
+        body = await self._run(ask, KEY_VALUE, encode_query(question), "linearizable", "", asker.seconds_left())
+        return decode_answer(body)
+
+    async def _run(self, work: Callable[..., Work[T]], *arguments: Any) -> T:
+        """Run a coroutine function of the client's engine, in the client's next pass."""
+        task: Reply[T] = Reply()
+        result = self._future_of(task)
+        self._thread.start(task, work, *arguments)
+        try:
+            return await result
+        except asyncio.CancelledError:
+            self._thread.post(self._engine.loop.cancel, task)
+            raise
+
+    def _future_of(self, reply: Reply[T]) -> asyncio.Future[T]:
+        """Return a future that gets the outcome of a reply which has not been handed to the client yet."""
+        future: asyncio.Future[T] = self._loop.create_future()
+        reply.wakers[partial(self._pass_on, reply, future)] = None
+        return future
+
+    def _pass_on(self, reply: Reply[T], future: asyncio.Future[T]) -> None:
+        """Give a future the outcome of a reply, from any thread."""
+        if threading.get_ident() == self._loop_thread_id:
+            _settle(future, reply)
+        else:
+            self._loop.call_soon_threadsafe(_settle, future, reply)
+
+    def _withdraw(self, pending: PendingOperation, _gone: object) -> None:
+        self._thread.post(lambda: self._engine.sessions.use(self._session.ttl).withdraw(pending))
+
+
+def _settle(future: asyncio.Future[T], reply: Reply[T]) -> None:
+    result, error = reply.outcomes[0]
+    if future.done():
+        return  # Its task was cancelled.
+    if error is None:
+        future.set_result(result)
+    else:
+        future.set_exception(error)

@@ -1,0 +1,198 @@
+"""Send computations to the calculator in batches, and replace a calculator that fails.
+
+A computation goes at once if the calculator is idle. Those that come meanwhile form the next batch. A calculator that
+hangs or crashes does not say over what, so each computation of its batch then runs again *alone*. One that fails
+alone is refused.
+"""
+
+import asyncio
+import logging
+import time
+from collections import deque
+from dataclasses import dataclass
+
+from redpaxos.errors import NotDoneError
+from redpaxos.gateway import limits, resp
+from redpaxos.gateway.counts import GatewayCounts
+from redpaxos.gateway.embedded_redis.computation import SECTION_COUNT, Computation, Computed, IrregularError
+from redpaxos.gateway.embedded_redis.process import CalculatorProcess, Section
+from redpaxos.gateway.refusals import RefusalError
+
+_log = logging.getLogger("redpaxos.gateway")
+
+_BATCH_COUNT = 64
+_BATCH_BYTES = 64 * 1024
+_COMPILED_COUNT = 500
+"""Redis 7 keeps every script that it has run, so it is told to forget them after so many, or after so many bytes."""
+_COMPILED_BYTES = 8 * 1024 * 1024
+_RESTART_SECONDS = 1.0
+_LOOK_SECONDS = 0.02
+"""While there is work, one timer looks at its times so often. Timers for each computation would slow a command down."""
+_FORGET_SCRIPTS = resp.word_list([b"SCRIPT", b"FLUSH"])
+
+
+@dataclass(slots=True)
+class _Job:
+    computation: Computation
+    result: asyncio.Future[Computed]
+    deadline: float
+    runs_alone: bool = False
+    outputs: slice | None = None  # Its place among the outputs of its batch.
+
+
+class Calculator:
+    """The calculator of one gateway, through all its replacements."""
+
+    def __init__(self, program: str, counts: GatewayCounts) -> None:
+        self._program = program
+        self._counts = counts
+        self._loop = asyncio.get_running_loop()
+        self._waiting: deque[_Job] = deque()
+        self._batch: list[_Job] = []  # Empty while the calculator is idle.
+        self._sent_at = 0.0  # Of the batch.
+        self._watchdog: asyncio.TimerHandle | None = None  # None if the last look has found no work.
+        self._replacing: asyncio.Task[None] | None = None
+        self._process: CalculatorProcess | None = None  # None while it is being replaced.
+        # What the present process has been told:
+        self._protocol = 2
+        self._compiled: set[bytes] = set()
+        self._compiled_bytes = 0
+
+    @property
+    def is_up(self) -> bool:
+        """Whether a server is running."""
+        return self._process is not None
+
+    async def start(self) -> None:
+        """Start a server. Raises NotDoneError if that fails."""
+        process = CalculatorProcess(self._take_answer, self._replace)
+        await process.start(self._program)
+        self._process = process
+        self._protocol = 2
+        self._compiled = set()
+        self._compiled_bytes = 0
+        self._send_batch()
+
+    def close(self) -> None:
+        """End the server for good."""
+        if self._replacing is not None:
+            self._replacing.cancel()
+        if self._watchdog is not None:
+            self._watchdog.cancel()
+        self._end_process()
+
+    async def compute(self, computation: Computation, deadline: float) -> Computed:
+        """Return a computation's result. Raises RefusalError if it has none, and NotDoneError at the deadline."""
+        job = _Job(computation, self._loop.create_future(), deadline)
+        self._waiting.append(job)
+        self._send_batch()
+        if self._watchdog is None:
+            self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, time.monotonic())
+        return await job.result
+
+    def _look_at_times(self, former_look_at: float) -> None:
+        """Replace a calculator that takes too long, and end the computations whose deadline is before the next look."""
+        now = time.monotonic()
+        # By the former look, since which the loop has read its sockets. So a pause of the gateway stops no script.
+        if self._batch and former_look_at - self._sent_at > limits.SCRIPT_SECONDS:
+            self._replace(f"it has run for more than {limits.SCRIPT_SECONDS} s")
+        jobs = [job for job in (*self._batch, *self._waiting) if not job.result.done()]
+        for job in jobs:
+            if job.deadline < now + _LOOK_SECONDS:
+                _fail(job, NotDoneError("the gateway's calculator has not come to the command in time"))
+        has_work = self._batch or jobs
+        self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, now) if has_work else None
+
+    def _send_batch(self) -> None:
+        """Send the first computations that wait, if the calculator is idle."""
+        if self._batch or self._process is None:
+            return
+        commands: list[bytes] = []
+        size_bytes = 0
+        while self._waiting and len(self._batch) < _BATCH_COUNT and size_bytes < _BATCH_BYTES:
+            job = self._waiting.popleft()
+            if job.result.done():
+                continue  # Its time is over.
+            commands += self._preface_for(job.computation)
+            request = job.computation.request()
+            job.outputs = slice(len(commands), len(commands) + len(request))
+            commands += request
+            size_bytes += sum(map(len, request))
+            self._batch.append(job)
+            if job.runs_alone:  # Such jobs are first in the queue, so this batch has no other.
+                break
+        if self._batch:
+            self._process.ask(commands, SECTION_COUNT * len(self._batch))
+            self._sent_at = time.monotonic()
+
+    def _preface_for(self, computation: Computation) -> list[bytes]:
+        """Return the commands that prepare the server for a computation."""
+        commands = []
+        if computation.protocol != self._protocol:
+            self._protocol = computation.protocol
+            commands.append(resp.word_list([b"HELLO", b"%d" % self._protocol]))
+        if len(self._compiled) > _COMPILED_COUNT or self._compiled_bytes > _COMPILED_BYTES:
+            self._compiled = set()
+            self._compiled_bytes = 0
+            commands.append(_FORGET_SCRIPTS)
+        for script in computation.scripts:
+            if script not in self._compiled:
+                self._compiled.add(script)
+                self._compiled_bytes += len(script)
+        return commands
+
+    def _take_answer(self, outputs: list[bytes], sections: list[Section]) -> None:
+        """Give each computation of the batch its result, and send the next batch."""
+        for number, job in enumerate(self._batch):
+            assert job.outputs is not None
+            loading, running = sections[SECTION_COUNT * number : SECTION_COUNT * (number + 1)]
+            try:
+                result = job.computation.result(outputs[job.outputs], loading, running)
+            except RefusalError as error:
+                _fail(job, error)
+            except IrregularError as error:
+                self._replace(str(error))
+                return
+            else:
+                if result is not None and not job.result.done():
+                    job.result.set_result(result)
+        self._queue_batch_again()
+        self._send_batch()
+
+    def _queue_batch_again(self) -> None:
+        """End the batch. Its computations that have no result are the next to be sent."""
+        self._waiting.extendleft(job for job in reversed(self._batch) if not job.result.done())
+        self._batch = []
+
+    def _replace(self, reason: str) -> None:
+        """Kill a server that has failed, and start another."""
+        _log.warning("the calculator is replaced: %s", reason, extra={"event": "calculator_replaced"})
+        self._counts.calculator_restarts += 1
+        self._end_process()
+        for job in self._batch:
+            # A plain command gets a second chance, because the server may have been killed from outside.
+            is_to_blame = len(self._batch) == 1 and (job.runs_alone or job.computation.scripts)
+            if is_to_blame:
+                _fail(job, RefusalError(f"the command was stopped, and has changed nothing: {reason}"))
+            job.runs_alone = True
+        self._queue_batch_again()
+        self._replacing = self._loop.create_task(self._start_again())
+
+    async def _start_again(self) -> None:
+        while self._process is None:
+            try:
+                await self.start()
+            except NotDoneError as error:
+                _log.error("%s", error, extra={"event": "no_calculator"})
+                await asyncio.sleep(_RESTART_SECONDS)
+
+    def _end_process(self) -> None:
+        if self._process is not None:
+            self._process.close()
+            self._process = None
+
+
+def _fail(job: _Job, error: RefusalError | NotDoneError) -> None:
+    """End a job with this error, unless it has ended."""
+    if not job.result.done():
+        job.result.set_exception(error)

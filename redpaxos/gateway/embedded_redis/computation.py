@@ -1,0 +1,229 @@
+"""One computation: load the keys into the calculator, pass the commands on, read the keys back, and remove them.
+
+The calculator's keyspace events tell which keys the commands have changed, and whether they have set a key's time. The
+time that is read back cannot tell that, because it runs on while the commands do.
+"""
+
+import math
+import re
+import time
+from typing import NamedTuple
+
+from redpaxos.gateway import limits, resp
+from redpaxos.gateway.commands import SCRIPT_COMMANDS
+from redpaxos.gateway.contents import HASH, SET, STRING, ZSET, Contents, from_value, to_value
+from redpaxos.gateway.embedded_redis.framing import single_reply
+from redpaxos.gateway.embedded_redis.process import MARK_CHANNEL, SCRIPT_USER, Section
+from redpaxos.gateway.refusals import RefusalError, shown
+
+SECTION_COUNT = 2
+"""The events of the loading, and then those of the commands."""
+
+# The reply has for each key its type, its milliseconds, the number of its words, and those words.
+_READ_BACK = b"""
+local found = {}
+for _, key in ipairs(KEYS) do
+    local kind, words = redis.call('TYPE', key).ok, {}
+    if kind == 'string' then words = {redis.call('GET', key)}
+    elseif kind == 'hash' then words = redis.call('HGETALL', key)
+    elseif kind == 'set' then words = redis.call('SMEMBERS', key)
+    elseif kind == 'zset' then words = redis.call('ZRANGE', key, 0, -1, 'WITHSCORES') end
+    found[#found + 1] = kind
+    found[#found + 1] = string.format('%.0f', redis.call('PTTL', key))
+    found[#found + 1] = tostring(#words)
+    for _, word in ipairs(words) do found[#found + 1] = word end
+end
+redis.call('PUBLISH', ARGV[1], '')
+if #KEYS > 0 then redis.call('DEL', unpack(KEYS)) end
+return found
+"""
+_MARK = resp.word_list([b"PUBLISH", MARK_CHANNEL, b""])
+_AS_SCRIPT_USER = resp.word_list([b"AUTH", SCRIPT_USER, b"none"])
+_AS_PORT = resp.word_list([b"AUTH", b"default", b"none"])
+_LOADERS = {STRING: b"SET", HASH: b"HSET", SET: b"SADD", ZSET: b"ZADD"}
+_EVENT = b"__keyevent@0__:"
+_TIME_SET = _EVENT + b"expire"
+_EXPIRED = _EVENT + b"expired"
+_LONGEST_GRACE_MILLISECONDS = 1000
+_SCANS = (b"HSCAN", b"SSCAN", b"ZSCAN")
+_WHOLE = [b"COUNT", b"%d" % (100 * limits.ELEMENT_COUNT)]
+"""Makes a scan end in one call. A cursor would mean nothing to the next computation."""
+_BEFORE_WILDCARD = re.compile(rb"(?=[*?\[\]\\])")
+_CONTROL_BLANK = re.compile(rb"[\t-\r]")
+_SPACE = b"[^\x01-\x1f!-\x7f\x80-\xff]"
+"""An ACL's pattern has no blanks. This matches a space, and the zero byte, which no key has."""
+_ACL_ERRORS = (b"-ERR ACL failure in script", b"-ERR The user executing the script")  # The latter is Redis 7.0's.
+
+
+class Instruction(NamedTuple):
+    """A command for the calculator, with its name in capitals."""
+
+    words: list[bytes]
+    keys: list[bytes]
+
+
+class Loaded(NamedTuple):
+    """A key that exists before the commands."""
+
+    value: bytes
+    ends_at: float  # By the monotonic clock; infinity if the key has no time.
+
+
+class KeyWrite(NamedTuple):
+    """What becomes of a key that the commands have changed."""
+
+    name: bytes
+    value: bytes | None  # None removes the key.
+    seconds: float | None  # Its new time, or infinity for none. With None it keeps its time.
+
+
+class Computed(NamedTuple):
+    """The result of a computation."""
+
+    replies: list[bytes]  # One for each instruction.
+    writes: list[KeyWrite]
+    messages: Section
+
+
+class IrregularError(Exception):
+    """The calculator has answered what it never should, so it may have kept something of this computation."""
+
+
+class Computation:
+    """Commands to compute on given keys. A key that is not `loaded` does not exist."""
+
+    def __init__(self, instructions: list[Instruction], loaded: dict[bytes, Loaded], protocol: int) -> None:
+        self.protocol = protocol
+        # What the calculator compiles, to run it or for SCRIPT LOAD.
+        self.scripts = [words[1] for words, _ in instructions if words[0] in SCRIPT_COMMANDS]
+        self.scripts += [words[2] for words, _ in instructions if words[0] == b"SCRIPT"]
+        self._keys = list(dict.fromkeys(key for instruction in instructions for key in instruction.keys))
+        self._ends = {name: key.ends_at for name, key in loaded.items() if key.ends_at < math.inf}
+        self._loads = [_load_command(name, key.value) for name, key in loaded.items()]
+        self._commands = [_MARK]
+        self._places: list[int] = []  # Of the instructions among the commands.
+        for instruction in instructions:
+            self._add(instruction)
+        self._commands.append(resp.word_list([b"EVAL", _READ_BACK, b"%d" % len(self._keys), *self._keys, MARK_CHANNEL]))
+        # Only the store ends keys. So a key whose time is over is loaded with this much, to outlast the computation.
+        self._grace_milliseconds = 1
+        self._milliseconds: dict[bytes, int] = {}  # The times with which the keys were loaded last.
+        self._sent_at = 0.0  # By the date, which the calculator's times follow.
+
+    def request(self) -> list[bytes]:
+        """Return the commands to send now. result() takes the output of each."""
+        now = time.monotonic()
+        self._sent_at = time.time()
+        self._milliseconds = {
+            name: max(self._grace_milliseconds, int((ends_at - now) * 1000)) for name, ends_at in self._ends.items()
+        }
+        times = [resp.word_list([b"PEXPIRE", name, b"%d" % left]) for name, left in self._milliseconds.items()]
+        return self._loads + times + self._commands
+
+    def result(self, outputs: list[bytes], loading: Section, running: Section) -> Computed | None:
+        """Return the result, or None if a key has ended in the calculator, and the request has to be sent again.
+
+        Raises RefusalError if the result must not be committed, and IrregularError.
+        """
+        first = len(outputs) - len(self._commands)
+        places = [first + place for place in self._places]
+        for place, output in enumerate(outputs):
+            if output.startswith(b"-") and place not in places:
+                raise IrregularError(f"the calculator has answered {shown(output)}")
+        if self._has_lost_key(loading, running):
+            return None
+        events = [(channel, key) for channel, key in running if channel.startswith(_EVENT)]
+        messages = [(channel, message) for channel, message in running if not channel.startswith(_EVENT)]
+        writes = self._writes(events, outputs[-1]) if events else []
+        return Computed([_unless_forbidden(single_reply(outputs[place])) for place in places], writes, messages)
+
+    def _add(self, instruction: Instruction) -> None:
+        """Add an instruction's commands. Only a script can use undeclared keys, so it gets an ACL."""
+        words = instruction.words
+        is_script = words[0] in SCRIPT_COMMANDS
+        if is_script:
+            rules = [b"ACL", b"SETUSER", SCRIPT_USER, b"resetkeys", *map(_rule_for, instruction.keys)]
+            self._commands += [resp.word_list(rules), _AS_SCRIPT_USER]
+        self._places.append(len(self._commands))
+        self._commands.append(resp.word_list(_as_whole_scan(words) if words[0] in _SCANS else words))
+        if is_script:
+            self._commands.append(_AS_PORT)
+
+    def _has_lost_key(self, loading: Section, running: Section) -> bool:
+        """Return whether the time with which a key was loaded has run out. If so, give the keys longer next time."""
+        if not self._milliseconds:
+            return False
+        passed_milliseconds = (time.time() - self._sent_at) * 1000 + 1
+        last_events = {key: channel for channel, key in loading}
+        # Valkey has the same event for a command that gives a key a time in the past, so the clock has to agree.
+        has_lost = any(
+            last_events.get(name) != _TIME_SET or ((_EXPIRED, name) in running and left <= passed_milliseconds)
+            for name, left in self._milliseconds.items()
+        )
+        if has_lost:
+            self._grace_milliseconds = min(2 * math.ceil(abs(passed_milliseconds)), _LONGEST_GRACE_MILLISECONDS)
+        return has_lost
+
+    def _writes(self, events: Section, read_back: bytes) -> list[KeyWrite]:
+        """Return what becomes of the keys that have events."""
+        changed = {key for _, key in events}
+        if not changed.issubset(self._keys):
+            raise IrregularError("a script has changed a key that it has not declared")
+        timed = {key for channel, key in events if channel == _TIME_SET}
+        words = resp.words_in(read_back)
+        writes = []
+        end = 0
+        for name in self._keys:
+            kind, milliseconds, count = words[end : end + 3]
+            start = end + 3
+            end = start + int(count)
+            if name in changed:
+                value = to_value(Contents(kind, words[start:end])) if kind in _LOADERS else None
+                writes.append(KeyWrite(name, value, _seconds(int(milliseconds), is_set=name in timed)))
+        return writes
+
+
+def _load_command(name: bytes, value: bytes) -> bytes:
+    kind, words = from_value(value)
+    # ZADD takes a score before its member.
+    return resp.word_list([_LOADERS[kind], name, *(reversed(words) if kind == ZSET else words)])
+
+
+def _rule_for(key: bytes) -> bytes:
+    """Return the rule of an ACL that allows this key, and no other."""
+    if _CONTROL_BLANK.search(key):
+        raise RefusalError(f"a script's key has no tab and no line end, found {shown(key)}")
+    return b"~" + b"\\".join(_BEFORE_WILDCARD.split(key)).replace(b" ", _SPACE)
+
+
+def _as_whole_scan(words: list[bytes]) -> list[bytes]:
+    """Return a scan that ends in one call. A last option that lacks its argument would take our word for it."""
+    # The options follow the command, its key and its cursor.
+    options = iter(words[3:])
+    for option in options:
+        takes_argument = option.upper() in (b"MATCH", b"COUNT")
+        if takes_argument and next(options, None) is None:
+            return words
+    return words + _WHOLE
+
+
+def _seconds(milliseconds: int, *, is_set: bool) -> float | None:
+    """Return the time of a KeyWrite, from what PTTL says after the commands."""
+    if milliseconds < 0:
+        return math.inf
+    if not is_set:
+        return None
+    if milliseconds > limits.TIME_SECONDS * 1000:
+        raise RefusalError("a key's time is at most 100 years, so nothing was changed")
+    return max(1, milliseconds) / 1000
+
+
+def _unless_forbidden(reply: bytes) -> bytes:
+    """Return a reply. Raises RefusalError if the calculator's ACL has stopped a script.
+
+    Redis would have run that script to its end. Its first half alone might leave a lock without its time.
+    """
+    if reply.startswith(_ACL_ERRORS):
+        rule = "at the gateway, a script uses only its declared keys, and the commands for data"
+        raise RefusalError(f"{rule}, so nothing was changed: {reply.removeprefix(b'-ERR ').decode(errors='replace')}")
+    return reply

@@ -1,0 +1,232 @@
+"""Start the calculator's server, talk to it, and end it.
+
+One connection carries commands. A second one hears all that is published: the messages of commands, the server's
+keyspace events, and the *marks* by which computations divide these into *sections*.
+"""
+
+import asyncio
+import os
+import secrets
+import signal
+import socket
+import subprocess
+import tempfile
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeAlias
+
+from redpaxos.errors import NotDoneError
+from redpaxos.gateway import limits, resp
+from redpaxos.gateway.commands import IN_SCRIPTS, SCRIPT_COMMANDS
+from redpaxos.gateway.embedded_redis.framing import Exchange
+from redpaxos.transport.redis.fallbacks import make_parser
+
+Section: TypeAlias = list[tuple[bytes, bytes]]
+"""What was published between two marks, as pairs of a channel and a message."""
+
+MARK_CHANNEL = secrets.token_hex(8).encode()
+"""No script knows it, so none can forge a mark."""
+SCRIPT_USER = b"script"
+
+# The shell ends the server when its standard input closes, which the kernel does however the gateway ends. Unlike a
+# signal on the parent's death, this works on every system. The program may be a wrapper that has started the server, so
+# the last line kills all that is left of the shell's own process group.
+_GUARD = f"""
+ulimit -c 0
+ulimit -d {limits.CALCULATOR_BYTES // 1024} 2>/dev/null
+"$@" &
+read -r _
+kill -9 $!
+wait
+kill -9 0
+"""
+_SETTINGS = {
+    "port": "0",
+    "dir": "/",
+    "save": "",
+    "appendonly": "no",
+    "logfile": os.devnull,
+    "databases": "1",
+    "notify-keyspace-events": "EA",
+    "proto-max-bulk-len": str(limits.READ_BYTES),  # Also limits what APPEND and SETRANGE make.
+    "slowlog-log-slower-than": "-1",
+    "crash-log-enabled": "no",
+    "crash-memcheck-enabled": "no",
+}
+_START_SECONDS = 10.0
+_POLL_SECONDS = 0.005
+_CHUNK_BYTES = 64 * 1024
+# The path of a Unix socket has at most 103 bytes on macOS. "/redpaxos-port-12345678/socket" takes 30.
+_LONGEST_DIRECTORY_BYTES = 103 - 30
+
+
+class CalculatorProcess:
+    """One run of the server. It answers one request at a time, by calling one of its owner's two functions."""
+
+    def __init__(
+        self, on_answer: Callable[[list[bytes], list[Section]], None], on_failure: Callable[[str], None]
+    ) -> None:
+        self._on_answer = on_answer
+        self._on_failure = on_failure
+        self._loop = asyncio.get_running_loop()
+        self._guard: subprocess.Popen[bytes] | None = None
+        self._commands = socket.socket(socket.AF_UNIX)
+        self._events = socket.socket(socket.AF_UNIX)
+        self._event_parser = make_parser()
+        # Of the request that is under way:
+        self._unsent = b""
+        self._exchange: Exchange | None = None
+        self._sections: list[Section] = [[]]  # The last one has not ended.
+        self._section_count = 0
+        self._received_bytes = 0
+
+    async def start(self, program: str) -> None:
+        """Start the server, and set it up. Raises NotDoneError, which says why, if that fails."""
+        try:
+            async with asyncio.timeout(_START_SECONDS):
+                await self._start(program)
+        except (OSError, resp.ProtocolError) as error:
+            self.close()
+            reason = "it does not answer" if isinstance(error, TimeoutError) else str(error)
+            advice = "the gateway needs Redis or Valkey 7 or newer"
+            raise NotDoneError(f"the calculator {program} did not start: {reason}; {advice}") from error
+        except BaseException:
+            self.close()
+            raise
+        self._loop.add_reader(self._commands, self._attend, self._read_outputs)
+        self._loop.add_reader(self._events, self._attend, self._read_events)
+
+    def ask(self, commands: list[bytes], section_count: int) -> None:
+        """Send commands, whose answer has the output of each, and so many sections."""
+        self._exchange = Exchange(commands)
+        self._section_count = section_count
+        self._received_bytes = 0
+        self._unsent = self._exchange.request
+        self._send()
+        if self._unsent:
+            self._loop.add_writer(self._commands, self._send_rest)
+
+    def close(self) -> None:
+        """Kill the server; idempotent."""
+        for connection in (self._commands, self._events):
+            if connection.fileno() >= 0:
+                self._loop.remove_reader(connection)
+                self._loop.remove_writer(connection)
+                connection.close()
+        if self._guard is not None:
+            self._guard.communicate()  # Closes the standard input, and waits until the shell has killed the server.
+            with suppress(ProcessLookupError, PermissionError):  # The shell may have been killed before it could.
+                os.killpg(self._guard.pid, signal.SIGKILL)
+            self._guard = None
+
+    # ---- starting ----------------------------------------------------------------------------------------------------
+
+    async def _start(self, program: str) -> None:
+        # Only this user can enter the directory. It is removed once the gateway is connected, so no one else ever is.
+        is_long = len(os.fsencode(tempfile.gettempdir())) > _LONGEST_DIRECTORY_BYTES
+        with tempfile.TemporaryDirectory(prefix="redpaxos-port-", dir="/tmp" if is_long else None) as directory:
+            path = os.path.join(directory, "socket")
+            output = Path(directory, "output")
+            self._spawn(program, path, output)
+            while not _is_listening(path):
+                if complaint := output.read_text(errors="replace").strip():
+                    await asyncio.sleep(10 * _POLL_SECONDS)  # For the rest of the complaint, or for the socket.
+                    if not _is_listening(path):
+                        raise OSError(" ".join((output.read_text(errors="replace") or complaint).split()))
+                await asyncio.sleep(_POLL_SECONDS)
+            for connection in (self._commands, self._events):
+                connection.setblocking(False)
+                await self._loop.sock_connect(connection, path)
+        allowed = [b"+" + command for command in (*IN_SCRIPTS, *SCRIPT_COMMANDS)]
+        await self._set_up(self._commands, [b"ACL", b"SETUSER", SCRIPT_USER, b"on", b"nopass", b"&*", *allowed])
+        await self._set_up(self._events, [b"PSUBSCRIBE", b"*"])
+        await self._set_up(self._events, [b"SUBSCRIBE", b""])  # A star does not match the empty name.
+
+    def _spawn(self, program: str, path: str, output: Path) -> None:
+        settings = _SETTINGS | {"unixsocket": path}
+        options = [word for name, value in settings.items() for word in (f"--{name}", value)]
+        with output.open("wb") as errors:
+            # The empty environment keeps credentials from the server, and the session keeps Ctrl-C from it.
+            self._guard = subprocess.Popen(
+                ["/bin/sh", "-c", _GUARD, "redpaxos-calculator", program, *options],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.DEVNULL,
+                stderr=errors,
+                env={},
+                start_new_session=True,
+            )
+
+    async def _set_up(self, connection: socket.socket, words: list[bytes]) -> None:
+        """Send one command, and wait for its reply. Raises OSError if that is an error."""
+        await self._loop.sock_sendall(connection, resp.word_list(words))
+        splitter = resp.ReplySplitter()
+        replies: list[bytes] = []
+        while not replies:
+            data = await self._loop.sock_recv(connection, _CHUNK_BYTES)
+            if not data:
+                raise OSError("it has ended")
+            replies = splitter.feed(data)
+        if replies[0].startswith(b"-"):
+            raise OSError(replies[0][1:].decode(errors="replace").strip())
+
+    # ---- talking -----------------------------------------------------------------------------------------------------
+
+    def _send(self) -> None:
+        try:
+            self._unsent = self._unsent[self._commands.send(self._unsent) :]
+        except BlockingIOError:
+            return
+        except OSError:
+            self._unsent = b""  # The server has ended, which the reader finds out too.
+
+    def _send_rest(self) -> None:
+        self._send()
+        if not self._unsent:
+            self._loop.remove_writer(self._commands)
+
+    def _attend(self, read: Callable[[], None]) -> None:
+        """Read from a connection, and tell the owner if the answer is complete or the server has failed."""
+        try:
+            read()
+        except BlockingIOError:
+            return
+        except (OSError, ValueError, resp.ProtocolError) as error:
+            self._on_failure(str(error))
+            return
+        has_sections = len(self._sections) > self._section_count
+        if has_sections and self._exchange is not None and self._exchange.is_complete:
+            outputs = self._exchange.outputs
+            *sections, unfinished = self._sections
+            self._exchange = None
+            self._sections = [unfinished]
+            self._on_answer(outputs, sections)
+
+    def _read_outputs(self) -> None:
+        data = self._receive(self._commands)
+        if self._exchange is None:
+            raise resp.ProtocolError("the calculator sent output while it was idle")
+        self._exchange.feed(data)
+
+    def _read_events(self) -> None:
+        data = self._receive(self._events)
+        self._event_parser.feed(data, 0, len(data))
+        for *_, channel, message in iter(self._event_parser.gets, False):
+            if channel == MARK_CHANNEL:
+                self._sections.append([])
+            else:
+                self._sections[-1].append((channel, message))
+
+    def _receive(self, connection: socket.socket) -> bytes:
+        data = connection.recv(_CHUNK_BYTES)
+        if not data:
+            raise OSError(f"the calculator has ended, as it does beyond {limits.CALCULATOR_BYTES} bytes of memory")
+        self._received_bytes += len(data)
+        if self._received_bytes > limits.RESULT_BYTES:
+            raise OSError(f"the result has more than {limits.RESULT_BYTES} bytes")
+        return data
+
+
+def _is_listening(path: str) -> bool:
+    with socket.socket(socket.AF_UNIX) as probe:
+        return probe.connect_ex(path) == 0

@@ -1,0 +1,262 @@
+"""Read and write the Redis protocol, RESP2 and RESP3.
+
+A *request* is a list of *words*, which are bytes. A *reply* stays in its encoded form: the calculator speaks the
+client's version of the protocol, so the gateway only has to find where each reply ends.
+"""
+
+import re
+from collections.abc import Sequence
+
+from redpaxos.gateway import limits
+from redpaxos.gateway.refusals import RefusalError, shown
+
+OK = b"+OK\r\n"
+
+_END = b"\r\n"
+_HEADER_BYTES = 16
+"""The longest line that announces a count or a length, with its end."""
+_SKIPPED_BYTES = 512 * 1024 * 1024
+"""Redis itself takes no longer word, so a client that announces one is broken."""
+_WORD_OVERHEAD_BYTES = 6
+"""The least that the protocol adds to a word."""
+_INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
+# The first byte of a reply says its type.
+_WITH_LENGTH = b"$=!"
+_WITH_ELEMENTS = b"*~>"
+_MAP = ord("%")
+_WITH_ONE_LINE = b"+-:_,#("
+
+
+class ProtocolError(RefusalError):
+    """The bytes do not follow the protocol, so it is unknown where the next request begins."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(f"Protocol error: {text}")
+
+
+class RequestParser:
+    """Splits the bytes of one connection into requests. It looks at each byte once, however the bytes are cut."""
+
+    def __init__(self, *, most_bytes: int, skips: bool) -> None:
+        self.most_bytes = most_bytes  # Of one request.
+        self.skips = skips  # Whether a larger request is skipped, instead of being a ProtocolError.
+        self.buffer = bytearray()  # The owner appends what arrives.
+        # Of the request that is being read:
+        self._words: list[bytes] = []
+        self._missing_count = 0
+        self._size_bytes = 0
+        self._is_too_large = False
+        self._unskipped_bytes = 0  # The rest of a word that is being skipped.
+
+    def next_request(self) -> list[bytes] | None:
+        """Return the next request, or None if it is not complete yet.
+
+        Raises RefusalError after it has skipped a request that is too large. After a ProtocolError it cannot go on.
+        """
+        while not (self._missing_count or self._is_too_large):
+            if not self.buffer:
+                return None
+            if self.buffer.startswith(b"*"):
+                if not self._begin():
+                    return None
+                continue
+            words = self._read_line()
+            if words is None or words:  # An empty line is no request.
+                return words
+        if not self._is_too_large:
+            self._read_words()
+        if self._is_too_large:
+            self._skip_words()
+        if self._missing_count or self._is_too_large:
+            return None
+        return self._words
+
+    def _begin(self) -> bool:
+        """Read how many words the next request has. Return False if that line is not complete yet."""
+        count, end = self._read_header(b"*")
+        if not end:
+            return False
+        del self.buffer[:end]
+        self._words = []
+        self._missing_count = count
+        self._size_bytes = count * _WORD_OVERHEAD_BYTES
+        if count > limits.WORD_COUNT or self._size_bytes > self.most_bytes:
+            self._note_too_large()
+        return True
+
+    def _read_words(self) -> None:
+        """Take the words that are complete, until the request is, or turns out to be too large."""
+        buffer = self.buffer
+        while self._missing_count:
+            length, start = self._read_header(b"$")
+            if self._size_bytes + length > self.most_bytes:
+                self._note_too_large()
+                return
+            end = start + length
+            if not start or len(buffer) < end + len(_END):
+                return
+            if not buffer.startswith(_END, end):
+                raise ProtocolError("a word is longer than announced")
+            self._words.append(bytes(buffer[start:end]))
+            del buffer[: end + len(_END)]
+            self._size_bytes += length
+            self._missing_count -= 1
+
+    def _note_too_large(self) -> None:
+        if not self.skips:
+            raise ProtocolError(f"before its login, a connection's command has at most {self.most_bytes} bytes")
+        self._is_too_large = True
+        self._words = []
+
+    def _skip_words(self) -> None:
+        """Drop what has come of a request that is too large, and raise RefusalError at its end.
+
+        To close the connection instead would make the client send the same request again.
+        """
+        while self._unskipped_bytes or self._missing_count:
+            if not self._unskipped_bytes:
+                length, start = self._read_header(b"$")
+                if not start:
+                    return
+                self._unskipped_bytes = start + length + len(_END)
+                self._missing_count -= 1
+            skipped_bytes = min(self._unskipped_bytes, len(self.buffer))
+            if not skipped_bytes:
+                return
+            del self.buffer[:skipped_bytes]
+            self._unskipped_bytes -= skipped_bytes
+        self._is_too_large = False
+        raise RefusalError(f"a command has at most {self.most_bytes} bytes and {limits.WORD_COUNT} words")
+
+    def _read_header(self, mark: bytes) -> tuple[int, int]:
+        """Return the number behind the mark that begins the buffer, and where its line ends; 0, 0 if it has not."""
+        buffer = self.buffer
+        if buffer and buffer[0] != mark[0]:
+            raise ProtocolError(f"expected {shown(mark)}, got {shown(bytes(buffer[:1]))}")
+        end = buffer.find(_END, 0, _HEADER_BYTES)
+        if end < 0 and len(buffer) < _HEADER_BYTES:
+            return 0, 0
+        digits = buffer[1 : max(end, 0)]
+        number = int(digits) if digits.isdigit() else -1
+        if not 0 <= number <= _SKIPPED_BYTES:
+            raise ProtocolError("invalid bulk length" if mark == b"$" else "invalid multibulk length")
+        return number, end + len(_END)
+
+    def _read_line(self) -> list[bytes] | None:
+        """Return the words of an inline command, as people and health checks type it; None if it is not complete."""
+        end = self.buffer.find(b"\n", 0, limits.INLINE_BYTES)
+        if end < 0:
+            if len(self.buffer) >= limits.INLINE_BYTES:
+                raise ProtocolError("too big inline request")
+            return None
+        line = bytes(self.buffer[:end])
+        del self.buffer[: end + 1]
+        if b'"' in line or b"'" in line:
+            raise ProtocolError("an inline command has no quotes: use redis-cli")
+        # A web page can make a browser send its text to the loopback, and the lines of that text would be commands.
+        if line[:5].upper() in (b"POST ", b"HOST:"):
+            raise ProtocolError("this is no HTTP server")
+        return line.split()
+
+
+class ReplySplitter:
+    """Splits well-formed replies of any depth. The output of clients' commands needs calculator/framing.py instead."""
+
+    def __init__(self) -> None:
+        self._buffer = b""
+        self._position = 0  # The buffer begins with a reply, which has been read up to here.
+        self._missing_count = 1  # The values that this reply still lacks, at any depth.
+
+    def feed(self, data: bytes) -> list[bytes]:
+        """Take more bytes, and return the replies that they complete. Raises ProtocolError if they are none."""
+        buffer = self._buffer + data
+        position = self._position
+        missing_count = self._missing_count
+        replies: list[bytes] = []
+        start = 0
+        while (line_end := buffer.find(_END, position)) >= 0:
+            kind = buffer[position]
+            end = line_end + len(_END)
+            if kind in _WITH_LENGTH:
+                length = int(buffer[position + 1 : line_end])
+                if length >= 0:  # RESP2 writes nil as a length of -1.
+                    end += length + len(_END)
+                if end > len(buffer):
+                    break
+            elif kind in _WITH_ELEMENTS:
+                missing_count += max(0, int(buffer[position + 1 : line_end]))
+            elif kind == _MAP:
+                missing_count += 2 * int(buffer[position + 1 : line_end])
+            elif kind not in _WITH_ONE_LINE:
+                raise ProtocolError(f"a reply begins with {shown(bytes([kind]))}")
+            position = end
+            missing_count -= 1
+            if not missing_count:
+                replies.append(buffer[start:end])
+                start = end
+                missing_count = 1
+        self._buffer = buffer[start:]
+        self._position = position - start
+        self._missing_count = missing_count
+        return replies
+
+
+def words_in(reply: bytes) -> list[bytes]:
+    """Return the words of a whole reply that is a flat list of them."""
+    words = []
+    position = reply.index(_END) + len(_END)
+    while position < len(reply):
+        line_end = reply.index(_END, position)
+        start = line_end + len(_END)
+        end = start + int(reply[position + 1 : line_end])
+        words.append(reply[start:end])
+        position = end + len(_END)
+    return words
+
+
+def integer_in(word: bytes) -> int:
+    """Return the number in a word. Raises RefusalError with the words of Redis if it has none."""
+    if not _INTEGER.fullmatch(word) or not -(2**63) <= int(word) < 2**63:
+        raise RefusalError("value is not an integer or out of range")
+    return int(word)
+
+
+def word_list(words: Sequence[bytes]) -> bytes:
+    """Encode a list of words, which may be a request or a reply."""
+    return b"*%d\r\n%b" % (len(words), b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words]))
+
+
+def bulk(word: bytes) -> bytes:
+    """Encode a word."""
+    return b"$%d\r\n%b\r\n" % (len(word), word)
+
+
+def integer(number: int) -> bytes:
+    """Encode a number."""
+    return b":%d\r\n" % number
+
+
+def nil(protocol: int) -> bytes:
+    """Encode a missing word or number."""
+    return b"_\r\n" if protocol == 3 else b"$-1\r\n"
+
+
+def nil_array(protocol: int) -> bytes:
+    """Encode a missing list."""
+    return b"_\r\n" if protocol == 3 else b"*-1\r\n"
+
+
+def array(replies: Sequence[bytes]) -> bytes:
+    """Encode a list of replies."""
+    return b"*%d\r\n%b" % (len(replies), b"".join(replies))
+
+
+def push(protocol: int, replies: Sequence[bytes]) -> bytes:
+    """Encode a message, or the confirmation of a subscription."""
+    return b">" + array(replies)[1:] if protocol == 3 else array(replies)
+
+
+def mapping(protocol: int, fields: dict[bytes, bytes]) -> bytes:
+    """Encode replies by their names."""
+    pairs = b"".join(bulk(name) + reply for name, reply in fields.items())
+    return b"%%%d\r\n%b" % (len(fields), pairs) if protocol == 3 else b"*%d\r\n%b" % (2 * len(fields), pairs)

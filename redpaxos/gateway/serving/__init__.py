@@ -1,0 +1,14 @@
+"""Listen, and take each connection's commands in order.
+
+server         starts the gateway's parts, accepts connections, and ends in order
+loops          chooses the event loop
+options        how a gateway is set up
+files          reads the users and the certificate, and again when they change
+monitoring     the probes and the metrics, over HTTP
+connection     the bytes of one connection, and its limits
+dialogue       answers one connection's commands
+greetings      the commands about the connection itself: HELLO, AUTH, SELECT, CLIENT, INFO
+transactions   the computed commands, alone or between MULTI and EXEC; SCRIPT
+subscriptions  SUBSCRIBE, PSUBSCRIBE and their ends
+shared         the parts that all connections share
+"""

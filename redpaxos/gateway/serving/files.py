@@ -1,0 +1,70 @@
+"""Read the users and the certificate, and read them again when their files change."""
+
+import asyncio
+import logging
+import ssl
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.text import read_file
+
+T = TypeVar("T")
+
+_log = logging.getLogger("redpaxos.gateway")
+
+LOOK_SECONDS = 1.0
+
+
+class ChangingFiles(Generic[T]):
+    """What some files say. If they become invalid, what they said last still holds."""
+
+    def __init__(self, paths: list[str], read: Callable[[], T]) -> None:
+        """Raises the ConfigurationError of `read`."""
+        self._paths = paths
+        self._read = read
+        # Contents are compared, because Kubernetes and certbot replace links, and a file's date may stay the same.
+        self._contents = self._present_contents()
+        self.value = read()
+        self.is_valid = True
+
+    async def follow(self, on_change: Callable[[T], object]) -> None:
+        """Look at the files every second, until this is cancelled."""
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            if await asyncio.to_thread(self._read_if_changed):  # A stalled disk must not stall the gateway.
+                on_change(self.value)
+
+    def _read_if_changed(self) -> bool:
+        contents = self._present_contents()
+        if contents == self._contents:
+            return False
+        self._contents = contents
+        try:
+            self.value = self._read()
+        except ConfigurationError as error:
+            _log.error("%s; the gateway goes on with what it has read before", error, extra={"event": "invalid_file"})
+            self.is_valid = False
+        else:
+            _log.info("the gateway has read %s again", " and ".join(self._paths), extra={"event": "file_read"})
+            self.is_valid = True
+        return self.is_valid
+
+    def _present_contents(self) -> list[bytes]:
+        try:
+            return list(map(read_file, self._paths))
+        except OSError:
+            return []  # Reading the value says why.
+
+
+def read_certificate(cert_file: str, key_file: str) -> ssl.SSLContext:
+    """Return the settings of TLS for this certificate. Raises ConfigurationError."""
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    try:
+        # With a password, OpenSSL refuses an encrypted key instead of asking on the terminal.
+        context.load_cert_chain(cert_file, key_file, password=b"")
+    except OSError as error:
+        needed = "both must be PEM, belong together, and need no password"
+        problem = f"cannot use the certificate {cert_file} with the key {key_file}"
+        raise ConfigurationError(f"{problem}: {error.strerror}; {needed}") from error
+    return context

@@ -1,0 +1,201 @@
+"""Start the gateway's parts, accept connections, and end in order."""
+
+import asyncio
+import logging
+import socket
+import ssl
+from asyncio import sslproto
+from collections.abc import Callable, Coroutine
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+from typing import Any
+
+from redpaxos.client import Client, thread_of
+from redpaxos.errors import RedpaxosError
+from redpaxos.gateway import limits
+from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.serving.connection import CHUNK_BYTES, GatewayConnection
+from redpaxos.gateway.serving.files import ChangingFiles, read_certificate
+from redpaxos.gateway.serving.options import GatewayOptions, address_of, listen_on
+from redpaxos.gateway.serving.shared import GatewayParts
+from redpaxos.gateway.users import User, read_users
+from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.transport.redis.on_loop import polled_by_loop
+
+_log = logging.getLogger("redpaxos.gateway")
+
+_PROBE_SECONDS = 0.9
+"""Kubernetes waits a second for a probe."""
+_PAUSE_SECONDS = 0.1
+_END_SECONDS = limits.ANSWER_SECONDS + 0.5
+_TLS_BUFFER_BYTES = 16 * 1024
+_TOO_MANY = b"-ERR max number of clients reached\r\n"
+
+
+class Gateway:
+    """One gateway. It runs once."""
+
+    parts: GatewayParts
+
+    def __init__(self, options: GatewayOptions) -> None:
+        """Read the files. Raises ConfigurationError if one is invalid."""
+        self._options = options
+        self._users: ChangingFiles[dict[bytes, User]] | None = None
+        self._certificate: ChangingFiles[ssl.SSLContext] | None = None
+        if options.users_file:
+            self._users = ChangingFiles([options.users_file], partial(read_users, options.users_file))
+        if options.tls_cert_file or options.tls_key_file:
+            paths = [options.tls_cert_file, options.tls_key_file]
+            if not all(paths):
+                raise ConfigurationError("TLS needs both --tls-cert-file and --tls-key-file")
+            self._certificate = ChangingFiles(paths, partial(read_certificate, *paths))
+            # asyncio would take 256 KiB for each connection, and has no option for that.
+            sslproto.SSLProtocol.max_size = _TLS_BUFFER_BYTES  # type: ignore[misc, unused-ignore]
+        # All connections receive into this one buffer. Each copies its bytes out before the next receives.
+        self._chunk = memoryview(bytearray(CHUNK_BYTES))
+        self._connections: set[GatewayConnection] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._stopping = asyncio.Event()
+
+    @property
+    def connection_count(self) -> int:
+        """How many connections are open."""
+        return len(self._connections)
+
+    @property
+    def has_valid_files(self) -> bool:
+        """Whether the files could be read after their last change."""
+        return all(files.is_valid for files in (self._users, self._certificate) if files is not None)
+
+    async def run(self, connect: Callable[[], Client], on_up: Callable[[str, str], object]) -> None:
+        """Serve until stop(). `on_up` gets the addresses for clients and for HTTP, of which the latter may be empty."""
+        options = self._options
+        async with AsyncExitStack() as held:
+            listener = held.enter_context(listen_on("--listen", options.listen, only_loopback=self._users is None))
+            http = held.enter_context(listen_on("--http", options.http)) if options.http else None
+            client = await asyncio.to_thread(connect)
+            held.push_async_callback(asyncio.to_thread, client.close)
+            held.enter_context(polled_by_loop(thread_of(client).transport))
+            self.parts = GatewayParts(client, options.calculator, self._users.value if self._users else {})
+            held.callback(self.parts.logins.close)
+            held.callback(self.parts.calculator.close)
+            await self.parts.calculator.start()
+            if http is not None:
+                held.callback((await self._serve_http(http)).close)
+            held.push_async_callback(self._cancel_tasks)
+            self._start_chores()
+            accepting = self._start(self._accept(listener))
+            on_up(address_of(listener), "" if http is None else address_of(http))
+            await self._stopping.wait()
+            accepting.cancel()
+            await asyncio.wait([accepting])
+            listener.close()
+            await self._finish_commands()
+
+    def stop(self) -> None:
+        """Let run() return, once the commands that have begun are answered."""
+        self._stopping.set()
+
+    async def why_not_ready(self) -> str:
+        """Say why a command would fail now; empty if it would not."""
+        if self._stopping.is_set():
+            return "it is stopping"
+        if not self.parts.calculator.is_up:
+            return "its calculator is being replaced"
+        try:
+            async with asyncio.timeout(_PROBE_SECONDS):
+                await self.parts.messages.present_revision(Asker.of_gateway())
+        except TimeoutError:
+            return (
+                "the cluster does not answer, or has not turned to the gateway's release: redpaxos status shows which"
+            )
+        except RedpaxosError as error:
+            return str(error)
+        return ""
+
+    # ---- beside the connections --------------------------------------------------------------------------------------
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Start a task that ends with the gateway at the latest."""
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    def _start_chores(self) -> None:
+        self._start(self._greet_cluster())
+        if self._users is not None:
+            self._start(self._users.follow(self._take_users))
+        if self._certificate is not None:
+            self._start(self._certificate.follow(lambda _: None))  # The next connection takes the new one.
+
+    async def _greet_cluster(self) -> None:
+        """Find the leader before the first command needs it, and warn if the gateway cannot work yet."""
+        try:
+            await self.parts.store.require_release(Asker.of_gateway())
+        except RedpaxosError as error:
+            _log.warning("the gateway refuses commands for now: %s", error, extra={"event": "not_ready"})
+
+    def _take_users(self, users: dict[bytes, User]) -> None:
+        self.parts.logins.users = users
+        for connection in self._connections:
+            connection.follow_users()
+
+    async def _serve_http(self, listener: socket.socket) -> asyncio.Server:
+        from redpaxos.gateway.serving.monitoring import GatewayMonitor  # Prometheus's client is slow to import.
+
+        return await asyncio.start_server(GatewayMonitor(self).serve, sock=listener)
+
+    # ---- connections -------------------------------------------------------------------------------------------------
+
+    async def _accept(self, listener: socket.socket) -> None:
+        """Accept connections. asyncio's own server would not count those in a handshake, nor change its certificate."""
+        loop = asyncio.get_running_loop()
+        while True:
+            try:
+                accepted, _ = await loop.sock_accept(listener)
+            except OSError as error:  # Such as too many open files.
+                _log.warning("the gateway cannot accept a connection: %s", error, extra={"event": "cannot_accept"})
+                await asyncio.sleep(_PAUSE_SECONDS)
+                continue
+            if len(self._connections) < limits.CONNECTION_COUNT:
+                connection = GatewayConnection(self.parts, self._chunk)
+                self._connections.add(connection)
+                self._start(self._open(connection, accepted))
+            else:
+                self.parts.counts.cuts["too_many"] += 1
+                with accepted, suppress(OSError):
+                    accepted.send(_TOO_MANY)
+            await asyncio.sleep(0)  # While connections wait, accepting them would never let a command run.
+
+    async def _open(self, connection: GatewayConnection, accepted: socket.socket) -> None:
+        """Begin to serve a connection, after the handshake if the gateway has TLS."""
+        try:
+            accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
+            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, True)
+            await asyncio.get_running_loop().connect_accepted_socket(
+                lambda: connection,
+                accepted,
+                ssl=self._certificate.value if self._certificate else None,
+                ssl_handshake_timeout=limits.LOGIN_SECONDS if self._certificate else None,
+            )
+        except OSError:
+            accepted.close()
+            self._connections.discard(connection)
+        else:
+            connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
+
+    async def _finish_commands(self) -> None:
+        """Answer the commands that have begun, and close all connections. A client that gets no answer would repeat."""
+        for connection in self._connections:
+            connection.end()
+        answering = [connection.answering for connection in self._connections if connection.answering is not None]
+        if unfinished := [*answering, *self.parts.locks.removals]:
+            await asyncio.wait(unfinished, timeout=_END_SECONDS)
+        if self._connections:
+            await asyncio.wait([connection.closed for connection in self._connections], timeout=_PAUSE_SECONDS)
+
+    async def _cancel_tasks(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -1,0 +1,25 @@
+"""The parts that all connections of a gateway share."""
+
+from redpaxos.client import Client
+from redpaxos.gateway.counts import GatewayCounts
+from redpaxos.gateway.data.commits import Commits
+from redpaxos.gateway.data.locks import FairLocks
+from redpaxos.gateway.data.messages import MessageWatch
+from redpaxos.gateway.data.scripts import Scripts
+from redpaxos.gateway.data.store import LoopStore
+from redpaxos.gateway.embedded_redis.batches import Calculator
+from redpaxos.gateway.users import Logins, User
+
+
+class GatewayParts:
+    """The parts of one gateway, wired together. Only its event loop uses them."""
+
+    def __init__(self, client: Client, calculator_program: str, users: dict[bytes, User]) -> None:
+        self.counts = GatewayCounts()
+        self.logins = Logins(users)
+        self.store = LoopStore(client)
+        self.calculator = Calculator(calculator_program, self.counts)
+        self.commits = Commits(self.store, self.calculator, self.counts)
+        self.scripts = Scripts(self.store, self.calculator)
+        self.messages = MessageWatch(self.store)
+        self.locks = FairLocks(self.store)

@@ -1,0 +1,93 @@
+"""The subscriptions of one connection: SUBSCRIBE, PSUBSCRIBE and their ends."""
+
+from typing import Protocol
+
+from redpaxos.gateway import limits, resp
+from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.messages import MessageWatch, Topic
+from redpaxos.gateway.refusals import RefusalError
+from redpaxos.gateway.serving.greetings import Greeting
+
+
+class Wire(Protocol):
+    """The way to a client."""
+
+    def send(self, data: bytes) -> None:
+        """Send bytes, without waiting."""
+
+    def cut(self, reason: str) -> None:
+        """Close the connection, for one of CUT_REASONS."""
+
+
+class Topics:
+    """What one connection has subscribed to."""
+
+    def __init__(self, watch: MessageWatch, greeting: Greeting, wire: Wire) -> None:
+        self._watch = watch
+        self._greeting = greeting
+        self._wire = wire
+        self.subscribed: dict[Topic, None] = {}
+
+    def reset(self) -> None:
+        """End all subscriptions."""
+        for topic in list(self.subscribed):
+            self._remove(topic)
+
+    async def subscribe(self, asker: Asker, words: list[bytes]) -> bytes:
+        """SUBSCRIBE channel [channel ...], or PSUBSCRIBE pattern [pattern ...]"""
+        topics = _topics_in(words)
+        for topic in topics:
+            asker.user.channel(topic.name)
+        _check_limits(self.subscribed.keys() | topics)
+        revision = await self._watch.present_revision(asker)
+        if asker.gone.done():
+            return b""
+        # Nothing waits from here until the reply is sent, so no message comes before its confirmation.
+        confirmations = []
+        for topic in topics:
+            self.subscribed[topic] = None
+            self._watch.add(self, topic, revision)
+            confirmations.append(self._confirmation(words[0], resp.bulk(topic.name)))
+        return b"".join(confirmations)
+
+    async def unsubscribe(self, asker: Asker, words: list[bytes]) -> bytes:
+        """UNSUBSCRIBE [channel ...], or PUNSUBSCRIBE [pattern ...]"""
+        is_pattern = words[0].startswith(b"P")
+        topics = _topics_in(words) or [topic for topic in self.subscribed if topic.is_pattern == is_pattern]
+        confirmations = []
+        for topic in topics:
+            self._remove(topic)
+            confirmations.append(self._confirmation(words[0], resp.bulk(topic.name)))
+        return b"".join(confirmations) or self._confirmation(words[0], resp.nil(asker.protocol))
+
+    def deliver(self, topic: Topic, channel: bytes, message: bytes) -> None:
+        """Send a message, if the user may read its channel. Rights may change, and a pattern may match more."""
+        user = self._greeting.user
+        if user is not None and channel.decode().startswith(user.channels):
+            head = [b"pmessage", topic.name] if topic.is_pattern else [b"message"]
+            self._wire.send(resp.push(self._greeting.protocol, [resp.bulk(word) for word in (*head, channel, message)]))
+
+    def miss_messages(self) -> None:
+        """Close the connection, which is the only way in which Redis tells of lost messages."""
+        self._wire.cut("messages_lost")
+
+    def _remove(self, topic: Topic) -> None:
+        if topic in self.subscribed:
+            del self.subscribed[topic]
+            self._watch.remove(self, topic)
+
+    def _confirmation(self, command: bytes, name: bytes) -> bytes:
+        parts = [resp.bulk(command.lower()), name, resp.integer(len(self.subscribed))]
+        return resp.push(self._greeting.protocol, parts)
+
+
+def _check_limits(topics: set[Topic]) -> None:
+    """Raise RefusalError if one connection cannot have all these subscriptions."""
+    if len(topics) > limits.SUBSCRIPTION_COUNT:
+        raise RefusalError(f"a connection has at most {limits.SUBSCRIPTION_COUNT} subscriptions")
+    if sum(len(topic.name) for topic in topics if topic.is_pattern) > limits.PATTERN_BYTES:
+        raise RefusalError(f"the patterns of a connection have at most {limits.PATTERN_BYTES} bytes together")
+
+
+def _topics_in(words: list[bytes]) -> list[Topic]:
+    return [Topic(name, is_pattern=words[0].startswith(b"P")) for name in words[1:]]

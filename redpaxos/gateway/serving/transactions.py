@@ -1,0 +1,193 @@
+"""Carry out one connection's computed commands, each alone or together between MULTI and EXEC."""
+
+from redpaxos.gateway import limits, resp
+from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
+from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.commits import WatchedKey
+from redpaxos.gateway.data.scripts import sha_of
+from redpaxos.gateway.embedded_redis.computation import Instruction
+from redpaxos.gateway.refusals import RefusalError, shown
+from redpaxos.gateway.serving.shared import GatewayParts
+
+_BY_SHA = {b"EVALSHA": b"EVAL", b"EVALSHA_RO": b"EVAL_RO"}
+_WITH_TEXT = frozenset(_BY_SHA.values())
+_NO_SCRIPT = b"-NOSCRIPT No matching script. Please use EVAL.\r\n"
+_NOT_COMPILED = b"-ERR Error compiling"
+
+
+class Transactions:
+    """What one connection has queued and watches. Each request has its command in capitals."""
+
+    def __init__(self, parts: GatewayParts) -> None:
+        self._parts = parts
+        self.reset()
+
+    def reset(self) -> None:
+        """Forget what is queued and watched."""
+        self.is_queueing = False  # From MULTI until EXEC.
+        self.has_refused = False  # Whether a command could not be queued, so that EXEC does none.
+        self._queued: list[list[bytes]] = []
+        self._queued_bytes = 0
+        self._queued_word_count = 0
+        self._has_failed_watch = False  # Then EXEC does nothing, as if a watched key had changed.
+        self._watched: dict[str, WatchedKey] = {}
+
+    async def run(self, asker: Asker, words: list[bytes]) -> bytes:
+        """Carry out one computed command."""
+        replies = await self._run_together(asker, [words], watched={})
+        assert replies is not None
+        return replies[0]
+
+    async def queue(self, asker: Asker, words: list[bytes]) -> bytes:
+        """Keep a command for EXEC."""
+        if words[0] != b"UNWATCH":
+            if words[0] not in KEY_FINDERS:
+                raise RefusalError(
+                    f"the gateway refuses {words[0].decode()} after MULTI: only commands for data are queued"
+                )
+            _checked_keys(asker, words)
+        self._queued_bytes += sum(map(len, words))
+        self._queued_word_count += len(words)
+        is_large = self._queued_bytes > limits.COMMAND_BYTES or self._queued_word_count > limits.WORD_COUNT
+        if is_large or len(self._queued) == limits.QUEUED_COUNT:
+            size = f"{limits.WORD_COUNT} words and {limits.COMMAND_BYTES} bytes"
+            raise RefusalError(f"MULTI queues at most {limits.QUEUED_COUNT} commands, with {size} together")
+        self._queued.append(words)
+        return b"+QUEUED\r\n"
+
+    async def multi(self, asker: Asker, words: list[bytes]) -> bytes:
+        """MULTI"""
+        if self.is_queueing:
+            return b"-ERR MULTI calls can not be nested\r\n"  # Not raised, because Redis lets the transaction go on.
+        self.is_queueing = True
+        self.has_refused = False
+        return resp.OK
+
+    async def execute(self, asker: Asker, words: list[bytes]) -> bytes:
+        """EXEC"""
+        if not self.is_queueing:
+            raise RefusalError("EXEC without MULTI")
+        queued = self._queued
+        watched = self._watched
+        has_refused = self.has_refused
+        has_failed_watch = self._has_failed_watch
+        self.reset()
+        if has_refused:
+            raise RefusalError("Transaction discarded because of previous errors.", "EXECABORT")
+        if has_failed_watch:
+            return resp.nil_array(asker.protocol)
+        replies = await self._run_together(asker, queued, watched)
+        return resp.nil_array(asker.protocol) if replies is None else resp.array(replies)
+
+    async def discard(self, asker: Asker, words: list[bytes]) -> bytes:
+        """DISCARD"""
+        if not self.is_queueing:
+            raise RefusalError("DISCARD without MULTI")
+        self.reset()
+        return resp.OK
+
+    async def watch(self, asker: Asker, words: list[bytes]) -> bytes:
+        """WATCH key [key ...]"""
+        if self.is_queueing:
+            return b"-ERR WATCH inside MULTI is not allowed\r\n"  # As for MULTI.
+        try:
+            self._watched = await self._parts.commits.watch(asker, words[1:], self._watched)
+        except Exception:
+            self._has_failed_watch = True  # Libraries send EXEC anyway, because in Redis WATCH does not fail.
+            raise
+        return resp.OK
+
+    async def unwatch(self, asker: Asker, words: list[bytes]) -> bytes:
+        """UNWATCH"""
+        self._has_failed_watch = False
+        self._watched = {}
+        return resp.OK
+
+    async def fence(self, asker: Asker, words: list[bytes]) -> bytes:
+        """FENCE key owner"""
+        token = await self._parts.commits.fence(asker, words[1], owner=words[2])
+        return resp.nil(asker.protocol) if token is None else resp.integer(token)
+
+    async def script(self, asker: Asker, words: list[bytes]) -> bytes:
+        """SCRIPT LOAD script, or SCRIPT EXISTS sha [sha ...]"""
+        scripts = self._parts.scripts
+        match [words[1].upper(), *words[2:]]:
+            case [b"LOAD", script]:
+                return await scripts.load(asker, script)
+            case [b"EXISTS", _, *_]:
+                return resp.array([resp.integer(await scripts.find(asker, sha) is not None) for sha in words[2:]])
+            case [b"LOAD" | b"EXISTS" as known, *_]:
+                raise wrong_arity(b"SCRIPT|" + known)
+            case _:
+                raise RefusalError(f"unknown subcommand {shown(words[1])}: the gateway has SCRIPT LOAD and EXISTS")
+
+    async def _run_together(
+        self, asker: Asker, requests: list[list[bytes]], watched: dict[str, WatchedKey]
+    ) -> list[bytes] | None:
+        """Carry out commands in one step, and return their replies; None if a watched key has changed."""
+        prepared = await self._all_prepared(asker, requests)
+        instructions = [each for each in prepared if isinstance(each, Instruction)]
+        computed = await self._parts.commits.run(asker, instructions, watched)
+        if computed is None:
+            return None
+        replies = iter(computed)
+        return [
+            self._finished(words, next(replies)) if isinstance(each, Instruction) else each
+            for words, each in zip(requests, prepared, strict=True)
+        ]
+
+    async def _all_prepared(self, asker: Asker, requests: list[list[bytes]]) -> list[Instruction | bytes]:
+        """Prepare each request. A short EVALSHA may stand for a long script, so the size is checked again."""
+        prepared = []
+        size_bytes = 0
+        # ioredis sends a script's text once, and its SHA-1 from then on, even within the same MULTI.
+        sent_scripts: dict[bytes, bytes] = {}
+        for words in requests:
+            if words[0] in _WITH_TEXT:
+                sent_scripts[sha_of(words[1])] = words[1]
+            each = await self._prepared(asker, words, sent_scripts)
+            prepared.append(each)
+            if isinstance(each, Instruction) and words[0] in _BY_SHA:
+                size_bytes += len(each.words[1])
+            if size_bytes > limits.SCRIPT_BYTES:
+                raise RefusalError(f"the scripts of one MULTI have at most {limits.SCRIPT_BYTES} bytes together")
+        return prepared
+
+    async def _prepared(
+        self, asker: Asker, words: list[bytes], sent_scripts: dict[bytes, bytes]
+    ) -> Instruction | bytes:
+        """Return what the calculator has to compute for a request, or the reply if there is nothing."""
+        command = words[0]
+        if command == b"UNWATCH":
+            return resp.OK
+        keys = _checked_keys(asker, words)
+        if command not in _BY_SHA:
+            return Instruction(words, keys)
+        script = sent_scripts.get(words[1].lower())
+        if script is None:
+            script = await self._parts.scripts.find(asker, words[1])
+        return _NO_SCRIPT if script is None else Instruction([_BY_SHA[command], script, *words[2:]], keys)
+
+    def _finished(self, words: list[bytes], reply: bytes) -> bytes:
+        """Return the reply to a request that the calculator has computed."""
+        command = words[0]
+        if command == b"PUBLISH":
+            # As in a Redis cluster, the count is that of the server that was asked.
+            return resp.integer(self._parts.messages.receiver_count(words[1]))
+        scripts = self._parts.scripts
+        is_compiled = not reply.startswith(_NOT_COMPILED)
+        if command in _WITH_TEXT and is_compiled:
+            scripts.remember(words[1])
+        if command in _BY_SHA and not is_compiled and not scripts.remembers(words[1]):
+            return _NO_SCRIPT  # The script's text came earlier in this MULTI, and was no script.
+        return reply
+
+
+def _checked_keys(asker: Asker, words: list[bytes]) -> list[bytes]:
+    """Return a request's keys. Raises RefusalError if the user may not use one of them, or the channel."""
+    keys = KEY_FINDERS[words[0]](words)
+    for key in keys:
+        asker.user.key(key)
+    if words[0] == b"PUBLISH":
+        asker.user.channel(words[1])
+    return keys

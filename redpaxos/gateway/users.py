@@ -1,0 +1,133 @@
+"""Who may log in, and which names each user may use. The users' file is TOML:
+
+[users.shop]
+password = "scrypt:14:…"    # From `redpaxos gateway hash`.
+keys = ["shop:"]            # Prefixes. "" allows every name, and a list that is left out allows none.
+channels = ["shop:"]
+locks = ["shop/"]
+"""
+
+import asyncio
+import hmac
+import secrets
+import time
+import tomllib
+from concurrent.futures import ThreadPoolExecutor
+
+import msgspec
+from msgspec import Struct
+
+from redpaxos.errors import NotDoneError
+from redpaxos.gateway.commands import checked_name
+from redpaxos.gateway.passwords import DECOY, has_hash, is_hash
+from redpaxos.gateway.refusals import RefusalError, shown
+from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.text import decode_text, read_file
+
+DEFAULT_USER = b"default"
+"""The user of a login that names none."""
+_NOTIFICATIONS = ("__keyspace@", "__keyevent@")
+
+
+class User(Struct, frozen=True, forbid_unknown_fields=True):
+    """One user: the hash of its password, and the prefixes of the names that it may use."""
+
+    password: str
+    keys: tuple[str, ...] = ()
+    channels: tuple[str, ...] = ()
+    locks: tuple[str, ...] = ()
+
+    def key(self, name: bytes) -> str:
+        """Return a key's name as text. Raises RefusalError if it is invalid, or not for this user."""
+        return _allowed("key", name, self.keys)
+
+    def channel(self, name: bytes) -> str:
+        """Return a channel's name as text, as key() does."""
+        text = _allowed("channel", name, self.channels)
+        if text.startswith(_NOTIFICATIONS):
+            raise RefusalError(f"the gateway has no keyspace notifications, so it refuses the channel {shown(name)}")
+        return text
+
+    def lock(self, name: bytes) -> str:
+        """Return a lock's name as text, as key() does."""
+        return _allowed("lock", name, self.locks)
+
+
+ANYONE = User("", keys=("",), channels=("",), locks=("",))
+"""The user of every connection to a gateway without a users' file."""
+
+
+class _UsersFile(Struct, forbid_unknown_fields=True):
+    users: dict[str, User] = {}
+
+
+def read_users(path: str) -> dict[bytes, User]:
+    """Return the users in a file, by name. Raises ConfigurationError, which never quotes a password."""
+    try:
+        users = msgspec.convert(tomllib.loads(decode_text(read_file(path))), _UsersFile).users
+    except OSError as error:
+        raise ConfigurationError(f"cannot read the users' file {path}: {error.strerror}") from error
+    except (ValueError, RecursionError, msgspec.ValidationError) as error:
+        raise ConfigurationError(f"the users' file {path} is invalid: {error}") from error
+    if not users:  # An editor may have emptied the file for a moment, which must not lock everyone out.
+        raise ConfigurationError(f"the users' file {path} has no table [users.NAME]")
+    for name, user in users.items():
+        if not is_hash(user.password):
+            advice = "write what redpaxos gateway hash prints"
+            raise ConfigurationError(f"in the users' file {path}, the password of {name!r} is no hash: {advice}")
+    return {name.encode(): user for name, user in users.items()}
+
+
+class Logins:
+    """Checks logins against the present users.
+
+    A hash is slow on purpose, and PHP logs in for each request. So a password that was right is recognised from then
+    on by a quick signature, whose key only this process has.
+    """
+
+    def __init__(self, users: dict[bytes, User]) -> None:
+        self.users = users  # Empty if the gateway has no users' file.
+        self._key = secrets.token_bytes(32)
+        self._signatures: dict[str, bytes] = {}  # By hash.
+        # With one thread, wrong passwords take at most one core and the memory of one hash.
+        self._checker = ThreadPoolExecutor(1, "redpaxos-passwords")
+
+    async def user_for(self, name: bytes, password: bytes, deadline: float) -> User | None:
+        """Return the user, or None if name or password is wrong. Raises NotDoneError if too many logins wait."""
+        hashed = self._hash_of(name)
+        signature = hmac.digest(self._key, password, "sha256")
+        if not self._is_known(hashed, signature):
+            checking = self._checker.submit(self._check, password, hashed, signature, deadline)
+            if not await asyncio.wrap_future(checking):
+                return None
+        # The file may have changed during the check.
+        return self.users[name] if self._hash_of(name) == hashed else None
+
+    def close(self) -> None:
+        """Let the thread end."""
+        self._checker.shutdown(wait=False, cancel_futures=True)
+
+    def _hash_of(self, name: bytes) -> str:
+        return self.users[name].password if name in self.users else DECOY
+
+    def _is_known(self, hashed: str, signature: bytes) -> bool:
+        return hmac.compare_digest(self._signatures.get(hashed, b""), signature)
+
+    def _check(self, password: bytes, hashed: str, signature: bytes, deadline: float) -> bool:
+        """Check a password on the checker's thread."""
+        if self._is_known(hashed, signature):  # The connections of a pool log in together.
+            return True
+        if time.monotonic() > deadline:
+            raise NotDoneError("too many logins wait for the check of their password")
+        if not has_hash(password, hashed):
+            return False
+        self._signatures[hashed] = signature
+        return True
+
+
+def _allowed(noun: str, name: bytes, prefixes: tuple[str, ...]) -> str:
+    text = checked_name(noun, name)
+    if not text.startswith(prefixes):
+        advice = f"the name has to begin with a prefix that the users' file lists under {noun}s"
+        raise RefusalError(f"this user has no permissions to access the {noun} {shown(name)}: {advice}", "NOPERM")
+    return text
