@@ -5,7 +5,7 @@ VENV ?= .venv
 BIN := $(VENV)/bin
 COMPOSE := docker compose -f docker/compose.yaml
 # These alone have to cover the protocol; tracing would slow the others down, so they run in a process of their own.
-COVERING := tests/unit $(addprefix tests/properties/test_,kv_claims.py kv_together.py decree_fast_path.py lane.py)
+COVERING := tests/unit $(addprefix tests/properties/test_,kv_claims.py kv_together.py decree_fast_path.py fast_path.py)
 # The other tests wait for servers and nodes half of the time, so there are more of them at once than cores.
 WORKERS ?= 5
 # By default the files with the fewest tests would come last, and those take longest.

@@ -2,8 +2,6 @@
 
 Everything that a role group must not forget is in the store. So one that waits for nothing can be evicted, and is made
 again when needed.
-
-A *decree* decides a single value, and its *role group* has this actor's roles for it.
 """
 
 from collections import Counter, OrderedDict

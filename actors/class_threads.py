@@ -4,7 +4,7 @@ import queue
 import threading
 from collections.abc import Callable
 
-from redpaxos.actors.incoming.mailbox import FailedVisit, LocalDelivery, Mailbox
+from redpaxos.actors.incoming.mailbox import Failure, LocalDelivery, Mailbox
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import RunJob
 
@@ -58,7 +58,7 @@ class ClassThreads:
                 self._finish(job)
             except Exception as error:
                 # The runner catches all that the user's code raises, so this is a fault of the node.
-                self._mailbox.put_local(FailedVisit(error))
+                self._mailbox.put_local(Failure(error))
 
     def _finish(self, job: RunJob) -> None:
         self._mailbox.put_local(LocalDelivery(LOG, job.work()))

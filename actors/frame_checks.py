@@ -3,18 +3,15 @@
 A frame has to pass three checks, in this order:
 
 1. `Peers` checks the sender's name, store and members.
-2. The *lineage* checks that the sender's store is no old copy. It may hold the frame until the store has shown that.
+2. The detector checks that the sender's store is no old copy. It may hold the frame until the store has shown that.
 3. The duplicate filter checks that the frame's number is new.
 
-A frame's *mark* says how far the synced writes of its sender's store have got. The lineage begins its work at the
-cluster's *turn* to release 4, and is *alive* once it has found no other process with a copy of the own store.
+A repeat is restored to its original first, and then gets the same checks.
 
-A *repeat* stands for an earlier frame, its *original*. It is restored first, and then gets the same checks.
-
-A sender whose frame has passed becomes a *known sender*, and its next frame may skip these checks.
+A sender whose frame has passed becomes a known sender, and its next frame may skip these checks.
 """
 
-from redpaxos.actors.incoming.known_senders import KnownSenders
+from redpaxos.actors.fast_path.known_senders import KnownSenders
 from redpaxos.actors.incoming.loopback import LoopbackCheck
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.outgoing.outbox import Outbox
@@ -47,7 +44,7 @@ class FrameChecks:
         *,
         peers: Peers,
         known_senders: KnownSenders,
-        lineage: RollbackDetector,
+        detector: RollbackDetector,
         rollback_driver: RollbackDriver,
     ) -> None:
         self._context = wiring.context
@@ -56,7 +53,7 @@ class FrameChecks:
         self._rejections = rejections
         self._peers = peers
         self._known_senders = known_senders
-        self._lineage = lineage
+        self._detector = detector
         self._rollback_driver = rollback_driver
         self.duplicate_filter = DuplicateFilter()
         self.loopback = LoopbackCheck(self._node, wiring.clock)
@@ -81,19 +78,19 @@ class FrameChecks:
         return None
 
     def passes_all(self, channel: str, envelope: Envelope) -> bool:
-        """Return whether the roles may have the frame now, or raise what Peers and the lineage raise."""
+        """Return whether the roles may have the frame now, or raise what Peers and the detector raise."""
         # The store is checked first. A new store numbers its frames from 1, and these must not count as duplicates.
         self._outbox.records += self._peers.check_envelope(channel, envelope)
         if not self.loopback.is_heard:
             self.check_loopback(channel, envelope.source)
         if envelope.source == self._node and not envelope.cluster_id:
             self._prove_id(envelope)
-        # The check above may have learned of the cluster's turn, and then the lineage has to see this frame.
-        if not self._lineage.has_turned:
+        # The check above may have learned of the cluster's turn, and then the detector has to see this frame.
+        if not self._detector.has_turned:
             self._rollback_driver.start_if_turned()
-        effects = self._lineage.receive(channel, envelope)
+        effects = self._detector.receive(channel, envelope)
         if effects is not None:
-            # The lineage holds the frame, or the frame was for the lineage itself.
+            # The detector holds the frame, or the frame was for the detector itself.
             self._rollback_driver.apply(effects)
             return False
         if not self.is_fresh(channel, envelope):
@@ -119,18 +116,18 @@ class FrameChecks:
         if self.duplicate_filter.is_fresh(sender, envelope.incarnation, envelope.sequence):
             return True
         if envelope.mark is not None:
-            # A node repeats numbers if its machine was reverted to an earlier state. So the lineage tells it the
+            # A node repeats numbers if its machine was reverted to an earlier state. So the detector tells it the
             # highest number that came here, by which the node notices that.
             highest = self.duplicate_filter.highest(sender, envelope.incarnation)
-            self._outbox.lineage_sends += self._lineage.note_repeated(channel, envelope, highest).send
+            self._outbox.detector_sends += self._detector.note_repeated(channel, envelope, highest).send
         return False
 
     def _note_known_sender(self, channel: str, envelope: Envelope) -> None:
         """Let the channel's next frame skip the checks that this frame has passed, if they would end the same way."""
-        if not self._lineage.is_alive or not self._peers.passes_again(envelope):
+        if not self._detector.is_alive or not self._peers.passes_again(envelope):
             return
-        # A witness is what the lineage knows of the sender's store. A client has no store, and needs no witness.
-        witness = self._lineage.witness_of(envelope)
+        # A witness is what the detector knows of the sender's store. A client has no store, and needs no witness.
+        witness = self._detector.witness_of(envelope)
         is_client = not envelope.store_id
         if is_client or witness is not None:
             seen = self.duplicate_filter.seen((channel, envelope.store_id))

@@ -64,7 +64,7 @@ class JsonIntake:
         return {"overloaded_proposals": self._commands.overloaded_count, "queued_proposals": queued_count}
 
     def lone_command(self, channel: str, payload: bytes) -> JsonCommands | None:
-        """Return the payload as a request for the lane, if it is a proposal for the log that overtakes no other."""
+        """Return the payload as a fast path request, if it is a proposal for the log that overtakes no other."""
         if channel != self._channel or self._commands.leader != self._node or self._queue.proposals:
             return None
         try:

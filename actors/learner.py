@@ -1,43 +1,43 @@
-"""The actor of a learner: it learns and executes the log, and answers queries about it.
-
-A *group* is the log, or one *decree*, which decides a single value. The log's *replica* executes it, and has the state
-machines in memory. An *incarnation* is one start of a node. The *fast path* handles a message about a decree without
-making the decree's roles.
-"""
+"""The cycle of a learner: it learns and executes the log, and answers queries about it."""
 
 import contextlib
 from collections.abc import Iterable
+from functools import partial
 from typing import Any
 
-from redpaxos.actors.base import RoleActor
+from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.fast_path.decrees import answer_as_learner
 from redpaxos.actors.storage.base import StorageError
+from redpaxos.actors.wiring import Wiring
 from redpaxos.channels.names import LEARNER_SUFFIX
 from redpaxos.paxos.assembly import assemble_learner
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.upgrades import first_quota_bytes
 from redpaxos.paxos.context import STANDARD_MACHINES
-from redpaxos.paxos.effects import EVERYONE, LEARNERS, Effects
-from redpaxos.paxos.groups import LOG, decides_members
+from redpaxos.paxos.effects import EVERYONE, LEARNERS
+from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.port import checked
-from redpaxos.paxos.messages.local import Expired, Message, Stopping
-from redpaxos.paxos.messages.wire import Decided
+from redpaxos.paxos.messages.local import Expired, Stopping
 from redpaxos.paxos.replica.executor import verify_snapshot
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.requests.classes import ClassHandler
-from redpaxos.paxos.requests.decrees import learned_at_once
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 
 _FINAL_SNAPSHOT_MILLISECONDS = 300
 
 
-class LearnerActor(RoleActor):
+class LearnerCycle(Cycle):
     """Learns decisions from the leader, or from the votes that it asked acceptors for."""
 
     kind = "learner"
     store = "log"
     audiences: tuple[str, ...] = (LEARNERS, EVERYONE)
+
+    def __init__(self, wiring: Wiring) -> None:
+        super().__init__(wiring)
+        self._answer_decree = partial(answer_as_learner, wiring.storage)
 
     def subscribe(self) -> None:
         """Subscribe also to the channel on which clients and acceptors reach this actor."""
@@ -50,7 +50,7 @@ class LearnerActor(RoleActor):
         former = self.take_former_replica(group)
         return assemble_learner(self._wiring.context, group, self._wiring.storage, former=former)
 
-    def on_stop(self) -> None:
+    def stop(self) -> None:
         """Save a last snapshot if that is quick, so that the next start has less to execute."""
         try:
             # Without roles the actor has never begun. A restart in this process keeps the state in memory instead.
@@ -58,7 +58,7 @@ class LearnerActor(RoleActor):
                 with contextlib.suppress(StorageError):
                     self._save_final_snapshot()
         finally:
-            super().on_stop()  # Whatever was raised, the node waits for this actor's end.
+            super().stop()  # Whatever was raised, the node waits for this actor's end.
 
     def take_former_replica(self, group: str) -> Replica | None:
         """Return the log's replica that the previous incarnation has left in memory, once; None for a decree.
@@ -76,13 +76,6 @@ class LearnerActor(RoleActor):
         replica = self._log.role(Replica) if self._log.roles else self._wiring.former
         if replica is not None:
             self._wiring.host.keep_replica(replica)
-
-    def answer_on_fast_path(self, group: str, source: str, message: Message) -> Effects | None:
-        """Return what to write for a decree's decision, or None if the decree needs roles."""
-        # A change of members needs roles, because the node has to hear of it and restart.
-        if not isinstance(message, Decided) or decides_members(group):
-            return None
-        return learned_at_once(group, source, message, self._wiring.storage)
 
     def report(self) -> dict[str, Any]:
         """Return how far the log is learned and executed, together with what every actor reports."""

@@ -1,10 +1,6 @@
 """Record the members in a node's stores before it starts, and refuse stores that do not fit them.
 
-A *seat* is a member's place in the cluster. It belongs to one acceptor store, so a name that comes back on a new disk
-gets a new seat. paxos/membership/seats.py has the rules, and returns an *objection* as text if one is broken.
-
-A *store* is one of a node's two databases, `acceptor` or `log`. An acceptor's store is *admitted* once it may vote. A
-cluster *turns* to a later release when its nodes agree to use that release's records and messages.
+paxos/membership/seats.py has the rules, and returns an objection as text if one is broken.
 """
 
 from collections.abc import Iterable, Mapping

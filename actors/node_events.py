@@ -1,8 +1,4 @@
-"""Collect what an actor's roles report about the whole node: which node leads, and whether this one has to stop.
-
-A *transition* is an event that gets a line in the node's log. A *term* is the time for which one leader leads. A
-*decree* decides a single value, apart from the log. An *incarnation* is one start of a node.
-"""
+"""Collect what an actor's roles report about the whole node: which node leads, and whether this one has to stop."""
 
 from collections import deque
 from collections.abc import Iterable

@@ -1,8 +1,6 @@
-"""Carry out what an actor's lineage wants.
+"""Carry out the effects of an actor's rollback detector.
 
-The *lineage* (paxos/rollback_detection/detector.py) detects old copies of stores, and *twins*: two processes that run
-copies of one store. It holds back the frames of a store until that store has shown that it is no old copy. Like a role,
-the lineage is pure and returns effects. It begins its work when the cluster turns to release 4.
+Like a role, the detector (paxos/rollback_detection/detector.py) is pure. It starts when release 4 is finalised.
 """
 
 from collections.abc import Callable
@@ -19,16 +17,16 @@ from redpaxos.paxos.releases import ROLLBACK_DETECTION_RELEASE
 from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 
 ROLLBACK_GROUP = ""
-"""Stands in place of a group's name in the timers of the lineage."""
+"""Stands in place of a group's name in the timers of the detector."""
 
 
 class RollbackDriver:
-    """Connects the lineage of one actor to its outbox, its timers and its roles."""
+    """Connects the detector of one actor to its outbox, its timers and its roles."""
 
     def __init__(
         self,
         wiring: Wiring,
-        lineage: RollbackDetector,
+        detector: RollbackDetector,
         outbox: Outbox,
         timers: Timers,
         rejections: Rejections,
@@ -39,7 +37,7 @@ class RollbackDriver:
         """`dispatch` gives a message to the roles of a group, and `resume` gives them a frame that was held."""
         self._wiring = wiring
         self._node = wiring.context.node
-        self._lineage = lineage
+        self._detector = detector
         self._outbox = outbox
         self._timers = timers
         self._rejections = rejections
@@ -47,34 +45,34 @@ class RollbackDriver:
         self._resume = resume
 
     def start_if_turned(self) -> None:
-        """Start the lineage if the cluster has turned to its release. Call this only until the lineage has started."""
+        """Start the detector if its release is finalised. Call this only until the detector has started."""
         if self._wiring.context.releases.cluster >= ROLLBACK_DETECTION_RELEASE:
-            self.apply(self._lineage.turn())
+            self.apply(self._detector.turn())
 
     def apply(self, effects: Effects) -> None:
-        """Carry out effects of the lineage, and then resume the frames that it holds no longer."""
+        """Carry out effects of the detector, and then resume the frames that it holds no longer."""
         self._outbox.records += effects.persist
-        self._outbox.lineage_sends += effects.send
+        self._outbox.detector_sends += effects.send
         self._timers.change(ROLLBACK_GROUP, effects.timers)
-        # Each local message of the lineage names a member whose store may be an old copy. The roles first stop counting
+        # Each local message of the detector names a member whose store may be stale. The roles first stop counting
         # that member's answers, so that no resumed frame completes a quorum with them.
         for doubted in effects.send_local:
             # Only the log and the decrees with a running timer count answers. A decree decides one named value.
             for group in sorted({LOG, *self._timers.groups()} - {ROLLBACK_GROUP}):
                 self._dispatch(group, self._node, doubted)
-        # The lineage is alive only once no twin has answered its search.
-        if self._lineage.is_alive:
+        # The detector is alive only once no twin has answered its search.
+        if self._detector.is_alive:
             self._wiring.host.found_no_twin()
-        if self._lineage.heard:
+        if self._detector.heard:
             self._restart_if_reverted()
-        while self._lineage.resumed:
-            self._resume(*self._lineage.resumed.popleft())
+        while self._detector.resumed:
+            self._resume(*self._detector.resumed.popleft())
 
     def _restart_if_reverted(self) -> None:
         """Restart the node if another one has got more frames from this actor than the actor remembers sending."""
-        while self._lineage.heard:
+        while self._detector.heard:
             # Each item is another node's word on the highest frame number that it got from this actor on a channel.
-            heard = self._lineage.heard.pop()
+            heard = self._detector.heard.pop()
             if heard.sequence > self._outbox.sequence_counter.last(heard.channel):
                 warning = "has forgotten messages that it sent: its machine was reverted"
                 self._rejections.warn_once("reverted", self._node, warning)

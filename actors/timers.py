@@ -3,8 +3,7 @@
 A timer may be restarted or cancelled while its expiry waits in the mailbox. So each start gets a new generation, and
 only the expiry of the running generation counts.
 
-Each timer belongs to a *group*: the log, or one decree. A *scheduler*, if one is given, keeps the time in place of the
-system's clock.
+A scheduler, if one is given, replaces the system's clock.
 """
 
 import heapq

@@ -1,17 +1,13 @@
-"""The leader's lane: a second, short path for one operation or command while nothing else is in flight.
+"""The leader's fast path, for one operation or command while nothing else is in flight.
 
-The lane proposes the operation, counts its votes and has the replica execute it, without the role group. Meanwhile the
+It proposes the operation, counts its votes and has the replica execute it, without the role group. Meanwhile the
 roles know nothing of that proposal. Before they get any message, leave() tells them of it and of its votes, and they go
-on as if they had done it all. So retries, doubts, reads and elections never meet the lane.
+on as if they had done it all. So retries, doubts, reads and elections never meet the fast path.
 
-A slot that the lane has chosen leaves the roles in the state that they would have reached themselves.
-tests/properties/test_lane.py holds the lane to that.
+A slot that the fast path has chosen leaves the roles in the state that they would have reached themselves.
+tests/properties/test_fast_path.py holds the fast path to that.
 
-A *call* is a client's request to execute operations. The *partners* are the quorum that gets a lone proposal. Roles
-that only observe the log get the last slot later, from the role group's `missed` (role_group.py).
-
-The *role group* passes messages to the roles one by one. A *cycle* is one round of the actor through that group: it
-handles the waiting messages, calls each role's flush(), writes once, and sends.
+Roles that only observe the log get the last slot later, from the role group's `missed` (role_group.py).
 """
 
 from redpaxos.paxos.ballot import ZERO
@@ -34,11 +30,11 @@ from redpaxos.paxos.role_group import RoleGroup
 _DONE = ResultKind.DONE
 
 Request = Call | Submit | JsonCommands
-"""What the lane may propose."""
+"""What the fast path may propose."""
 
 
 class LeaderFastPath:
-    """The lane beside the log's role group. The actor uses it only between two cycles."""
+    """The fast path beside the log's role group. The actor uses it only between two cycles."""
 
     def __init__(self, context: NodeContext, roles: RoleGroup) -> None:
         self._node = context.node
@@ -56,11 +52,11 @@ class LeaderFastPath:
         self._learner = roles.role(CatchingUpLearner)
         self._replica = roles.role(Replica)
         self._broadcaster = roles.role(DecisionBroadcaster)
-        # The last call that the lane has taken. This field and the next two begin with empty stand-ins.
+        # The last call that the fast path has taken. This field and the next two begin with empty stand-ins.
         self._call: Request = Call((), 0, 0)
         # The proposal of that call.
         self._accept = Accept(ZERO, 0, b"", 0)
-        # The last slot that the lane has chosen.
+        # The last slot that the fast path has chosen.
         self._chosen = Chosen(0, ZERO, b"")
         # The vote that this proposal waits for; None once the slot is chosen, or the roles know of it.
         self._awaited: Accepted | None = None
@@ -70,7 +66,7 @@ class LeaderFastPath:
         self._unseen_votes: dict[str, Accepted] = {}
 
     def fits(self, source: str, message: Message) -> bool:
-        """Return whether the lane can take this message: a usual call, a vote for its proposal, or a late vote.
+        """Return whether the fast path can take this message: a usual call, a vote for its proposal, or a late vote.
 
         A usual call is one new operation of an open session, or one new command.
         """
@@ -79,9 +75,9 @@ class LeaderFastPath:
                 return False
             if message == self._awaited:
                 return True
-            # A late vote is one at the lane's ballot for a slot that is learned already.
+            # A late vote is one at the fast path's ballot for a slot that is learned already.
             return message.ballot == self._accept.ballot and message.last_slot < self._learner.next_slot
-        # The lane has only one proposal in flight.
+        # The fast path has only one proposal in flight.
         if not isinstance(message, Request) or self._awaited is not None:
             return False
         if self._cluster_id.is_awaited or self._releases.executed < self._releases.cluster:

@@ -38,6 +38,22 @@ def start_thread(name: str, run: Callable[[], object]) -> threading.Thread:
     return thread
 
 
+class AdoptedThread:
+    """Gives a thread that another library starts the guarantees of make_thread(). Create it before that thread."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._context = Context()
+        self._process = os.getpid()
+
+    def run(self, step: Callable[[], object]) -> None:
+        """Run a step on the calling thread, which is the adopted one. In a forked child, skip it."""
+        thread = threading.current_thread()
+        thread.name = self._name
+        setattr(thread, OWN_FLAG, True)
+        self._context.run(_run, step, self._process)
+
+
 def _run(run: Callable[[], object], process: int) -> None:
     """Be the body of a thread. If the thread is a greenlet, list it, so that a forked child can suspend it."""
     has_scheduler = any(name in sys.modules for name in _SCHEDULERS)

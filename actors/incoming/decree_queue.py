@@ -1,7 +1,4 @@
-"""Queue the requests for new decrees while many decrees are open. More at a time would only make all of them slower.
-
-A *decree* decides a single value. Its *group* is the name under which its messages travel.
-"""
+"""Queue the requests for new decrees while many decrees are open. More at a time would only make all of them slower."""
 
 from collections import OrderedDict
 

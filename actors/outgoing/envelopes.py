@@ -1,9 +1,6 @@
 """Put an actor's messages into envelopes, whose header tells the receiver who sends them.
 
-The header also has the store's *mark*: how far its synced writes have got. By that, other nodes detect old copies.
-
-Each frame names the *release* of redpaxos in whose format it is written. To a node, its *offer* is the highest release
-to which the sender would go. The *addressee* is the id of the store for which an acceptor's answer is meant.
+The header also has the store's mark, by which other nodes detect a rollback.
 """
 
 from redpaxos.actors.outgoing.routes import Route
@@ -16,7 +13,7 @@ from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 class Envelopes:
     """Makes the envelopes of one actor."""
 
-    def __init__(self, wiring: Wiring, store: str, peers: Peers, lineage: RollbackDetector) -> None:
+    def __init__(self, wiring: Wiring, store: str, peers: Peers, detector: RollbackDetector) -> None:
         identity = wiring.storage.identity
         self._cluster = identity.cluster
         self._node = wiring.context.node
@@ -28,12 +25,12 @@ class Envelopes:
         self._highest_release = wiring.context.settings.highest_release
         self._cluster_id = wiring.context.cluster_id
         self._peers = peers
-        self._lineage = lineage
+        self._detector = detector
 
     def make(self, route: Route, letters: tuple[Letter, ...], number: int) -> Envelope:
         """Return the envelope of a frame that has this number on the route's channel."""
         peers = self._peers
-        lineage = self._lineage
+        detector = self._detector
         if route.is_for_client or route.target in peers.client_releases:
             # A client gets the frame in its own release, and learns from the offer which release the cluster has.
             # A client of which nothing is known gets release 1, which all can read.
@@ -44,7 +41,7 @@ class Envelopes:
             # A node gets the frame in the cluster's release. Only nodes check marks.
             release = self._releases.cluster
             offer = self._highest_release
-            mark = lineage.own.mark
+            mark = detector.own.mark
         # An answer names the store that has asked. So a node that has lost its store since cannot lead with promises
         # that were made to the lost one.
         addressee = peers.known.get(route.addressee, "")
@@ -63,5 +60,5 @@ class Envelopes:
             self._cluster_id.known,
             mark,
             # How often this actor has recorded others' marks, so that a receiver notices if it has missed such news.
-            lineage.record_count,
+            detector.record_count,
         )

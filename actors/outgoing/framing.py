@@ -1,8 +1,4 @@
-"""Divide messages among frames of moderate size, by an estimate of their bytes, and merge acknowledgements.
-
-A *frame* is one payload of the transport. It carries *letters*, each of which is a message with the name of its group:
-the log or a decree.
-"""
+"""Divide messages among frames of moderate size, by an estimate of their bytes, and merge acknowledgements."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any

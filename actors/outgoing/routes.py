@@ -1,8 +1,4 @@
-"""Find the channel of a message, and whether it is published, handed to the node's other actor, or both.
-
-From release 4 on, a node *hands over* proposals to its own acceptor, and that acceptor's answers to its proposer,
-without the transport. A leader's *partner* is an acceptor that gets its lone proposals on a channel of its own.
-"""
+"""Find the channel of a message, and whether it is published, handed to the node's other actor, or both."""
 
 from msgspec import Struct
 

@@ -14,6 +14,10 @@ monitor      watches one node: logs its warnings, and knows whether it is ready
 metrics      reports as metrics for Prometheus
 server       serves metrics, probes and the page over HTTP
 page/        the page
+
+A node's *place* is what it holds through all incarnations: the directory's lock, the HTTP port and the monitor. It
+*stands by* while another process has its directory. A *namesake* is any other process under its name. An actor's *host*
+holds its mailbox and transport. A *trouble* is a problem that does not stop the node yet, such as a nearly full disk.
 """
 
 from redpaxos.node.config import ROLES, STORAGES, NodeConfig

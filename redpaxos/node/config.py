@@ -1,7 +1,4 @@
-"""The configuration of one node, and its checks.
-
-A *seat* is a node's place among the members, which belongs to one acceptor store.
-"""
+"""The configuration of one node, and its checks."""
 
 from msgspec import Struct
 from msgspec.structs import replace

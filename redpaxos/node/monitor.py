@@ -1,7 +1,4 @@
-"""Watch this process's node through all its restarts: log early warnings, and say whether it lives and is ready.
-
-An *early warning*, or *trouble*, is a problem that does not stop the node yet, such as a disk that is nearly full.
-"""
+"""Watch this process's node through all its restarts: log early warnings, and say whether it lives and is ready."""
 
 import logging
 import math

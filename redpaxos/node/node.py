@@ -1,12 +1,7 @@
 """Run one node for as long as it lives: take its directory, find its seat, and start one incarnation after the other.
 
-An *incarnation* is one run of the node's actors. It ends when the members change, or when the node has got its state
-from others. The node's own thread starts the next one.
-
-A *seat* is a node's place among the members. A node *stands by* while another process has its directory. A *twin* is
-another process that runs a copy of the node's store.
-
-The node's *place* is what it holds through all incarnations: the directory's lock, the HTTP port and the monitor.
+An incarnation ends when the members change, or when the node has got its state from others. The node's own thread
+starts the next one.
 
 A node that fails gives up its place and all that it has in memory. If it tries again, it starts as a new process would.
 """

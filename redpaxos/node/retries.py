@@ -1,7 +1,7 @@
 """Decide whether a node that cannot run tries again, and when.
 
-A node *stands by* while another process has its directory. That is no failure. A node of serve() also tries again after
-a failure whose cause *can pass*, as systemd does for a node of its own process.
+Standing by is no failure. A node of serve() also retries after a transient failure, as systemd does for a node in its
+own process.
 """
 
 import errno

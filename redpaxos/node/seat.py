@@ -1,8 +1,6 @@
 """Find a node's seat among the members before it starts: `--joins`, `--replaces`, `--waits` and `--rejoins`.
 
-A *seat* is a node's place among the members, which belongs to one acceptor store. The *first members* began the
-cluster, and need not ask for their seats. A store is *admitted* once it may vote. A *twin* is another process that runs
-on a copy of the node's store, and a *namesake* is any other process under the node's name.
+The members that bootstrapped the cluster need not ask for their seats.
 
 A node that waits does no harm. It writes down two things before it acts on them, so both rules outlast its restarts:
 

@@ -4,12 +4,12 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from random import Random
 
-from redpaxos.actors.acceptor import AcceptorActor
-from redpaxos.actors.base import RoleActor
+from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.cycle import Cycle
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
-from redpaxos.actors.wiring import WAKE, Host, Wiring
+from redpaxos.actors.wiring import Host, Wiring
 from redpaxos.channels.names import Channels
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines, NodeContext
 from redpaxos.paxos.groups import LOG
@@ -99,7 +99,7 @@ class Stage(Host):
 
     def __init__(
         self,
-        kind: type[RoleActor] = AcceptorActor,
+        kind: type[Cycle] = AcceptorCycle,
         node: str = "n1",
         settings: Settings | None = None,
         storage: JournalStorage | None = None,
@@ -145,7 +145,7 @@ class Stage(Host):
             former=former,
         )
         self.actor = kind(self.wiring)
-        self.actor.on_start()
+        self.actor.start()
         self.journal.clear()
 
     def trace(self, event, line):
@@ -228,7 +228,7 @@ class Stage(Host):
         self.mailbox.attach(lambda: woken.append("again"))
         while woken:
             woken.clear()
-            self.actor.on_receive(WAKE)
+            self.actor.run()
         self.mailbox.attach(lambda: None)
 
     def play(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.base import RoleActor
+from redpaxos.actors.cycle import Cycle
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, StartTimer
 from redpaxos.paxos.messages.local import Begin, Expired, Message
@@ -35,7 +35,7 @@ class Cook:
         return NOTHING
 
 
-class Kitchen(RoleActor):
+class Kitchen(Cycle):
     """An actor whose only role is a cook."""
 
     store = "acceptor"

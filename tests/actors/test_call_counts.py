@@ -20,6 +20,8 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.textbook import memory_network
 from tests.transport.inbox import wait_until
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("n3", "n2", "n1")
 OURS = str(Path(redpaxos.__file__).parent)
 ROOM = 1.1

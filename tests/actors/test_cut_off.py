@@ -1,6 +1,6 @@
 """A learner that has lost only the leader learns from other nodes."""
 
-from redpaxos.actors.learner import LearnerActor
+from redpaxos.actors.learner import LearnerCycle
 from redpaxos.channels.names import LEARNER_SUFFIX
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
@@ -20,7 +20,7 @@ def expire_last_timer(stage: Stage) -> None:
 
 
 def test_it_asks_the_acceptors_what_is_chosen_and_learns_from_the_one_that_answers() -> None:
-    stage = Stage(LearnerActor, "l1")
+    stage = Stage(LearnerCycle, "l1")
     expire_last_timer(stage)
     assert stage.said == [Probe(0)]
     stage.play("n2", ProbeReply(0, True, BALLOT, 1), target="l1" + LEARNER_SUFFIX, store="acceptor")

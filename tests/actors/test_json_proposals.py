@@ -3,8 +3,7 @@
 import json
 
 from redpaxos.actors.incoming.json_queue import JsonQueue
-from redpaxos.actors.proposer import ProposerActor
-from redpaxos.actors.wiring import WAKE
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.messages.wire import Accept, FindLeader, LeaderInfo
@@ -40,7 +39,7 @@ def test_other_requests_are_answered_in_the_first_cycle_of_a_burst() -> None:
     stage.journal.clear()
     publish(stage, 5000)
     stage.put("client", FindLeader(), target="proposers", store="")
-    stage.actor.on_receive(WAKE)
+    stage.actor.run()
     assert [type(message) for message in stage.said].count(LeaderInfo) == 1
     assert sum(len(decode_batch(message.value).actions) for message in stage.said if isinstance(message, Accept)) < 500
 
@@ -60,7 +59,7 @@ def test_the_leader_proposes_a_burst_bit_by_bit_and_in_order() -> None:
 
 
 def test_each_proposal_without_room_is_refused_by_its_id_and_counted_and_the_overload_is_logged_once() -> None:
-    stage = Stage(ProposerActor, settings=Settings(waiting_bytes=100_000))
+    stage = Stage(ProposerCycle, settings=Settings(waiting_bytes=100_000))
     publish(stage, 5000)
     stage.drain()
     report = stage.actor.report()
@@ -73,7 +72,7 @@ def test_each_proposal_without_room_is_refused_by_its_id_and_counted_and_the_ove
 
 
 def test_a_node_that_does_not_lead_keeps_a_whole_burst() -> None:
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     publish(stage, 25_000)
     stage.drain()
     assert (rejected(stage), stage.actor.report()["queued_proposals"]) == ([], 25_000)

@@ -5,7 +5,7 @@ alone.
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.actors.incoming.known_senders import KnownSenders
+from redpaxos.actors.fast_path.known_senders import KnownSenders
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from redpaxos.actors.membership import BannedStoreError, check_peer_stores
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
@@ -84,7 +84,7 @@ def test_the_roles_of_an_actor_that_may_be_a_clone_are_not_heard():
 
 
 def test_an_open_decree_takes_back_the_promise_of_a_store_of_which_another_member_has_news():
-    stage, group = turned(kind=ProposerActor), decree_group("who")
+    stage, group = turned(kind=ProposerCycle), decree_group("who")
     meet(stage, "n2", "acceptor"), meet(stage, "n3", "acceptor")
     submit = Submit(commands=(Command("id", b"1"),), attempt=1, incarnation=stage.storage.identity.incarnation)
     stage.play("client-1", submit, target="n1", group=group, store="")
@@ -100,7 +100,7 @@ def test_a_store_that_is_behind_says_so_and_never_starts_again():
     stage = turned()
     with pytest.raises(StoreBehindError) as found:
         play(stage, "n2", Marks((Marked("n1/acceptor/store-of-n1", (MARK,)),)))
-    stage.actor.on_failure(StoreBehindError, found.value, None)
+    stage.actor.fail(found.value)
     assert stage.said == [StoreBehind()]
     with pytest.raises(BannedStoreError, match="the acceptor store of node n1 is an old copy"):
         check_peer_stores("n1", {"acceptor": stage.storage})

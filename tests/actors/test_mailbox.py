@@ -131,7 +131,7 @@ class Socket:
     def __init__(self):
         self.mailbox = Mailbox(self)
         self.timers = Timers(self.mailbox, Random(1))
-        self.mailbox.begin(self.timers.run_due)
+        self.mailbox.begin(self.timers.run_due, self.mailbox.deliver)
         self.waiting, self.polled_for = [], []
 
     def offer_lone_payloads(self, deliver, offer):
@@ -155,20 +155,18 @@ def socket():
 
 def test_a_cycle_that_is_due_comes_before_a_later_order_to_stop(socket):
     put(socket.mailbox, 1)
-    socket.mailbox.put("stop")
-    assert socket.mailbox.get().reply_to is None
-    assert not socket.mailbox.empty()
-    assert socket.mailbox.get() == "stop"
-    assert socket.mailbox.empty()
+    socket.mailbox.stop()
+    assert socket.mailbox.wait()
+    assert not socket.mailbox.wait()
 
 
 def test_an_item_from_another_thread_wakes_the_actor():
     mailbox, got = Mailbox(), []
 
     def act():
-        mailbox.begin(lambda longest_seconds: longest_seconds)
+        mailbox.begin(lambda longest_seconds: longest_seconds, mailbox.deliver)
         while len(got) < 3:
-            mailbox.get()
+            mailbox.wait()
             got.extend(take(mailbox, 100))
 
     actor = threading.Thread(target=act, daemon=True)
@@ -182,10 +180,10 @@ def test_an_item_from_another_thread_wakes_the_actor():
 def test_a_timer_expires_while_the_actor_waits_and_not_early():
     mailbox = Mailbox()
     timers = Timers(mailbox, Random(1))
-    mailbox.begin(timers.run_due)
+    mailbox.begin(timers.run_due, mailbox.deliver)
     begun_at = time.monotonic()
     timers.change("log", [StartTimer("egg", 0.03)])
-    mailbox.get()
+    mailbox.wait()
     assert time.monotonic() - begun_at >= 0.03
     assert [timers.expires(expiry) for expiry in mailbox.take(100)] == [True]
 
@@ -203,13 +201,13 @@ def test_a_cancelled_or_restarted_timer_neither_expires_nor_shortens_the_wait(so
         "log", [StartTimer("egg", 0.0), StartTimer("tea", 5.0), CancelTimer("tea"), StartTimer("egg", 60.0)]
     )
     assert socket.timers.run_due(7.0) == 7.0
-    assert socket.mailbox.empty()
+    assert not socket.mailbox.is_due
 
 
 def test_the_transport_is_waited_on_until_the_next_timer(socket):
     socket.timers.change("log", [StartTimer("egg", 30.0)])
     socket.waiting.append(1)
-    socket.mailbox.get()
+    socket.mailbox.wait()
     assert take(socket.mailbox, 100) == [1]
     assert 29.0 < socket.polled_for[0] <= 30.0
 
@@ -217,14 +215,11 @@ def test_the_transport_is_waited_on_until_the_next_timer(socket):
 def test_arrivals_are_delivered_before_each_cycle_without_waiting(socket):
     put(socket.mailbox, 1)
     socket.waiting.append(2)
-    socket.mailbox.get()
+    socket.mailbox.wait()
     assert (take(socket.mailbox, 100), socket.polled_for) == ([1, 2], [0.0])
 
 
-def test_what_is_left_after_the_actor_has_ended_is_taken_without_the_transport(socket):
-    socket.mailbox.end()
-    socket.mailbox.close()
-    late = threading.Thread(target=socket.mailbox.put, args=("late",))
-    late.start()
-    late.join()
-    assert (socket.mailbox.get(), socket.polled_for) == ("late", [])
+def test_a_busy_actor_stops_before_later_cycles(socket):
+    socket.mailbox.stop()
+    put(socket.mailbox, 1)
+    assert not socket.mailbox.wait()

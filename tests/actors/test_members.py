@@ -4,10 +4,10 @@ import itertools
 
 import pytest
 
-from redpaxos.actors.acceptor import AcceptorActor
-from redpaxos.actors.base import RoleActor
+from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.cycle import Cycle
 from redpaxos.actors.membership import FormerSeatError, check_members, joined_membership, latest_members
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StoreMismatchError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
@@ -151,8 +151,8 @@ def frame(members: Membership, message: WireMessage, source: str = "n2") -> tupl
     return CHANNELS.outgoing("everyone", source), CODEC.encode(envelope)
 
 
-@pytest.mark.parametrize("kind", [AcceptorActor, ProposerActor])
-def test_an_actor_that_learns_of_newer_members_restarts_with_them(kind: type[RoleActor]) -> None:
+@pytest.mark.parametrize("kind", [AcceptorCycle, ProposerCycle])
+def test_an_actor_that_learns_of_newer_members_restarts_with_them(kind: type[Cycle]) -> None:
     stage = Stage(kind, membership=FOUNDERS)
     stage.put_frame(*frame(LATER, Members(LATER)))
     stage.drain()
@@ -230,7 +230,7 @@ def hear(stage: Stage, *letters: tuple[str, str, WireMessage], store_id: str = "
 
 @pytest.mark.parametrize(("node", "restarts"), [("n1", True), ("n3", False)])
 def test_a_node_that_learns_of_a_change_restarts_unless_it_leaves(node: str, restarts: bool) -> None:
-    stage, two = Stage(ProposerActor, node), FOUNDERS.without("n3", 1)
+    stage, two = Stage(ProposerCycle, node), FOUNDERS.without("n3", 1)
     hear(stage, ("n2", members_group(1), Decided(Ballot(1, "n2"), 0, decided(two))))
     assert stage.restarts == [two] * restarts
 
@@ -246,7 +246,7 @@ def test_an_acceptor_remembers_one_log_store_for_each_seat_of_a_name() -> None:
 
 
 def test_a_returned_name_campaigns_above_every_round_of_its_old_disk() -> None:
-    stage = Stage(ProposerActor, "n3", membership=RETURNED)
+    stage = Stage(ProposerCycle, "n3", membership=RETURNED)
     stage.put("client-1", Query("id", 1, stage.storage.identity.incarnation), group="decree:colour", store="")
     stage.drain()
     assert stage.said == [Prepare(Ballot(10**9 + 1, "n3"), 0)]

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError, StoreMismatchError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.wiring import Wiring
@@ -225,14 +225,14 @@ def test_an_actor_that_fails_before_another_has_started_stops_both(monkeypatch: 
     stores = failing(lambda records: PeerStore(ADMITTED, "acceptor") in records)
     given = {"random": None, "machines": STANDARD_MACHINES, "membership": None, "former": None}
     node = Incarnation(NodeConfig("n1", "demo", ("n1",)), MemoryTransport(MemoryHub()), stores, **given)
-    usual = ProposerActor.__init__
+    usual = ProposerCycle.__init__
 
-    def late(actor: ProposerActor, wiring: Wiring) -> None:
+    def late(actor: ProposerCycle, wiring: Wiring) -> None:
         wait_until(lambda: has_failed(node), "the acceptor fails")
         assert not node_ends_within(node, 0.1)
         usual(actor, wiring)
 
-    monkeypatch.setattr(ProposerActor, "__init__", late)
+    monkeypatch.setattr(ProposerCycle, "__init__", late)
     node.start()
     wait_until(lambda: node_ends_within(node, 0.0), "the node ends")
     node.release_stores()
@@ -243,7 +243,7 @@ def test_a_node_whose_second_actor_cannot_start_leaves_no_acceptor_behind(monkey
     def refuse(actor, wiring):
         raise RuntimeError("can't start new thread")
 
-    monkeypatch.setattr(ProposerActor, "__init__", refuse)
+    monkeypatch.setattr(ProposerCycle, "__init__", refuse)
     stores = {name: MemoryStorage("demo", "n1") for name in ("acceptor", "log")}
     node = Node(NodeConfig("n1", "demo", ("n1",)), MemoryTransport(MemoryHub()), stores.__getitem__)
     with pytest.raises(RuntimeError, match="new thread"):

@@ -3,11 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.actors.acceptor import AcceptorActor
-from redpaxos.actors.base import RoleActor
-from redpaxos.actors.learner import LearnerActor
+from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.learner import LearnerCycle
 from redpaxos.actors.membership import check_peer_stores
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StoreMismatchError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
@@ -68,7 +68,7 @@ def test_an_acceptors_answer_counts_only_for_the_store_that_asked(stage: Stage) 
     channel, promise = stage.sent[-1]
     assert channel == CHANNELS.outgoing("n2/desk", "n1")
     assert promise.addressee == "store-of-n2"
-    asker = Stage(ProposerActor, "n2")
+    asker = Stage(ProposerCycle, "n2")
     asker.put_frame(channel, CODEC.encode(promise))
     asker.drain()
     assert not asker.refused
@@ -80,7 +80,7 @@ def test_an_acceptors_answer_counts_only_for_the_store_that_asked(stage: Stage) 
 
 
 def test_a_late_message_from_a_nodes_former_store_does_not_make_it_reject_itself() -> None:
-    stage = Stage(ProposerActor, "n1")
+    stage = Stage(ProposerCycle, "n1")
     former = Envelope("demo", "n1", "log", "the store before", 7, 1, (Letter(LOG, AskReport()),), FINGERPRINT)
     stage.put_frame(CHANNELS.outgoing("n1", "n1"), CODEC.encode(former))
     stage.drain()
@@ -118,7 +118,7 @@ def n2_frame(store: str, store_id: str, message: WireMessage, incarnation: int =
     return CODEC.encode(Envelope("demo", "n2", store, f"{store}-{store_id}", incarnation, number, letters, FINGERPRINT))
 
 
-@pytest.mark.parametrize("kind", [LearnerActor, ProposerActor])
+@pytest.mark.parametrize("kind", [LearnerCycle, ProposerCycle])
 @pytest.mark.parametrize(
     ("store", "early", "proving"),
     [
@@ -127,7 +127,7 @@ def n2_frame(store: str, store_id: str, message: WireMessage, incarnation: int =
     ],
 )
 def test_an_empty_disk_that_was_started_by_mistake_does_not_shut_out_the_original(
-    kind: type[RoleActor], store: str, early: WireMessage, proving: WireMessage
+    kind: type[Cycle], store: str, early: WireMessage, proving: WireMessage
 ) -> None:
     stage = Stage(kind)
     stage.put_frame(ACCEPTORS_FROM_N2, n2_frame(store, EMPTY, early))
@@ -167,7 +167,7 @@ def test_an_acceptor_remembers_a_proposers_store_when_it_promises_and_not_before
 
 
 def test_frames_of_two_disks_are_no_duplicates_of_each_other() -> None:
-    stage = Stage(LearnerActor)
+    stage = Stage(LearnerCycle)
     stage.put_frame(ACCEPTORS_FROM_N2, n2_frame("acceptor", EMPTY, RegisterStore(EMPTY), incarnation=7))
     stage.put_frame(ACCEPTORS_FROM_N2, n2_frame("acceptor", ORIGINAL, Accepted(BALLOT, 0, 0), incarnation=2))
     stage.drain()
@@ -175,7 +175,7 @@ def test_frames_of_two_disks_are_no_duplicates_of_each_other() -> None:
 
 
 def test_a_proposer_that_few_acceptors_reject_continues_and_logs_it_once() -> None:
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     for _ in range(3):
         # Neither a repetition nor a node that does not vote counts as one more acceptor.
         for source in ("n2", "x1"):
@@ -254,7 +254,7 @@ def own_frame(
 
 
 def test_a_nodes_own_messages_of_any_incarnation_are_no_sign_of_a_copy() -> None:
-    stage = Stage(ProposerActor, storage=JournalStorage("n1", [], boot_count=2))
+    stage = Stage(ProposerCycle, storage=JournalStorage("n1", [], boot_count=2))
     stage.put_frame(*own_frame(stage, 1, 99))
     stage.drain()
     assert stage.sent
@@ -268,7 +268,7 @@ def test_a_nodes_own_message_is_no_sign_of_a_copy_after_answers_to_very_many_cli
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("redpaxos.channels.sequence_numbers._CHANNEL_COUNT", 3)
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     for number in range(10):
         stage.play(f"c{number}", AskReport(), target="n1", store="")
     # The question that it sent to itself at its start arrives once more.
@@ -279,7 +279,7 @@ def test_a_nodes_own_message_is_no_sign_of_a_copy_after_answers_to_very_many_cli
 
 
 def test_a_copy_is_noticed_by_its_decisions_although_these_do_not_wake_the_actor() -> None:
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     deliver = stage.transport.subscriptions[CHANNELS.incoming("learners")]
     channel, former_message = own_frame(stage, 0, 7, "learners")
     for payload in (b"rubbish", former_message, own_frame(stage, 2, 1, "learners")[1]):
@@ -293,30 +293,30 @@ def test_a_copy_is_noticed_by_its_decisions_although_these_do_not_wake_the_actor
 def test_a_message_in_a_nodes_name_that_it_never_sent_shows_a_copy_of_its_store(
     boot_count: int, number: int, nonce: int | None
 ) -> None:
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     stage.put_frame(*own_frame(stage, boot_count, number, nonce=nonce))
     with pytest.raises(PeerStoreMismatchError, match=r"is an old copy: .* its twin"):
         stage.drain()
 
 
 def test_before_the_turn_neither_a_store_nor_its_copy_is_used_again_once_both_have_sent_messages() -> None:
-    original, copy = Stage(ProposerActor), Stage(ProposerActor, storage=JournalStorage("n1", [], boot_count=2))
+    original, copy = Stage(ProposerCycle), Stage(ProposerCycle, storage=JournalStorage("n1", [], boot_count=2))
     original.put_frame(*own_frame(original, 2, 1))
     with pytest.raises(StoreBehindError) as found:
         original.drain()
-    original.actor.on_failure(StoreBehindError, found.value, None)
+    original.actor.fail(found.value)
     last_message = original.sent[-1]
     copy.put_frame(last_message[0], CODEC.encode(last_message[1]))
     with pytest.raises(StoreBehindError) as copied:
         copy.drain()
-    copy.actor.on_failure(StoreBehindError, copied.value, None)
+    copy.actor.fail(copied.value)
     for stage in (original, copy):
         with pytest.raises(StoreMismatchError, match="is an old copy"):
             check_peer_stores("n1", {"acceptor": JournalStorage("n1", []), "log": stage.storage})
 
 
 def test_a_copy_that_was_opened_less_often_learns_of_the_other_process() -> None:
-    stage = Stage(ProposerActor, storage=JournalStorage("n1", [], boot_count=2))
+    stage = Stage(ProposerCycle, storage=JournalStorage("n1", [], boot_count=2))
     stage.put_frame(*own_frame(stage, 1, 1, target="n1"))
     stage.drain()
     assert stage.sent[0][0] == CHANNELS.outgoing("n1", "n1")
@@ -360,10 +360,8 @@ def test_a_node_with_other_members_is_rejected_because_majorities_may_not_inters
         Heartbeat(Ballot(9, "c1"), 0),
     ],
 )
-@pytest.mark.parametrize("kind", [AcceptorActor, ProposerActor])
-def test_messages_that_only_nodes_may_send_are_rejected_from_clients(
-    kind: type[RoleActor], message: WireMessage
-) -> None:
+@pytest.mark.parametrize("kind", [AcceptorCycle, ProposerCycle])
+def test_messages_that_only_nodes_may_send_are_rejected_from_clients(kind: type[Cycle], message: WireMessage) -> None:
     stage = Stage(kind)
     stage.play("c1", message, store="", target="everyone")
     assert (stage.refused, stage.writes, stage.said) == ({"forged": 1}, [], [])

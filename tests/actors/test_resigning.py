@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.messages.leadership import Ready, Resigned
@@ -24,7 +24,7 @@ BALLOT = Ballot(1, "n1")
 
 def leading() -> Stage:
     """Return the proposer of n1, which leads. n2 and n3 could lead too, and n3 has answered its heartbeat."""
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     for _, expire in list(stage.timers.waiting):
         expire()
     stage.drain()
@@ -46,7 +46,7 @@ def fail(stage: Stage) -> None:
     stage.put("client", Submit((Command("id", b"1"),), 1, stage.storage.identity.incarnation), target="n1", store="")
     with pytest.raises(StorageError) as failure:
         stage.drain()
-    stage.actor.on_failure(StorageError, failure.value, None)
+    stage.actor.fail(failure.value)
 
 
 def test_a_leader_whose_disk_fails_resigns_and_names_a_transferee_and_sends_nothing_else() -> None:
@@ -64,6 +64,6 @@ def test_a_leader_that_was_transferring_leadership_names_that_transferee() -> No
 
 
 def test_a_node_that_does_not_lead_does_not_resign() -> None:
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     fail(stage)
     assert stage.said == []

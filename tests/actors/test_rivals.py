@@ -34,6 +34,6 @@ def test_a_new_acceptor_that_is_refused_at_once_writes_that_down_before_it_stops
     stage = new_acceptor_with(StoreMismatch("acceptor", "the member's", "store-of-n1"), cluster_id)
     with pytest.raises(PeerStoreMismatchError) as raised:
         stage.drain()
-    stage.actor.on_failure(raised.type, raised.value, None)
+    stage.actor.fail(raised.value)
     assert stage.failures == [raised.value]
     assert StoreFacts(stage.storage).has_heard_cluster

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.learner import LearnerActor
+from redpaxos.actors.learner import LearnerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
@@ -22,7 +22,7 @@ VALUE = encode_batch(BALLOT, (OpenSession("c", 1, 1000),))
 
 def executed(settings: Settings) -> Stage:
     """Return a learner that has executed one slot."""
-    stage = Stage(LearnerActor, settings=settings)
+    stage = Stage(LearnerCycle, settings=settings)
     stage.put("n2", Decided(BALLOT, 0, VALUE), target="learners")
     stage.drain()
     return stage
@@ -46,7 +46,7 @@ def test_each_pause_saves_one_part_of_the_snapshot() -> None:
 
 def test_an_actor_that_stops_saves_a_snapshot_for_the_next_start() -> None:
     stage = executed(Settings())
-    stage.actor.on_stop()
+    stage.actor.stop()
     *_, last = stage.storage.snapshot_file.saved()
     assert (last.slot, last.digest != b"") == (1, True)
 
@@ -54,33 +54,33 @@ def test_an_actor_that_stops_saves_a_snapshot_for_the_next_start() -> None:
 def test_an_actor_that_restarts_in_its_process_keeps_the_state_and_saves_no_snapshot() -> None:
     stage = executed(Settings())
     stage.is_restarting = True
-    stage.actor.on_stop()
+    stage.actor.stop()
     assert list(stage.storage.snapshot_file.saved()) == []
     again = JournalStorage("n1", [])
     again.write([Learned(LOG, 0, BALLOT, VALUE, 1, 0, ())], sync=True)
-    following = Stage(LearnerActor, storage=again, former=stage.kept[0])
+    following = Stage(LearnerCycle, storage=again, former=stage.kept[0])
     assert following.wiring.former is None
-    following.actor.on_stop()
+    following.actor.stop()
     assert len(list(following.storage.snapshot_file.saved())) > 0, "the last incarnation saves it"
 
 
 def test_a_replica_that_one_incarnation_did_not_use_is_kept_for_the_next() -> None:
-    stage = Stage(LearnerActor)
+    stage = Stage(LearnerCycle)
     stage.wiring.former = unused = Replica(LOG, JournalStorage("n1", []))
-    LearnerActor(stage.wiring).on_stop()
+    LearnerCycle(stage.wiring).stop()
     assert stage.kept == [unused]
 
 
 def test_an_actor_that_failed_keeps_no_replica() -> None:
     stage = executed(Settings())
-    stage.actor.on_failure(StorageError, StorageError("no space left on device"), None)
+    stage.actor.fail(StorageError("no space left on device"))
     assert stage.kept == []
 
 
 def test_an_actor_that_stops_on_a_store_that_failed_just_stops() -> None:
     stage = executed(Settings())
     stage.storage.snapshot_file.save = _fail  # type: ignore[method-assign]
-    stage.actor.on_stop()
+    stage.actor.stop()
     assert stage.storage.closed
 
 
@@ -90,7 +90,7 @@ def test_a_snapshot_with_another_state_than_the_majority_is_not_used_twice() -> 
     storage.write([Learned(LOG, slot, BALLOT, value, 1, 0, ()) for slot, value in enumerate(values)], sync=True)
     storage.snapshot_file.save(SnapshotPart(1, 0, b"what was saved", b"its digest"))
     with pytest.raises(StateDiffersError):
-        Stage(LearnerActor, storage=storage)
+        Stage(LearnerCycle, storage=storage)
     assert (list(storage.snapshot_file.saved()), storage.closed) == ([], True)
 
 
@@ -99,7 +99,7 @@ def test_without_a_majority_digest_a_snapshot_stays_if_no_log_can_replace_it(tru
     stage = executed(Settings())
     stage.storage.write([Truncated(LOG, truncated_end)], sync=True)
     stage.storage.snapshot_file.save(SnapshotPart(1, 0, b"what was saved", b"its digest"))
-    stage.actor.on_failure(NoMajorityDigestError, NoMajorityDigestError("two replicas, two digests"), None)
+    stage.actor.fail(NoMajorityDigestError("two replicas, two digests"))
     assert (bool(list(stage.storage.snapshot_file.saved())), stage.storage.closed) == (is_kept, True)
 
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from redpaxos.actors.acceptor import AcceptorActor
+from redpaxos.actors.acceptor import AcceptorCycle
 from redpaxos.actors.incoming.rejections import Rejections
-from redpaxos.actors.learner import LearnerActor
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.learner import LearnerCycle
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
@@ -59,7 +59,7 @@ def test_it_writes_before_it_sends(stage: Stage) -> None:
 def test_promises_and_votes_are_synced_and_what_a_quorum_has_on_disk_is_not(stage: Stage) -> None:
     stage.play("n2", Accept(BALLOT, 0, b"v", 0))
     assert stage.storage.syncs == [True]
-    learner = Stage(LearnerActor)
+    learner = Stage(LearnerCycle)
     for slot in (0, 1):
         learner.play(
             "n2", ChosenPage(slot, ((BALLOT, encode_batch(BALLOT, (Command("", b"1"),))),), slot + 1), target="n1"
@@ -79,7 +79,7 @@ def test_one_cycle_makes_one_write_for_any_number_of_messages(stage: Stage) -> N
 
 
 def test_slow_commands_are_executed_after_the_answers_were_sent() -> None:
-    learner = Stage(LearnerActor)
+    learner = Stage(LearnerCycle)
     values = [encode_batch(BALLOT, (Command("", b"x" * size),)) for size in (SLOW_VALUE_BYTES, 1)]
     learner.put("n2", ChosenPage(0, tuple((BALLOT, value) for value in values), 2), AskReport(), target="n1")
     learner.drain()
@@ -91,7 +91,7 @@ def test_slow_commands_are_executed_after_the_answers_were_sent() -> None:
 
 def test_a_decision_makes_no_roles_unless_a_client_asks_for_it_in_the_same_cycle() -> None:
     value = encode_batch(BALLOT, (Command("id", b"1"),))
-    learner = Stage(ProposerActor)
+    learner = Stage(ProposerCycle)
     learner.put("n2", Decided(BALLOT, 0, value), target="learners", group="decree:colour")
     learner.drain()
     assert [record.group for records in learner.writes for record in records if isinstance(record, Learned)] == [
@@ -280,7 +280,7 @@ def test_a_channel_with_a_very_long_name_fills_neither_the_log_nor_the_mailbox()
     for number in range(3):
         rejections.refuse("not a frame", "x" * 1_000_000 + str(number), f"0 bytes, on {'x' * 1_000_000}")
     assert [(len(line) < 3000, line[-2:]) for line in lines] == [(True, "x…")]
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     before = stage.mailbox.dropped_count
     for _ in range(200):
         stage.mailbox.deliver("x" * 1_000_000, b"")
@@ -290,7 +290,7 @@ def test_a_channel_with_a_very_long_name_fills_neither_the_log_nor_the_mailbox()
 def test_a_proposal_that_is_far_too_long_is_not_looked_at(monkeypatch: pytest.MonkeyPatch) -> None:
     parsed: list[bytes] = []
     monkeypatch.setattr("redpaxos.paxos.json_channels.parse_request", parsed.append)
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     stage.put_frame(CHANNELS.json_channel("propose"), b'{"value": [' + b"[]," * 5_000_000 + b"1]}")
     stage.drain()
     assert (stage.refused, parsed) == ({"value": 1}, [])
@@ -303,7 +303,7 @@ def test_there_is_one_log(stage: Stage) -> None:
 
 
 def test_conflicting_votes_for_a_decree_are_logged_and_stop_no_node() -> None:
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     group = decree_group("colour")
     submit = Submit((Command("a", b"1"),), 1, stage.storage.identity.incarnation)
     stage.put_letters("client", Letter(group, submit), target="n1/desk", store="")
@@ -356,13 +356,13 @@ def test_frames_out_of_order_are_all_handled_and_leave_no_gap(stage: Stage) -> N
 @pytest.mark.parametrize(
     ("kind", "audiences"),
     [
-        (AcceptorActor, ["acceptors", "everyone", "n1"]),
-        (LearnerActor, ["everyone", "learners", "n1", "n1/desk"]),
-        (ProposerActor, ["everyone", "learners", "n1", "n1/desk", "proposers"]),
+        (AcceptorCycle, ["acceptors", "everyone", "n1"]),
+        (LearnerCycle, ["everyone", "learners", "n1", "n1/desk"]),
+        (ProposerCycle, ["everyone", "learners", "n1", "n1/desk", "proposers"]),
     ],
 )
 def test_each_actor_subscribes_to_its_audiences_and_its_own_node(
-    kind: type[AcceptorActor], audiences: list[str]
+    kind: type[AcceptorCycle], audiences: list[str]
 ) -> None:
     heard = Stage(kind).transport.subscriptions
     assert {channel for channel in heard if channel.endswith(":from:*")} == {
@@ -373,17 +373,17 @@ def test_each_actor_subscribes_to_its_audiences_and_its_own_node(
 @pytest.mark.parametrize(
     ("kind", "fields"),
     [
-        (AcceptorActor, {"promised", "chosen_through"}),
-        (LearnerActor, {"slots", "revision"}),
-        (ProposerActor, {"phase", "leader", "round"}),
+        (AcceptorCycle, {"promised", "chosen_through"}),
+        (LearnerCycle, {"slots", "revision"}),
+        (ProposerCycle, {"phase", "leader", "round"}),
     ],
 )
 def test_every_actor_sends_one_report_a_cycle_to_each_client_that_asks(
-    kind: type[AcceptorActor], fields: set[str]
+    kind: type[AcceptorCycle], fields: set[str]
 ) -> None:
     stage = Stage(kind)
     stage.play(
-        "n1", target="n1", store="log" if kind is AcceptorActor else "acceptor"
+        "n1", target="n1", store="log" if kind is AcceptorCycle else "acceptor"
     )  # It hears its own node, so it is not mute.
     stage.play("c1", *[AskReport()] * 100, store="")
     (report,) = stage.said
@@ -402,13 +402,13 @@ def test_a_delivered_frame_only_waits_in_the_mailbox(stage: Stage) -> None:
 
 
 def test_an_actor_that_cannot_start_tells_its_node() -> None:
-    class Refused(AcceptorActor):
+    class Refused(AcceptorCycle):
         def subscribe(self) -> None:
             raise TransportError("no permission to subscribe")
 
     stage = Stage()
     with pytest.raises(TransportError):
-        Refused(stage.wiring).on_start()
+        Refused(stage.wiring).start()
     assert [str(failure) for failure in stage.failures] == ["no permission to subscribe"]
 
 
@@ -440,7 +440,7 @@ def test_large_decrees_are_not_all_kept_in_memory(heard: list[tuple[str, Prepare
 
 
 def test_a_group_that_waits_for_something_is_not_evicted() -> None:
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     submit = Submit((Command("id", b"1"),), 1, stage.storage.identity.incarnation)
     stage.play("c1", submit, target="n1", group="decree:busy", store="")
     for number in range(4200):
@@ -455,13 +455,13 @@ def test_a_group_that_waits_for_something_is_not_evicted() -> None:
 
 
 def test_a_store_is_closed_when_the_actor_stops(stage: Stage) -> None:
-    stage.actor.on_stop()
+    stage.actor.stop()
     assert isinstance(stage.storage, JournalStorage)
     assert stage.storage.closed
 
 
 def test_a_vote_that_is_delivered_twice_convinces_nobody() -> None:
-    stage = Stage(LearnerActor)
+    stage = Stage(LearnerCycle)
     vote = stage.frame(
         "n3", VotesPage((Vote(0, BALLOT, encode_batch(BALLOT, ())),)), target="learners", store="acceptor"
     )
@@ -472,7 +472,7 @@ def test_a_vote_that_is_delivered_twice_convinces_nobody() -> None:
 
 
 def test_a_promise_that_is_delivered_twice_elects_nobody() -> None:
-    stage = Stage(ProposerActor)
+    stage = Stage(ProposerCycle)
     submit = Submit((Command("id", b"1"),), 1, stage.storage.identity.incarnation)
     stage.play("c1", submit, target="n1", group="decree:colour", store="")
     assert any(isinstance(message, Prepare) for message in stage.said)

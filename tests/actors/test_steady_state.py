@@ -1,15 +1,15 @@
-"""The steady state in an actor: frames between a node's own actors, visits, and records that are written in bulk."""
+"""The steady state in an actor: frames between a node's own actors, inline calls, and records written in bulk."""
 
 import threading
 
 import pytest
 
-from redpaxos.actors.acceptor import AcceptorActor
-from redpaxos.actors.incoming.mailbox import FailedVisit, Mailbox
-from redpaxos.actors.learner import LearnerActor
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.fast_path.entrance import Entrance
+from redpaxos.actors.incoming.mailbox import Failure, Mailbox
+from redpaxos.actors.learner import LearnerCycle
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError
-from redpaxos.actors.wiring import WAKE
 from redpaxos.channels.names import LEARNER_SUFFIX, OTHER_ACCEPTORS
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
@@ -77,10 +77,10 @@ def own_accept(stage, slot, value=b"v"):
     return TO_OTHERS, stage.frame("n1", Accept(OWN, slot, value, 0), target=OTHER_ACCEPTORS)
 
 
-def visited_acceptor():
-    """Return the stage of an acceptor that has declined its first visit, and has then voted quickly by itself."""
-    stage = beside_another(AcceptorActor, release=3)
-    assert not stage.mailbox.visit(*own_accept(stage, 0))
+def timed_acceptor():
+    """Return the stage of an acceptor that has declined its first handler, and has then voted quickly by itself."""
+    stage = beside_another(AcceptorCycle, release=3)
+    assert not stage.actor.entrance.inline_cycle(*own_accept(stage, 0))
     stage.put_frame(*own_accept(stage, 0))
     stage.drain()
     stage.journal.clear()
@@ -91,13 +91,13 @@ def visited_acceptor():
 
 
 def test_a_proposal_is_handed_to_the_own_acceptor_after_it_is_published_for_the_others():
-    propose(stage := beside_another(ProposerActor))
+    propose(stage := beside_another(ProposerCycle))
     assert ways_of(stage, Accept) == [("publish", TO_OTHERS), ("hand over", TO_OTHERS)]
     assert ways_of(stage, Prepare) == [("publish", CHANNELS.outgoing("acceptors", "n1"))]
 
 
 def test_before_the_turn_a_proposal_goes_where_release_3_hears_it():
-    propose(stage := beside_another(ProposerActor, release=3))
+    propose(stage := beside_another(ProposerCycle, release=3))
     assert ways_of(stage, Accept) == [("publish", CHANNELS.outgoing("acceptors", "n1"))]
 
 
@@ -107,7 +107,7 @@ def test_an_acceptor_hears_what_other_members_send_to_all_but_their_own():
 
 
 def test_only_the_vote_for_the_own_node_is_handed_over_and_only_after_its_sync():
-    stage = beside_another(AcceptorActor)
+    stage = beside_another(AcceptorCycle)
     stage.put_frame(*own_accept(stage, 0))
     stage.play("n2", Accept(OTHER, 1, b"w", 0))
     assert (stage.acts[0], stage.storage.syncs[-1]) == ("write", True)
@@ -118,7 +118,7 @@ def test_only_the_vote_for_the_own_node_is_handed_over_and_only_after_its_sync()
 
 
 def test_an_acceptor_that_hands_over_its_votes_hands_over_its_marks_too():
-    stage = beside_another(AcceptorActor)
+    stage = beside_another(AcceptorCycle)
     stage.put_frame(*own_accept(stage, 0))
     stage.drain()
     for _, expire in list(stage.wiring.timers.waiting):
@@ -137,49 +137,50 @@ def test_a_frame_that_was_handed_over_does_not_show_that_the_node_may_publish():
     assert stage.actor.report()["is_mute"]
 
 
-# ---- visits ----------------------------------------------------------------------------------------------------------
+# ---- inline calls ----------------------------------------------------------------------------------------------------
 
 
-def test_a_visit_writes_the_vote_and_then_sends_it():
-    stage = visited_acceptor()
-    assert stage.mailbox.visit(*own_accept(stage, 1))
+def test_an_inline_call_writes_the_vote_and_then_sends_it():
+    stage = timed_acceptor()
+    assert stage.actor.entrance.inline_cycle(*own_accept(stage, 1))
     assert stage.acts == ["write", "publish"]
     assert (stage.writes, stage.said) == ([(Voted(LOG, 1, OWN, b"v"),)], [Accepted(OWN, 1, 1)])
 
 
 def test_a_large_proposal_is_left_to_the_acceptors_thread():
-    stage = visited_acceptor()
-    assert not stage.mailbox.visit(*own_accept(stage, 1, bytes(10_000)))
+    stage = timed_acceptor()
+    assert not stage.actor.entrance.inline_cycle(*own_accept(stage, 1, bytes(10_000)))
     assert stage.acts == []
 
 
 def test_after_a_slow_sync_proposals_are_left_to_the_acceptors_thread_until_one_is_quick(monkeypatch):
-    stage = visited_acceptor()
+    stage = timed_acceptor()
     with monkeypatch.context() as slowly:
         slowly.setattr(stage.storage, "write", lambda *_, **__: setattr(stage, "milliseconds", stage.milliseconds + 10))
-        assert stage.mailbox.visit(*own_accept(stage, 1))
-    assert not stage.mailbox.visit(*own_accept(stage, 2))
+        assert stage.actor.entrance.inline_cycle(*own_accept(stage, 1))
+    assert not stage.actor.entrance.inline_cycle(*own_accept(stage, 2))
     stage.put_frame(*own_accept(stage, 2))
     stage.drain()
-    assert stage.mailbox.visit(*own_accept(stage, 3))
+    assert stage.actor.entrance.inline_cycle(*own_accept(stage, 3))
 
 
-def test_an_actor_fails_with_what_its_visit_has_raised_and_sends_nothing():
-    stage = visited_acceptor()
-    stage.mailbox.put_local(FailedVisit(StorageError("no space left on device")))
+def test_an_actor_fails_with_what_its_inline_call_has_raised_and_sends_nothing():
+    stage = timed_acceptor()
+    stage.mailbox.put_local(Failure(StorageError("no space left on device")))
     stage.put_frame(*own_accept(stage, 1))
     with pytest.raises(StorageError, match="no space"):
-        stage.actor.on_receive(WAKE)
+        stage.actor.run()
     assert stage.acts == []
 
 
 class Waiting:
     """A mailbox whose actor does something else at the moment when its thread would wait for the transport."""
 
-    def __init__(self, visit):
+    def __init__(self, handler):
         self.mailbox = Mailbox(self)
-        self.mailbox.begin(lambda seconds: seconds)
-        self.mailbox.visit = visit
+        self.entrance = Entrance(self.mailbox)
+        self.mailbox.begin(lambda seconds: seconds, self.entrance.offer)
+        self.entrance.inline_cycle = handler
 
     def wake_on(self, descriptor):
         pass
@@ -188,41 +189,41 @@ class Waiting:
         pass
 
     def poll(self, longest_seconds):
-        visitor = threading.Thread(target=self._meanwhile)
-        visitor.start()
-        visitor.join()
+        caller = threading.Thread(target=self._meanwhile)
+        caller.start()
+        caller.join()
         self.mailbox.wake()
 
     def wait_during(self, meanwhile):
         """Let another thread call this while the actor waits. Return what the actor then finds."""
         self._meanwhile = meanwhile
-        self.mailbox.get()
+        self.mailbox.wait()
         self.mailbox.close()
         return self.mailbox.take(10)
 
 
-def test_an_actor_is_visited_only_while_it_waits_and_has_no_earlier_work():
-    visits = []
-    waiting = Waiting(lambda _, payload: visits.append(payload) or payload != b"declined")
+def test_an_actor_is_called_inline_only_while_it_waits_and_has_no_earlier_work():
+    inline_calls = []
+    waiting = Waiting(lambda _, payload: inline_calls.append(payload) or payload != b"declined")
     found = waiting.wait_during(
-        lambda: [waiting.mailbox.hand_over("c", payload) for payload in (b"first", b"declined", b"later")]
+        lambda: [waiting.entrance.hand_over("c", payload) for payload in (b"first", b"declined", b"later")]
     )
     assert found == [("c", b"declined"), ("c", b"later")]
-    waiting.mailbox.hand_over("c", b"busy")
-    assert (visits, waiting.mailbox.take(10)) == ([b"first", b"declined"], [("c", b"busy")])
+    waiting.entrance.hand_over("c", b"busy")
+    assert (inline_calls, waiting.mailbox.take(10)) == ([b"first", b"declined"], [("c", b"busy")])
 
 
-def test_the_error_of_a_visit_comes_before_all_else_and_ends_the_visits():
+def test_the_error_of_an_inline_call_comes_before_all_else_and_ends_the_inline_calls():
     error = StorageError("no space left on device")
 
-    def visit(channel, payload):
+    def handler(channel, payload):
         waiting.mailbox.deliver("c", b"meanwhile")
         raise error
 
-    waiting = Waiting(visit)
-    found = waiting.wait_during(lambda: waiting.mailbox.hand_over("c", b"first"))
-    assert found == [FailedVisit(error), ("c", b"meanwhile"), ("c", b"first")]
-    assert waiting.mailbox.visit is None
+    waiting = Waiting(handler)
+    found = waiting.wait_during(lambda: waiting.entrance.hand_over("c", b"first"))
+    assert found == [Failure(error), ("c", b"meanwhile"), ("c", b"first")]
+    assert waiting.entrance.inline_cycle is None
 
 
 # ---- records in bulk -------------------------------------------------------------------------------------------------
@@ -230,7 +231,7 @@ def test_the_error_of_a_visit_comes_before_all_else_and_ends_the_visits():
 
 def learner_of(*values):
     """Return the stage of a learner that has learned these values, each in a cycle of its own."""
-    stage = Stage(LearnerActor)
+    stage = Stage(LearnerCycle)
     stage.play("n2", Heartbeat(OTHER, 0, 1), target="everyone")
     for slot, value in enumerate(values):
         stage.play("n2", Decided(OTHER, slot, value), target="learners")
@@ -264,12 +265,12 @@ def test_slots_are_written_before_a_role_may_read_them():
 def test_slots_are_written_before_the_store_is_closed():
     stage = learner_of(NOOP, NOOP)
     stage.is_restarting = True
-    stage.actor.on_stop()
+    stage.actor.stop()
     assert written_slots(stage) == [[0, 1]]
 
 
 def test_truncation_keeps_up_however_many_slots_come_between_two_timers():
-    stage = Stage(LearnerActor, settings=Settings(snapshot_bytes=1024, kept_log_bytes=1024, snapshot_pause_seconds=0.0))
+    stage = Stage(LearnerCycle, settings=Settings(snapshot_bytes=1024, kept_log_bytes=1024, snapshot_pause_seconds=0.0))
     stage.play("n2", SnapshotSaved(END_SLOT - 1, 0), target="everyone")
     for slot in range(1000):
         stage.play("n2", Decided(OTHER, slot, NOOP), target="learners")

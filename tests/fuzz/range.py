@@ -10,10 +10,10 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from redpaxos.actors.acceptor import AcceptorActor
-from redpaxos.actors.base import RoleActor
-from redpaxos.actors.learner import LearnerActor
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.learner import LearnerCycle
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import ACCEPTORS
@@ -34,10 +34,10 @@ _BALLOT = Ballot(1, "n2")
 class Target:
     """One actor that knows n2 and has something to lose."""
 
-    def __init__(self, kind: type[RoleActor], chance: Random) -> None:
+    def __init__(self, kind: type[Cycle], chance: Random) -> None:
         self._kind = kind
         self._sequences: dict[str, int] = {}
-        self._gunner = Gunner(chance, self._sequences, takes_json=kind is ProposerActor)
+        self._gunner = Gunner(chance, self._sequences, takes_json=kind is ProposerCycle)
         self._set_up()
 
     def _set_up(self) -> None:
@@ -139,9 +139,9 @@ _NOT_FOR_CLIENTS = (
 )
 
 TARGETS: dict[str, Callable[[Random], "Target | ClientTarget"]] = {
-    "acceptor": lambda chance: Target(AcceptorActor, chance),
-    "proposer": lambda chance: Target(ProposerActor, chance),
-    "learner": lambda chance: Target(LearnerActor, chance),
+    "acceptor": lambda chance: Target(AcceptorCycle, chance),
+    "proposer": lambda chance: Target(ProposerCycle, chance),
+    "learner": lambda chance: Target(LearnerCycle, chance),
     "client": ClientTarget,
 }
 

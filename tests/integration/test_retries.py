@@ -19,7 +19,7 @@ import redpaxos
 import redpaxos.asyncio
 from redpaxos import AddressError, NodeFailedError
 from redpaxos.actors.incoming.mailbox import Mailbox
-from redpaxos.actors.learner import LearnerActor
+from redpaxos.actors.learner import LearnerCycle
 from redpaxos.actors.membership import BannedStoreError, NoSeatError
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.database import Database
@@ -117,7 +117,7 @@ def test_a_node_comes_back_by_itself_and_tells_the_truth_meanwhile(options, capl
 
 
 def test_a_node_frees_its_directory_even_if_its_last_snapshot_raises(reusable):
-    with raising(LearnerActor, "_save_final_snapshot", MemoryError()):
+    with raising(LearnerCycle, "_save_final_snapshot", MemoryError()):
         store_a_key(reusable)
     with redpaxos.serve(**reusable) as node:
         assert not node.is_standing_by
@@ -310,7 +310,7 @@ def test_a_node_comes_back_whose_actor_fails_while_it_waits_and_no_thread_can_st
         client.kv.put("key", "value")
         with (
             raising(incarnation, "start_thread", RuntimeError("can't start new thread")),
-            raising(Mailbox, "get", MemoryError()),
+            raising(Mailbox, "wait", MemoryError()),
             pytest.raises(NodeFailedError, match="MemoryError"),
         ):
             node.wait(DEADLINE_SECONDS)

@@ -19,11 +19,11 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from redpaxos.actors.base import RoleActor
+from redpaxos.actors.cycle import Cycle
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.membership import check_members, check_peer_stores
 from redpaxos.actors.storage.base import Storage, StorageError
-from redpaxos.actors.wiring import WAKE, Host, Wiring
+from redpaxos.actors.wiring import Host, Wiring
 from redpaxos.channels.names import Channels
 from redpaxos.node.config import NodeConfig
 from redpaxos.node.incarnation import actor_kinds
@@ -77,7 +77,7 @@ class Life:
         self._hub = MemoryHub()
         self._transport = MemoryTransport(self._hub)
         # Actors that have something in their mailbox.
-        self._awake: list[RoleActor] = []
+        self._awake: list[Cycle] = []
         self._chosen: set[str] = set()
         self._codec = Codec(CLUSTER)
 
@@ -98,7 +98,7 @@ class Life:
             self._ask({"decree": f"d{number}", "value": f"w{number}"})
         self._run()
         for actor in actors:
-            actor.on_stop()
+            actor.stop()
         for store in stores.values():
             store.close()
 
@@ -110,7 +110,7 @@ class Life:
         check_peer_stores(NODE, stores)
         return stores
 
-    def _start(self, kind: type[RoleActor], storage: Storage) -> RoleActor:
+    def _start(self, kind: type[Cycle], storage: Storage) -> Cycle:
         mailbox = Mailbox()
         wiring = Wiring(
             context=NodeContext(
@@ -128,7 +128,7 @@ class Life:
             actors=tuple(each.kind for each in actor_kinds(self._config.roles)),
         )
         actor = kind(wiring)
-        actor.on_start()
+        actor.start()
         mailbox.attach(lambda: self._awake.append(actor))
         return actor
 
@@ -144,10 +144,10 @@ class Life:
         while self._awake:
             actor = self._awake.pop(0)
             try:
-                actor.on_receive(WAKE)
+                actor.run()
             except Exception as error:
                 # As Pykka does; the node stops.
-                actor.on_failure(type(error), error, error.__traceback__)
+                actor.fail(error)
                 raise
 
     # ---- what is said ------------------------------------------------------------------------------------------------

@@ -19,11 +19,13 @@ _SMALL_VALUES = {
     ("redpaxos.paxos.consensus.acceptor", "_WATERMARK_STRIDE"): (1, 3),
     ("redpaxos.paxos.consensus.learner", "_HORIZON_SLOTS"): (1, 4),
     ("redpaxos.paxos.consensus.proposer_phases", "_RESEND_SLOTS"): (1, 3),
-    ("redpaxos.actors.base", "_CYCLE_MESSAGE_COUNT"): (1, 3),
+    ("redpaxos.actors.cycle", "_CYCLE_MESSAGE_COUNT"): (1, 3),
     ("redpaxos.actors.outgoing.framing", "_FRAME_BYTES"): (1, 200),
     ("redpaxos.actors.active_groups", "_ROLE_GROUP_COUNT"): (1, 4),
 }
 
+# Saved plans may name a module by its former path.
+_MOVED_MODULES = {"redpaxos.actors.base": "redpaxos.actors.cycle"}
 
 # These two may prevent progress. A learner drops votes beyond its horizon, so with a low one the leader has to send its
 # proposals again. An actor that takes one message in each cycle cannot keep up, if a cycle takes time.
@@ -52,7 +54,7 @@ def overridden(limits: Iterable[tuple[str, str, Any]]) -> Iterator[None]:
     before = []
     try:
         for module_name, name, value in limits:
-            module = importlib.import_module(module_name)
+            module = importlib.import_module(_MOVED_MODULES.get(module_name, module_name))
             before.append((module, name, getattr(module, name)))
             setattr(module, name, value)
         yield

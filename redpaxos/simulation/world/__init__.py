@@ -2,7 +2,7 @@
 
 world            the virtual clock and the queue of events
 node             a node of production actors, wired as in redpaxos/node/incarnation.py
-actors           runs the actors of a node, with their lanes and visits
+actors           runs the actors of a node, with their fast paths
 jobs             runs the methods of replicated classes, which take virtual time
 cluster          the objects that all nodes share
 network          links that lose, repeat, delay and reorder messages
@@ -14,4 +14,6 @@ file_system      which sectors of a file survive a power failure
 store_patches    replacements for the syncs, threads and random numbers of a production store
 clocks           the clock of a node, which may be fast, slow or jump
 trace            one line for each event of a run
+
+A *delivery* is one payload on one link. `world.fired` counts faults for the run's statistics.
 """

@@ -1,11 +1,6 @@
-"""Run the production actors of a simulated node, and let frames into them as a real node does.
+"""Run the production cycles of a simulated node, and let frames into them as a real node does.
 
-Usually a frame waits in a mailbox until the actor runs a cycle. There are three short paths. A frame that comes alone
-is offered to the actor's lane, which carries it out without a cycle. A frame for the node's other actor makes a visit:
-the sender runs that actor's cycle. And the leader's lane lets the node's own acceptor vote at once. All three happen
-in the middle of the caller's step, so a power cut there ends both actors.
-
-In a *cycle* an actor takes its waiting messages, writes once, and sends. An *incarnation* is one start of a node.
+Inline calls (actors/fast_path/) happen in the middle of the caller's step, so a power cut there ends both actors.
 """
 
 from collections.abc import Callable
@@ -13,9 +8,8 @@ from functools import cache, partial
 from random import Random
 from typing import Any, Protocol
 
-from redpaxos.actors.base import RoleActor
-from redpaxos.actors.incoming.mailbox import Mailbox
-from redpaxos.actors.wiring import WAKE, Wiring
+from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.consensus.partners import Partners
 from redpaxos.paxos.effects import ACCEPTORS, Effects
 from redpaxos.paxos.groups import LOG
@@ -29,7 +23,7 @@ from redpaxos.simulation.world.network import Endpoint, PowerCutError
 
 
 @cache
-def exposing_roles(kind: type[RoleActor]) -> type[RoleActor]:
+def exposing_roles(kind: type[Cycle]) -> type[Cycle]:
     """Return a subclass of this actor that exposes two roles of its log, as `log_replica` and `log_partners`."""
 
     def make_role_group(self: Any, group: str) -> RoleGroup:
@@ -49,8 +43,8 @@ def exposing_roles(kind: type[RoleActor]) -> type[RoleActor]:
 class SimulatedActor:
     """Hold an actor, and note how many slots its replica has executed."""
 
-    def __init__(self, kind: type[RoleActor], wiring: Wiring) -> None:
-        self.actor: Any = exposing_roles(kind)(wiring)
+    def __init__(self, kind: type[Cycle], wiring: Wiring) -> None:
+        self.actor: Any = exposing_roles(kind)(wiring)  # type: ignore[arg-type]  # A class is hashable.
         self.wiring = wiring
         # The replica's `next_slot` when `progress` was last read.
         self._next_slot = -1
@@ -71,7 +65,7 @@ class SimulatedActor:
 
 
 class Entrances:
-    """Pass frames between the actors of one machine, and count the short paths that frames take."""
+    """Pass frames between the actors of one machine, and count the fast paths that frames take."""
 
     def __init__(self, cluster: SimulatedCluster, machine: str) -> None:
         self._cluster = cluster
@@ -82,27 +76,26 @@ class Entrances:
         """Draw whether an actor's thread is not waiting just now, so that a frame has to queue."""
         return self._chance.random() < self._cluster.busy_chance
 
-    def connect(self, endpoint: Endpoint, first: Wiring, second: Wiring) -> None:
-        """Wire the second actor of a node to the first one, which is the acceptor."""
-        first.hand_over = partial(self._hand_over, endpoint, second.mailbox)
-        second.hand_over = partial(self._hand_over, endpoint, first.mailbox)
-        second.vote_beside = partial(self._vote_beside, endpoint, first.mailbox)
+    def connect(self, endpoint: Endpoint, sender: Wiring, receiver: SimulatedActor) -> None:
+        """Give one actor of a node the direct way to the other one."""
+        sender.hand_over = partial(self._hand_over, endpoint, receiver)
+        if receiver.actor.kind == "acceptor":
+            sender.vote_inline = partial(self._vote_inline, endpoint, receiver)
 
     def open(self, simulated_actor: SimulatedActor) -> None:
-        """Let frames visit an actor that has started, and take its lane. Count how often they take each short path."""
+        """Open the fast paths of an actor that has started, and count how often frames take each."""
         actor = simulated_actor.actor
-        mailbox = simulated_actor.wiring.mailbox
         # These two methods return whether they took the frame, so `bool` counts the successes.
-        self._count_calls(actor, "take_in_lane", IN_LANE, bool)
-        # Only an acceptor takes visits.
-        if mailbox.visit is not None:
-            self._count_calls(mailbox, "visit", VISIT, bool)
+        if actor.entrance.fast_path is not None:
+            self._count_calls(actor.fast_path, "take", IN_LANE, bool)
+        if actor.entrance.inline_cycle is not None:
+            self._count_calls(actor.entrance, "inline_cycle", VISIT, bool)
         # A leader sends a lone proposal only to some acceptors, its partners, and to all if one stays silent.
         if actor.log_partners is not None:
             self._count_calls(actor.log_partners, "propose", TO_PARTNERS, _sends_to_partners)
             self._count_calls(actor.log_partners, "handle", SILENT_PARTNER, _sends_to_all)
-        # A real actor allows visits and lanes while its thread waits for a message. No thread waits here.
-        mailbox.let_in()
+        # A real actor releases this lock while its thread waits for a message. No thread waits here.
+        simulated_actor.wiring.mailbox.running.release()
 
     def _count_calls(self, owner: object, method: str, consequence: str, counts: Callable[[Any], bool]) -> None:
         """Wrap a method of `owner`, so that the run's statistics count each call whose result passes `counts`."""
@@ -116,24 +109,24 @@ class Entrances:
 
         setattr(owner, method, counted)
 
-    def _hand_over(self, endpoint: Endpoint, mailbox: Mailbox, channel: str, payload: bytes) -> None:
-        """Pass a frame to the node's other actor: as a visit if that actor is waiting, else into its queue."""
+    def _hand_over(self, endpoint: Endpoint, receiver: SimulatedActor, channel: str, payload: bytes) -> None:
+        """Pass a frame to the node's other actor: as an inline call if that actor is waiting, else into its queue."""
         self._observe(endpoint, channel, payload)
         if self.is_busy():
-            mailbox.deliver(channel, payload)
+            receiver.wiring.mailbox.deliver(channel, payload)
         else:
-            mailbox.hand_over(channel, payload)
+            receiver.actor.entrance.hand_over(channel, payload)
 
-    def _vote_beside(
-        self, endpoint: Endpoint, mailbox: Mailbox, channel: str, proposal: Envelope
+    def _vote_inline(
+        self, endpoint: Endpoint, receiver: SimulatedActor, channel: str, proposal: Envelope
     ) -> tuple[str, Envelope] | None:
-        """Let the node's own acceptor vote inside the leader's lane. Return the channel and the vote, or None."""
+        """Let the node's own acceptor vote inside the leader's fast path. Return the channel and the vote, or None."""
         if self.is_busy():
             return None
         encode = self._cluster.codec.encode
         # The checkers have to know a proposal before its vote is written.
         self._observe(endpoint, channel, encode(proposal, channel))
-        answer = mailbox.vote_beside(channel, proposal)
+        answer: tuple[str, Envelope] | None = receiver.actor.entrance.vote_inline(channel, proposal)
         if answer is None:
             # The acceptor has declined, so take back the line of the trace. The proposal is handed over next, and the
             # trace shows it then.
@@ -179,19 +172,21 @@ class ActorRunner:
         self._chance = chance
         self._entrances = Entrances(cluster, node.machine)
 
-    def start(self, kind: type[RoleActor], wiring: Wiring) -> None:
+    def start(self, kind: type[Cycle], wiring: Wiring) -> None:
         """Start an actor, connected to the node's other actor and to the network."""
         endpoint = self._node.endpoint
         for other in self.actors:
-            self._entrances.connect(endpoint, other.wiring, wiring)
+            self._entrances.connect(endpoint, wiring, other)
         simulated_actor = SimulatedActor(kind, wiring)
+        for other in self.actors:
+            self._entrances.connect(endpoint, other.wiring, simulated_actor)
         # The methods of replicated classes would run on threads of their own. Run them on virtual time instead.
         node_events = simulated_actor.actor._node_events  # noqa: SLF001
         node_events.class_threads = VirtualJobs(wiring, self._cluster)
         self.actors.append(simulated_actor)
         if self._cluster.offers_frames:
             endpoint.offer_lone_payloads(wiring.mailbox.deliver, partial(self._offer, simulated_actor))
-        simulated_actor.actor.on_start()
+        simulated_actor.actor.start()
         # For the run's statistics: the replica starts without its machines' state, and needs another node's.
         self._world.fired["state lacked"] += int(simulated_actor.lacks_state)
         self._entrances.open(simulated_actor)
@@ -225,7 +220,7 @@ class ActorRunner:
                 self._process(simulated_actor, incarnation)
 
     def _offer(self, simulated_actor: SimulatedActor, channel: str, payload: bytes) -> None:
-        """Offer a payload to the actor's lane, if the actor would read it at once and alone. Otherwise queue it."""
+        """Offer a payload to the fast path, if the actor would read it at once and alone. Otherwise queue it."""
         mailbox = simulated_actor.wiring.mailbox
         is_held_up = self._is_paused or self._node.endpoint.busy_until > self._world.now
         reads_late = self.lag_seconds or self._cluster.round_seconds
@@ -233,7 +228,7 @@ class ActorRunner:
         if must_queue:
             mailbox.deliver(channel, payload)
         else:
-            self._run(simulated_actor, partial(mailbox.offer, channel, payload))
+            self._run(simulated_actor, partial(simulated_actor.actor.entrance.offer, channel, payload))
 
     def _wake(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
         """Process a mailbox that has got a message. Do that later if the node is slow or its disk is busy."""
@@ -261,10 +256,10 @@ class ActorRunner:
         if self._is_paused:
             self._woken_while_paused.append(simulated_actor)
             return
-        self._run(simulated_actor, partial(simulated_actor.actor.on_receive, WAKE))
+        self._run(simulated_actor, simulated_actor.actor.run)
 
     def _run(self, simulated_actor: SimulatedActor, step: Callable[[], None]) -> None:
-        """Run a cycle or a lane of the actor, with the visits that it makes."""
+        """Run a cycle or a fast path of the actor, with the inline calls that it makes."""
         self.is_running = True
         try:
             self._run_supervised(simulated_actor, step)
@@ -280,7 +275,7 @@ class ActorRunner:
             step()
         except Exception as error:
             # Pykka does the same.
-            simulated_actor.actor.on_failure(type(error), error, error.__traceback__)
+            simulated_actor.actor.fail(error)
         else:
             if (replica := simulated_actor.progress) is not None:
                 self._cluster.on_replica_progress(self._node.name, replica)

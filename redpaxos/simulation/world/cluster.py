@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Sequence
 
-from redpaxos.actors.acceptor import AcceptorActor
-from redpaxos.actors.base import RoleActor
-from redpaxos.actors.learner import LearnerActor
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.learner import LearnerCycle
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.errors import MalformedError
@@ -21,10 +21,10 @@ from redpaxos.simulation.world.disks import Disk, DiskObserver
 from redpaxos.simulation.world.network import Network
 from redpaxos.simulation.world.world import World
 
-Actors = dict[str, type[RoleActor]]
+Actors = dict[str, type[Cycle]]
 """The actor class for each role. Tests of the checkers put faulty classes here."""
 
-PRODUCTION: Actors = {"acceptor": AcceptorActor, "proposer": ProposerActor, "learner": LearnerActor}
+PRODUCTION: Actors = {"acceptor": AcceptorCycle, "proposer": ProposerCycle, "learner": LearnerCycle}
 
 
 class CachingCodec(Codec):

@@ -2,9 +2,6 @@
 
 A disk is a journal of batches. Opening it replays the journal into a store, so the store has exactly what the disk has.
 A crash may lose unsynced batches, the latest first, as actors/storage/base.py allows.
-
-The *guard* is a file beside a production store that counts its writes, and so detects an old copy of the store. An
-*incarnation* is one run of a node, from the opening of its stores to its end.
 """
 
 import copy

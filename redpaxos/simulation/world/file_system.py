@@ -3,8 +3,6 @@
 After a power failure each sector that changed since the last sync is new, partly new, or old, independent of its
 neighbours. So writes are lost, torn and reordered. A file that was never synced may be gone. The sector of a guard is
 written whole or not at all, as actors/storage/guard.py requires. Names in a directory count as synced.
-
-A *guard* is the small file beside a store that counts the store's writes.
 """
 
 import os

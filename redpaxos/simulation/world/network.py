@@ -4,11 +4,6 @@ The network keeps the contract of transport/base.py, and is as unreliable as tha
 corrupted, which receivers must detect. Each direction between two endpoints is a link with its own random stream. A cut
 link loses what is sent during the cut; payloads already on their way arrive. If the receiver has restarted meanwhile,
 its next incarnation gets them.
-
-A run has two parts: the *chaos*, with faults, and then the *calm*, without any.
-
-An *incarnation* is one start of a node. A *delivery* is one payload on one link. `world.fired` counts faults for the
-run's statistics.
 """
 
 import math

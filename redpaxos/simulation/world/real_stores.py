@@ -2,9 +2,6 @@
 
 Such a disk also keeps every batch, to check the store whenever it is opened. The store must have the first batches
 without a gap, and at least all synced ones. It may refuse to open only if a fault has damaged it.
-
-The *guard* is the file beside a store that counts its writes, and so detects an old copy of the store. An *incarnation*
-is one run of a node, from the opening of its stores to its end.
 """
 
 import contextlib

@@ -222,7 +222,7 @@ MISTAKES = (
     Mistake(
         "a clone's roles are heard while it looks",
         "Outbox.write_then_send",
-        "lineage.search is not None",
+        "detector.search is not None",
         "False",
         _ALONE,
         _ACTOR + "test_the_roles_of_an_actor_that_may_be_a_clone_are_not_heard",

@@ -106,7 +106,7 @@ MISTAKES = (
     ),
     Mistake(
         "an acceptor in memory misses what the refresh has written",
-        "AcceptorActor._end_cycle",
+        "AcceptorCycle._end_cycle",
         "self._log = self.make_role_group(LOG)",
         "pass",
         _KNOWN,

@@ -14,7 +14,7 @@ MISTAKES = (
     Mistake(
         "an actor sends before it writes",
         "Outbox.write_then_send",
-        "lineage.needs_sync or not _LAZY.issuperset(map(type, records))",
+        "detector.needs_sync or not _LAZY.issuperset(map(type, records))",
         "False",
         "durable before visible",
         SHELL + "test_it_writes_before_it_sends",
@@ -85,7 +85,7 @@ MISTAKES = (
     ),
     Mistake(
         "a full drain makes no write",
-        "RoleActor._collect",
+        "Cycle._collect",
         "outbox.records += effects.persist",
         "outbox.records = list(effects.persist)",
         "durable before visible",

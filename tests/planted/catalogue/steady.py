@@ -9,7 +9,7 @@ _CATCHES_UP = "roles and stores catch up before any other message"
 MISTAKES = (
     Mistake(
         "a role reads a store that lacks the last slots",
-        "RoleActor._dispatch",
+        "Cycle._dispatch",
         "self._outbox.put_off",
         "False",
         _CATCHES_UP,
@@ -40,12 +40,12 @@ MISTAKES = (
         _ROLES + "test_what_waits_is_answered_in_the_cycle_of_its_slot[watch]",
     ),
     Mistake(
-        "an acceptor goes on after a visit has failed",
-        "RoleActor._handle",
+        "an acceptor goes on after an inline call has failed",
+        "Cycle._handle",
         "raise item.error",
         "pass",
         "a node stops when in doubt",
-        _ACTORS + "test_an_actor_fails_with_what_its_visit_has_raised_and_sends_nothing",
+        _ACTORS + "test_an_actor_fails_with_what_its_inline_call_has_raised_and_sends_nothing",
     ),
     Mistake(
         "a channel that has passed the checks once passes them for ever",

@@ -58,7 +58,7 @@ MISTAKES = (
     ),
     Mistake(
         "a snapshot is ahead of its log",
-        "LearnerActor.save",
+        "LearnerCycle.save",
         "self._wiring.storage.write((), sync=True)",
         "pass",
         _KNOWN,
@@ -66,7 +66,7 @@ MISTAKES = (
     ),
     Mistake(
         "the last states are given up because they differ",
-        "RoleActor._discard_wrong_snapshot",
+        "Cycle._discard_wrong_snapshot",
         "not may_be_only_copy",
         "True",
         _KNOWN,

@@ -30,8 +30,8 @@ MISTAKES = (
     ),
     Mistake(
         "a refused store stops before it has written down the founded cluster",
-        "AcceptorActor.on_failure",
-        "isinstance(exception_value, PeerStoreMismatchError)",
+        "AcceptorCycle.fail",
+        "isinstance(error, PeerStoreMismatchError)",
         "False",
         _FOUNDS_NONE,
         _RIVALS + "test_a_new_acceptor_that_is_refused_at_once_writes_that_down_before_it_stops[0123456789abcdef]",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.incoming.known_senders import KnownSenders
+from redpaxos.actors.fast_path.known_senders import KnownSenders
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.actors.incoming.known_senders import KnownSenders
+from redpaxos.actors.fast_path.known_senders import KnownSenders
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import Send

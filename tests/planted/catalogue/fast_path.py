@@ -1,4 +1,4 @@
-"""Mistakes in the lanes. Only a caller that sends one operation after the other meets them."""
+"""Mistakes on the fast paths. Only a caller that sends one operation after the other meets them."""
 
 from tests.planted.planting import Mistake
 
@@ -6,7 +6,7 @@ _SEQUENTIAL = "tests/simulation/test_sequential_caller.py::test_one_caller_takes
 
 MISTAKES = (
     Mistake(
-        "one vote is a quorum in the lane",
+        "one vote is a quorum on the fast path",
         "LeaderFastPath.count",
         "self._quorum.accepted(self._voters)",
         "self._voters",
@@ -15,7 +15,7 @@ MISTAKES = (
         "outcomes",
     ),
     Mistake(
-        "the lane tells the roles nothing of its proposal",
+        "the fast path tells the roles nothing of its proposal",
         "LeaderFastPath.leave",
         "awaited is not None",
         "False",
@@ -24,7 +24,7 @@ MISTAKES = (
         "one value a ballot",
     ),
     Mistake(
-        "a vote in the lane is not synced",
+        "a vote on the fast path is not synced",
         "Outbox.answer_now",
         "self._write_synced(effects.persist)",
         "self._wiring.storage.write(effects.persist, sync=False)",

@@ -1,8 +1,7 @@
 """Let the next frame of a sender pass by one comparison, if the sender's last frame has passed every check.
 
-The checks of a frame read its header, its number and its *mark*, which says how far the synced writes of the sender's
-store have got. So a frame passes them again if it has the same header as the last one, the next number, and a mark that
-continues the last one. Any other frame gets all checks.
+The checks of a frame read its header, its number and its mark. So a frame passes them again if it has the same header
+as the last one, the next number, and a mark that continues the last one. Any other frame gets all checks.
 """
 
 from collections import Counter

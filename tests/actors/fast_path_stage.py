@@ -1,10 +1,10 @@
-"""One actor of a founded cluster, whose lane is open: the other stores have marks, and answer its checks."""
+"""One actor of a founded cluster, whose fast path is open: the other stores have marks, and answer its checks."""
 
 from collections import Counter
 
-from redpaxos.actors.acceptor import AcceptorActor
+from redpaxos.actors.acceptor import AcceptorCycle
 from redpaxos.actors.incoming.mailbox import LocalDelivery
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.context import STANDARD_MACHINES
@@ -28,7 +28,7 @@ AS_PARTNER = "n1" + PARTNER_SUFFIX
 OWN, OTHER = Ballot(1, "n1"), Ballot(1, "n2")
 
 
-class LaneStage(Stage):
+class FastPathStage(Stage):
     """An actor of n1, with another beside it. What it hands over is in the journal."""
 
     def __init__(
@@ -46,7 +46,7 @@ class LaneStage(Stage):
         # How many acts of the journal were searched for checks.
         self._searched_count = 0
         # The actor's thread would release this lock while it waits.
-        self.mailbox._running.release()  # noqa: SLF001
+        self.mailbox.running.release()
         self.actor._frame_checks.loopback.is_heard = True  # noqa: SLF001 - the stage's transport delivers nothing.
         self.drain()
 
@@ -67,7 +67,7 @@ class LaneStage(Stage):
         return channel, self._node_envelope(source, store, number, message)
 
     def offer(self, source, target, message):
-        """Give the actor one frame as a transport does that has read it alone. Return whether the lane has taken it."""
+        """Give the actor a frame that the transport has read alone. Return whether the fast path has taken it."""
         channel, envelope = self.next_frame(source, target, message)
         return self.offer_payload(channel, CODEC.encode(envelope, channel))
 
@@ -75,7 +75,7 @@ class LaneStage(Stage):
         """Offer a payload, and let the actor handle all that follows. Return whether it needed no cycle."""
         woken = []
         self.mailbox.attach(lambda: woken.append(True))
-        self.mailbox.offer(channel, payload)
+        self.actor.entrance.offer(channel, payload)
         if woken:
             self.run_cycles()
         return not woken
@@ -140,18 +140,18 @@ class LaneStage(Stage):
 
 def voting_acceptor():
     """Return the stage of an acceptor that has voted for n2 in slots 1 to 3, and knows n2 as a sender."""
-    stage = LaneStage(AcceptorActor)
+    stage = FastPathStage(AcceptorCycle)
     for slot in (1, 2, 3):
         stage.offer("n2", AS_PARTNER, Accept(OTHER, slot, b"v", slot))
     stage.forget_acts()
     return stage
 
 
-class LeaderStage(LaneStage):
-    """A leader of three with one session, whose next put fits its lane and goes to n2 and itself."""
+class LeaderStage(FastPathStage):
+    """A leader of three with one session, whose next put fits its fast path and goes to n2 and itself."""
 
     def __init__(self):
-        super().__init__(ProposerActor)
+        super().__init__(ProposerCycle)
         self._put_count = 0
         self.tell(StartCampaign(ZERO))
         for member in MEMBERS:
@@ -164,7 +164,7 @@ class LeaderStage(LaneStage):
         self.forget_acts()
 
     def call(self, action):
-        """Offer a call of the client. Return whether the lane has taken it."""
+        """Offer a call of the client. Return whether the fast path has taken it."""
         return self.offer(CLIENT, DESK, Call((action,), 1, self.context.incarnation))
 
     def next_operation(self, value=b"v"):
@@ -172,9 +172,9 @@ class LeaderStage(LaneStage):
         return Operations(1, self._put_count, self._put_count, KEY_VALUE, (encode(Put("k", value)),))
 
     def put_next(self, value=b"v"):
-        """Offer the session's next put. Return whether the lane has taken it."""
+        """Offer the session's next put. Return whether the fast path has taken it."""
         return self.call(self.next_operation(value))
 
     def vote(self, *members):
-        """Offer the votes of these members for the last put. Return whether the lane has taken each."""
+        """Offer the votes of these members for the last put. Return whether the fast path has taken each."""
         return [self.offer(member, DESK, Accepted(OWN, self._put_count, self._put_count)) for member in members]

@@ -1,4 +1,4 @@
-"""On real servers a lone put takes the lanes and goes to a quorum alone.
+"""On real servers a lone put takes the fast paths and goes to a quorum alone.
 
 Where either cannot be used, a put works without.
 """
@@ -13,7 +13,7 @@ from itertools import count
 import pytest
 
 import redpaxos
-from redpaxos.actors import acceptor
+from redpaxos.actors.fast_path import acceptor
 from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.channels.names import OTHER_ACCEPTORS, Channels
 from redpaxos.paxos.consensus import partners
@@ -72,28 +72,28 @@ class Proposals:
 
 
 class Nodes:
-    """A cluster in this process that n1 leads, and how often its lanes have run."""
+    """A cluster in this process that n1 leads, and how often its fast paths have run."""
 
     def __init__(self, stack, directory, monkeypatch):
         self._stack = stack
         self._directory = directory
         self.name = directory.name
-        self.lane_counts = Counter()
+        self.fast_path_counts = Counter()
         self._count_calls(monkeypatch, LeaderFastPath, "settle", "leader")
         self._count_calls(monkeypatch, Outbox, "answer_now", "acceptor")
         # On a busy machine a node would take its disk for slow, and its partner for silent.
         monkeypatch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
-        monkeypatch.setattr(acceptor, "_VISIT_MILLISECONDS", 60_000)
-        # While the leader waits for a busy disk, the votes pile up, and only one that is read alone takes the lane.
+        monkeypatch.setattr(acceptor, "_INLINE_MILLISECONDS", 60_000)
+        # While the leader waits for a busy disk, the votes pile up, and only one read alone takes the fast path.
         monkeypatch.setattr(os, "fdatasync", lambda _: None, raising=False)
         # With rare heartbeats, each founder would listen for another cluster for a second.
         monkeypatch.setattr(admission, "_LONGEST_LISTEN_SECONDS", 0.01)
 
-    def _count_calls(self, monkeypatch, owner, method, lane):
+    def _count_calls(self, monkeypatch, owner, method, path):
         original = getattr(owner, method)
 
         def counted(*arguments, **options):
-            self.lane_counts[lane] += 1
+            self.fast_path_counts[path] += 1
             return original(*arguments, **options)
 
         monkeypatch.setattr(owner, method, counted)
@@ -146,8 +146,8 @@ def put_until(client, is_enough):
 
 
 def assert_short_way(nodes, client, proposals, partner_count=1):
-    """Assert that puts take both lanes, and go to so many other members and no more."""
-    put_until(client, lambda: min(nodes.lane_counts["leader"], nodes.lane_counts["acceptor"]) >= 10)
+    """Assert that puts take both fast paths, and go to so many other members and no more."""
+    put_until(client, lambda: min(nodes.fast_path_counts["leader"], nodes.fast_path_counts["acceptor"]) >= 10)
     if partner_count:
         put_until(client, lambda: proposals.count_slots_to(partner_count) >= 10)
     else:
@@ -167,7 +167,7 @@ def test_puts_take_the_short_way_over_two_servers_and_go_on_when_one_dies(server
     client = nodes.start_all(redis=urls)
     assert_short_way(nodes, client, proposals)
     server.kill()
-    nodes.lane_counts.clear()
+    nodes.fast_path_counts.clear()
     assert_short_way(nodes, client, proposals)
 
 
@@ -197,7 +197,7 @@ def test_puts_take_the_short_way_without_patterns(nodes):
         assert_short_way(nodes, nodes.start_all(redis=server.url), proposals)
 
 
-def test_a_leader_that_is_no_member_takes_its_lane_and_proposes_to_all(nodes, redis_server):
+def test_a_leader_that_is_no_member_takes_its_fast_path_and_proposes_to_all(nodes, redis_server):
     members = ("a1", "a2", "a3")
     proposals = nodes.listen(open_transport(redis_server.url), members)
     for name in members:
@@ -215,11 +215,11 @@ def test_a_leader_whose_acceptor_runs_apart_publishes_to_it_as_to_a_partner(node
         put_until(client, lambda: "n1" in proposals.partners)
 
 
-def test_over_a_users_transport_puts_go_to_a_quorum_without_the_lanes(nodes):
+def test_over_a_users_transport_puts_go_to_a_quorum_without_the_fast_paths(nodes):
     hub = MemoryHub()
     proposals = nodes.listen(MemoryTransport(hub))
     put_until(nodes.start_all(transport=lambda: MemoryTransport(hub)), lambda: proposals.count_slots_to(1) >= 10)
-    assert not nodes.lane_counts
+    assert not nodes.fast_path_counts
 
 
 @pytest.mark.parametrize("way", ["release 4", "settings", "file"])

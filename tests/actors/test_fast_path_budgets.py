@@ -11,7 +11,7 @@ from statistics import median_low
 
 import pytest
 
-from redpaxos.actors import acceptor
+from redpaxos.actors.fast_path import acceptor
 from redpaxos.actors.storage.journal import Journal
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig, disk_stores
@@ -94,7 +94,7 @@ def puts(redis_server, tmp_path_factory):
     with ExitStack() as stack:
         # Counting makes a node so slow that it would take its disk for slow, and its partner for silent.
         patch = stack.enter_context(pytest.MonkeyPatch.context())
-        patch.setattr(acceptor, "_VISIT_MILLISECONDS", 60_000)
+        patch.setattr(acceptor, "_INLINE_MILLISECONDS", 60_000)
         patch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
         # The transport has heartbeats of its own.
         patch.setattr(heartbeat, "BEAT_SECONDS", NEVER_SECONDS)
@@ -123,10 +123,12 @@ def assert_within(costs, *, instruction_count, call_count):
     assert call_count / 2 < median_low(cost.call_count for cost in costs) <= call_count, functions
 
 
+@pytest.mark.slow
 def test_the_leaders_thread_keeps_its_budget(puts):
     assert_within([put[LEADER] for put in puts], instruction_count=5600, call_count=145)
 
 
+@pytest.mark.slow
 def test_a_voting_follower_keeps_its_budget(puts):
     voters = [put[thread] for put in puts for thread in FOLLOWERS if put[thread].sync_count]
     assert_within(voters, instruction_count=1650, call_count=43)

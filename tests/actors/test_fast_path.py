@@ -1,11 +1,11 @@
-"""The lanes in their actors: what they take, what they decline, and what a failure in them does."""
+"""The fast paths in their actors: what they take, what they decline, and what a failure in them does."""
 
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.actors.incoming.mailbox import FailedVisit, Mailbox
+from redpaxos.actors.fast_path.entrance import Entrance
+from redpaxos.actors.incoming.mailbox import Failure, Mailbox
 from redpaxos.actors.storage.base import StorageError
-from redpaxos.actors.wiring import WAKE
 from redpaxos.channels.names import OTHER_ACCEPTORS
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG, decree_group
@@ -13,7 +13,7 @@ from redpaxos.paxos.messages.codec import Letter
 from redpaxos.paxos.messages.local import Doubted
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskReport, Call, Nack, Prepare, Results
 from redpaxos.paxos.storage.records import Voted
-from tests.actors.lane_stage import AS_PARTNER, CLIENT, DESK, OTHER, OWN, LeaderStage, voting_acceptor
+from tests.actors.fast_path_stage import AS_PARTNER, CLIENT, DESK, OTHER, OWN, LeaderStage, voting_acceptor
 from tests.actors.stage import CODEC
 
 NEXT = Accept(OTHER, 4, b"v", 4)
@@ -31,7 +31,7 @@ def expire_last_timer(stage):
 # ---- the acceptor ----------------------------------------------------------------------------------------------------
 
 
-def test_the_acceptors_lane_syncs_the_vote_and_then_sends_it_with_the_mark_of_that_write():
+def test_the_acceptors_fast_path_syncs_the_vote_and_then_sends_it_with_the_mark_of_that_write():
     stage = voting_acceptor()
     assert stage.offer("n2", AS_PARTNER, NEXT)
     assert (stage.acts, stage.storage.syncs[-1]) == (["write", "publish"], True)
@@ -39,16 +39,16 @@ def test_the_acceptors_lane_syncs_the_vote_and_then_sends_it_with_the_mark_of_th
     assert (vote, stage.said, marked.marks) == (Voted(LOG, 4, OTHER, b"v"), [Accepted(OTHER, 4, 4)], (envelope.mark,))
 
 
-def test_a_failed_write_in_the_lane_sends_nothing_and_fails_the_actor():
+def test_a_failed_write_in_the_fast_path_sends_nothing_and_fails_the_actor():
     stage = voting_acceptor()
     stage.storage.fails = True
     for _ in range(2):
         # The acceptor has the vote in memory now, and would repeat it without a write.
         channel, envelope = stage.next_frame("n2", AS_PARTNER, NEXT)
-        stage.mailbox.offer(channel, CODEC.encode(envelope))
+        stage.actor.entrance.offer(channel, CODEC.encode(envelope))
         stage.storage.fails = False
     with pytest.raises(StorageError, match="no space"):
-        stage.actor.on_receive(WAKE)
+        stage.actor.run()
     assert stage.acts == []
 
 
@@ -56,19 +56,22 @@ def test_a_failed_write_on_the_proposers_thread_gives_no_vote_and_fails_the_acce
     stage = voting_acceptor()
     for slot in (4, 5, 6):
         channel, envelope = stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), slot, b"v", slot))
-        stage.mailbox.hand_over(channel, CODEC.encode(envelope))
+        stage.actor.entrance.hand_over(channel, CODEC.encode(envelope))
         stage.run_cycles()
-    _, vote = stage.mailbox.vote_beside(*stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), 7, b"v", 7)))
+    _, vote = stage.actor.entrance.vote_inline(*stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), 7, b"v", 7)))
     assert vote.letters == (Letter(LOG, Accepted(Ballot(2, "n1"), 7, 7)),)
     stage.forget_acts()
     stage.storage.fails = True
-    assert stage.mailbox.vote_beside(*stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), 8, b"v", 8))) is None
+    assert (
+        stage.actor.entrance.vote_inline(*stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), 8, b"v", 8)))
+        is None
+    )
     with pytest.raises(StorageError, match="no space"):
-        stage.actor.on_receive(WAKE)
+        stage.actor.run()
     assert stage.acts == []
 
 
-def test_the_acceptors_lane_keeps_a_promise():
+def test_the_acceptors_fast_path_keeps_a_promise():
     stage = voting_acceptor()
     stage.offer("n2", "acceptors", Prepare(Ballot(2, "n2"), 4))
     stage.forget_acts()
@@ -93,11 +96,11 @@ def test_the_acceptors_lane_keeps_a_promise():
         pytest.param({"mark": None}, id="no mark"),
     ],
 )
-def test_a_frame_that_the_acceptors_lane_declines_changes_nothing(changes):
+def test_a_frame_that_the_acceptors_fast_path_declines_changes_nothing(changes):
     stage = voting_acceptor()
     channel, envelope = stage.next_frame("n2", AS_PARTNER, NEXT)
     before = stage.actor.report()
-    assert not stage.mailbox.lane(channel, CODEC.encode(replace(envelope, **changes)))
+    assert not stage.actor.entrance.fast_path(channel, CODEC.encode(replace(envelope, **changes)))
     assert (stage.acts, stage.actor.report()) == ([], before)
     assert stage.offer_payload(channel, CODEC.encode(envelope))
 
@@ -115,7 +118,7 @@ def test_no_frame_overtakes_one_that_waits_in_the_mailbox():
 
 def test_a_lone_put_needs_no_cycle_and_is_answered_after_a_quorum():
     stage = LeaderStage()
-    stage.wiring.vote_beside = lambda *_: stage.next_frame("n1", DESK, Accepted(OWN, 4, 4))
+    stage.wiring.vote_inline = lambda *_: stage.next_frame("n1", DESK, Accepted(OWN, 4, 4))
     assert stage.put_next()
     assert kinds_sent(stage) == [("publish", "n2/others", Accept)]
     stage.forget_acts()
@@ -132,18 +135,18 @@ def test_a_vote_that_comes_twice_counts_once():
     assert Results not in map(type, stage.said)
 
 
-def test_a_call_that_the_leaders_lane_declines_is_still_new_to_the_cycle():
+def test_a_call_that_the_leaders_fast_path_declines_is_still_new_to_the_cycle():
     stage = LeaderStage()
     assert stage.put_next()
     stage.forget_acts()
     channel, envelope = stage.next_frame(CLIENT, DESK, Call((stage.next_operation(),), 1, stage.context.incarnation))
-    assert not stage.mailbox.lane(channel, CODEC.encode(envelope))
+    assert not stage.actor.entrance.fast_path(channel, CODEC.encode(envelope))
     assert stage.acts == []
     assert not stage.offer_payload(channel, CODEC.encode(envelope))
     assert kinds_sent(stage) == [("publish", OTHER_ACCEPTORS, Accept), ("hand over", OTHER_ACCEPTORS, Accept)]
 
 
-def test_a_vote_that_the_lane_has_counted_is_taken_back_when_its_store_is_doubted():
+def test_a_vote_that_the_fast_path_has_counted_is_taken_back_when_its_store_is_doubted():
     stage = LeaderStage()
     assert stage.put_next()
     stage.vote("n2")
@@ -152,7 +155,7 @@ def test_a_vote_that_the_lane_has_counted_is_taken_back_when_its_store_is_doubte
     assert Results not in map(type, stage.said)
 
 
-def test_the_proposal_of_the_lane_goes_to_all_when_the_partner_is_silent():
+def test_the_proposal_of_the_fast_path_goes_to_all_when_the_partner_is_silent():
     stage = LeaderStage()
     assert stage.put_next()
     stage.vote("n1")
@@ -174,15 +177,15 @@ def test_a_proposal_that_cannot_be_published_is_counted_and_sent_again():
     assert ("publish", OTHER_ACCEPTORS, Accept) in kinds_sent(stage)
 
 
-def test_a_refusal_of_the_own_acceptor_ends_the_lane_and_the_term():
+def test_a_refusal_of_the_own_acceptor_ends_the_fast_path_and_the_term():
     stage = LeaderStage()
-    stage.wiring.vote_beside = lambda *_: stage.next_frame("n1", DESK, Nack(OWN, Ballot(2, "n3")))
+    stage.wiring.vote_inline = lambda *_: stage.next_frame("n1", DESK, Nack(OWN, Ballot(2, "n3")))
     stage.put_next()
     assert stage.actor.report()["phase"] == "idle"
 
 
-def test_each_put_is_answered_whose_frame_is_near_the_limit_of_the_lane():
-    """The replica puts a large value off, which the lane must never meet."""
+def test_each_put_is_answered_whose_frame_is_near_the_limit_of_the_fast_path():
+    """The replica puts a large value off, which the fast path must never meet."""
     stage = LeaderStage()
     are_taken = set()
     for size in range(3880, 4120, 10):
@@ -235,17 +238,18 @@ class Interrupted:
 
 
 @pytest.mark.parametrize("has_ended", [False, True])
-def test_no_thread_enters_an_actor_whose_lane_has_failed_while_that_thread_was_on_its_way(has_ended):
+def test_no_thread_enters_an_actor_whose_fast_path_has_failed_while_that_thread_was_on_its_way(has_ended):
     def fail(channel, payload):
         raise StorageError("no space left on device")
 
     def meanwhile():
-        mailbox.offer("c", b"first")
+        entrance.offer("c", b"first")
         if has_ended:
-            assert type(mailbox.take(10)[0]) is FailedVisit
-            mailbox.end()
+            assert type(mailbox.take(10)[0]) is Failure
+            entrance.close()
 
     mailbox = Mailbox()
-    mailbox.lane, mailbox.own_lane = fail, lambda *_: "a vote"
-    mailbox._running = Interrupted(meanwhile)  # noqa: SLF001 - no other way stops a thread between two lines.
-    assert mailbox.vote_beside("c", None) is None
+    entrance = Entrance(mailbox)
+    entrance.fast_path, entrance.inline_vote = fail, lambda *_: "a vote"
+    mailbox.running = Interrupted(meanwhile)  # No other way stops a thread between two lines.
+    assert entrance.vote_inline("c", None) is None

@@ -1,41 +1,31 @@
-"""Run the roles of one actor: decode messages, call the roles, write to disk, then send.
+"""Run the roles of one actor: take messages, dispatch them, write to disk, then send.
 
-An actor works in cycles. A cycle takes the waiting messages, lets the roles handle them, makes ONE durable write, and
-only then sends. So every promise and vote is on disk before another node sees it. The busier the actor, the more
-messages one sync covers.
+A cycle makes ONE durable write, and only then sends. So every promise and vote is on disk before another node sees it.
+The busier the actor, the more messages one sync covers.
 
 Two things come after the sending:
 - snapshots, and records that only repeat what a quorum has on disk (paxos.storage.records.LAZY). In the steady state
   (paxos/role_group.py) those of many cycles are written together;
 - work that the roles have postponed. Each piece of it is written and sent by itself.
 
-In the *steady state* a leader stands, and operations follow each other. Then a frame that came alone may take the
-actor's *lane*, which carries it out at once, without mailbox and cycle. A lane too writes before it sends.
-
-A *frame* is one payload of the transport: an *envelope*, which names the sender, with *letters*, each of which is a
-message and its group.
-
-A *group* is the log, or one decree, which decides a single value. The *fast path* answers a message about a decree
-without making its roles. To *flush* a role group is to collect what its roles have held back for the end of a cycle.
-The *lineage* detects old copies of stores, and *twins*: two processes that run copies of one store. It begins its work
-at the cluster's *turn* to release 4. An *incarnation* is one start of a node.
-
-The same class runs under Pykka's thread and in the simulator, which calls on_start() and on_receive() itself.
+This class has no thread. actor.py and the simulator call start(), run(), and then stop() or fail().
 """
 
 import contextlib
 import copy
 import json
 from collections.abc import Iterable
-from typing import Any, Self, assert_never
+from typing import Any, assert_never
 
 import msgspec
-import pykka
 
 from redpaxos.actors.active_groups import ActiveGroups
+from redpaxos.actors.fast_path.acceptor import FLUSHED_SLOTS
+from redpaxos.actors.fast_path.decrees import AnswerDecree, decline
+from redpaxos.actors.fast_path.entrance import Entrance
+from redpaxos.actors.fast_path.known_senders import KnownSenders
 from redpaxos.actors.frame_checks import FrameChecks
-from redpaxos.actors.incoming.known_senders import KnownSenders
-from redpaxos.actors.incoming.mailbox import FailedVisit, Inspection, Item, LocalDelivery, Mailbox, TimerExpiry
+from redpaxos.actors.incoming.mailbox import Failure, Inspection, Item, LocalDelivery, TimerExpiry
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.node_events import NODE_EVENTS, NodeEvents
 from redpaxos.actors.outgoing.outbox import Outbox
@@ -64,22 +54,16 @@ from redpaxos.paxos.storage.records import Record
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 from redpaxos.transport.base import Deliver, TransportClosedError
-from redpaxos.transport.threads import start_thread
 
 # Limits a cycle, so that the first of many messages is answered soon and heartbeats are not late.
 _CYCLE_MESSAGE_COUNT = 512
 _VOTES = frozenset((Accepted, LeaderConfirmed))
-# The log's acceptor is flushed only to drop old votes from its memory: after one in so many votes, and after any other
-# message.
-FLUSHED_SLOTS = 32
-# A lane takes no larger frame. So the replica executes its value at once, and the leader's own acceptor syncs it soon.
-_LANE_BYTES = 4000
 
 _ActorMessage = AskReport | StoreMismatch | ForgetDecrees
 """What is for the actor itself, and not for the roles of one group."""
 
 
-class RoleActor(pykka.ThreadingActor):
+class Cycle:
     """Runs the roles of one kind of actor, with one role group for each group."""
 
     kind = "role"
@@ -89,7 +73,8 @@ class RoleActor(pykka.ThreadingActor):
 
     def __init__(self, wiring: Wiring) -> None:
         self._wiring = wiring
-        super().__init__()
+        self.entrance = Entrance(wiring.mailbox)
+        self._answer_decree: AnswerDecree = decline
         self._node = wiring.context.node
         self._identity = wiring.storage.identity
         # The roles of the log. There are none until the actor has started.
@@ -102,7 +87,7 @@ class RoleActor(pykka.ThreadingActor):
         self._known_senders = KnownSenders()
         self._peers = Peers(wiring.context, wiring.storage, self.store, sequence_counter.last, self._known_senders)
         wiring.context.time.milliseconds = wiring.clock()
-        self._lineage = RollbackDetector(
+        self._detector = RollbackDetector(
             wiring.context,
             wiring.storage,
             self.store,
@@ -114,11 +99,11 @@ class RoleActor(pykka.ThreadingActor):
         self._rejections = Rejections(actor_name, wiring.host.warn)
         self._node_events = NodeEvents(actor_name, wiring, self._rejections)
         self._outbox = Outbox(
-            wiring, self.store, sequence_counter, self._peers, self._rejections, lineage=self._lineage
+            wiring, self.store, sequence_counter, self._peers, self._rejections, detector=self._detector
         )
         self._rollback_driver = RollbackDriver(
             wiring,
-            self._lineage,
+            self._detector,
             self._outbox,
             self._timers,
             self._rejections,
@@ -131,7 +116,7 @@ class RoleActor(pykka.ThreadingActor):
             self._rejections,
             peers=self._peers,
             known_senders=self._known_senders,
-            lineage=self._lineage,
+            detector=self._detector,
             rollback_driver=self._rollback_driver,
         )
         # The parts of a snapshot that the roles want saved. The cycle saves them after it has sent its messages.
@@ -143,66 +128,36 @@ class RoleActor(pykka.ThreadingActor):
         # Who got a report in this cycle. One frame may ask a million times, and gets one report.
         self._reported_to: set[str] = set()
 
-    # ---- Pykka's hooks -----------------------------------------------------------------------------------------------
+    # ---- lifecycle ---------------------------------------------------------------------------------------------------
 
-    def _create_actor_inbox(self) -> Mailbox:  # type: ignore[override]  # Pykka calls it on the actor.
-        return self._wiring.mailbox
-
-    @classmethod
-    def start(cls, wiring: Wiring) -> "pykka.ActorRef[Self]":
-        """Start the actor, and keep it out of Pykka's registry.
-
-        The registry belongs to the application, whose stop_all() and broadcast() must not reach a node.
-        """
-        actor = cls(wiring)
-        start_thread(f"{cls.__name__}-{wiring.context.node}", actor._run)
-        return actor.actor_ref
-
-    def _run(self) -> None:
-        """Be the actor's thread. Pykka reports only the errors of a cycle, and not those of the wait between two."""
+    def start(self) -> None:
+        """Subscribe, and start the roles of the log. If that raises, the node is told, and the actor has ended."""
         try:
-            self._actor_loop()
-        except BaseException as error:
-            if not self.actor_stopped.is_set():
-                self.actor_stopped.set()
-                self.on_failure(type(error), error, error.__traceback__)
-
-    def _handle_receive(self, message: Any) -> Any:
-        """Run a cycle, or leave the order to stop to Pykka."""
-        try:
-            return self.on_receive(message) if message is None else super()._handle_receive(message)
-        except Exception:
-            raise
-        except BaseException as error:
-            # After SystemExit and the like, Pykka would stop this actor as if in order, and all of the application's.
-            raise RuntimeError(f"{error!r} was raised on the thread of its {self.kind}") from error
-
-    def on_start(self) -> None:
-        """Subscribe, and start the roles of the log."""
-        try:
-            self._wiring.mailbox.begin(self._timers.run_due)
+            self._wiring.mailbox.begin(self._timers.run_due, self.entrance.offer)
             self.subscribe()
             self._begin()
             self._end_cycle()
             self._wiring.host.begun()
         except TransportClosedError:
-            # The node was stopped while this actor started, which is no failure. Pykka's stop follows.
+            # The node was stopped while this actor started, which is no failure. stop() follows.
             pass
         except Exception as error:
-            # Pykka stops an actor that cannot start, but does not report it.
             try:
                 self._discard_wrong_snapshot(error)
             finally:
                 self._wiring.host.failed(error)
                 self._end()
             raise
+        except BaseException as error:
+            self.fail(error)
+            raise
 
-    def on_receive(self, message: Any) -> None:
+    def run(self) -> None:
         """Run one cycle. The mailbox wakes the actor again if more is waiting."""
         self._handle(self._begin_cycle())
         self._end_cycle()
 
-    def on_stop(self) -> None:
+    def stop(self) -> None:
         """Close the store, and keep what a restart in this process can use."""
         try:
             # Write the records that were put off. They only repeat what a quorum has, so a failure loses nothing.
@@ -213,35 +168,35 @@ class RoleActor(pykka.ThreadingActor):
         finally:
             self._end()
 
-    def on_failure(self, exception_type: Any, exception_value: Any, traceback: Any) -> None:
+    def fail(self, error: BaseException) -> None:
         """Stop for good. After a failed write or a broken invariant, the state in memory cannot be trusted."""
         try:
             self.resign_on_failure()
-            # This error says that the lineage has found the own store to be an old copy.
-            if isinstance(exception_value, StoreBehindError):
+            # This error says that the detector has found the own store to be an old copy.
+            if isinstance(error, StoreBehindError):
                 self._ban_store()
-            self._discard_wrong_snapshot(exception_value)
+            self._discard_wrong_snapshot(error)
         finally:
-            self._wiring.host.failed(exception_value)
+            self._wiring.host.failed(error)
             self._end()
 
     def _end(self) -> None:
         self._node_events.class_threads.stop()
-        self._wiring.mailbox.end()
+        self.entrance.close()
         self._wiring.host.ended()
 
     def _ban_store(self) -> None:
         """Exclude this store for good, because it is an old copy, and tell the other nodes.
 
-        Before the cluster's turn to release 4, only the twin is told, which stops too.
+        Before release 4 is finalised, only the clone is told, which stops too.
         """
         # This record makes every later start refuse the store.
         self._wiring.storage.write((StoreFacts(self._wiring.storage).note_copied(),), sync=True)
-        if self._lineage.has_turned:
-            self._outbox.lineage_sends = [Send(EVERYONE, StoreBehind())]
-            self._outbox.send_lineage()
+        if self._detector.has_turned:
+            self._outbox.detector_sends = [Send(EVERYONE, StoreBehind())]
+            self._outbox.send_for_detector()
         else:
-            # The twin has this node's name. The message expects no store (the empty id), and has found this one.
+            # The clone has this node's name. The message expects no store (the empty id), and has found this one.
             self._outbox.send_last(LOG, Send(self._node, StoreMismatch(self.store, "", self._identity.store_id)))
 
     def _discard_wrong_snapshot(self, error: BaseException) -> None:
@@ -274,37 +229,6 @@ class RoleActor(pykka.ThreadingActor):
         """Make the roles of this group from what they have stored."""
         raise NotImplementedError
 
-    def answer_on_fast_path(self, group: str, source: str, message: Message) -> Effects | None:
-        """Return what a decree's roles would write and send, or None if the roles have to handle the message."""
-        return None
-
-    def take_in_lane(self, channel: str, envelope: Envelope, message: Message) -> object:
-        """Carry out the one message of a frame without a cycle. To decline, return a false value and change nothing."""
-        return False
-
-    def take_json_in_lane(self, channel: str, payload: bytes) -> bool:
-        """Propose a payload without a cycle, if it is a published proposal. To decline, return False."""
-        return False
-
-    def _offered(self, channel: str, payload: bytes) -> object:
-        """Offer a payload that came alone to the lane. Return a true value if the lane has carried it out.
-
-        The lane takes only a small frame of a known sender with one message of the log, or a published proposal.
-        """
-        if len(payload) > _LANE_BYTES:
-            return False
-        if channel not in self._known_senders:
-            return self.take_json_in_lane(channel, payload)
-        try:
-            envelope = self._decode(payload, channel)
-        except MalformedError:
-            return False  # A cycle gets the payload instead, and counts it as refused.
-        # The answer to a frame of this node would have to be handed over, which only the leader's lane does.
-        if len(envelope.letters) != 1 or envelope.source == self._node:
-            return False
-        (letter,) = envelope.letters
-        return letter.group == LOG and self.take_in_lane(channel, envelope, letter.message)
-
     def stored_records(self, group: str) -> Iterable[Record]:
         """Return the stored records that new roles of a decree keep in memory."""
         return ()
@@ -319,8 +243,8 @@ class RoleActor(pykka.ThreadingActor):
         """Make the roles of the log, and let them begin."""
         self._log = self.make_role_group(LOG)
         self._dispatch(LOG, self._node, Begin())
-        # The actor sends itself a message, whose arrival shows that it may publish. Before the turn to release 4, a
-        # twin also notices this process by that message.
+        # The actor sends itself a message, whose arrival shows that it may publish. Before release 4, a
+        # clone also notices this process by that message.
         self._post(LOG, Send(self._node, AskReport()))
 
     def _begin_cycle(self) -> list[Item]:
@@ -340,7 +264,7 @@ class RoleActor(pykka.ThreadingActor):
                     if not self._timers.expires(item):
                         continue
                     if item.group == ROLLBACK_GROUP:
-                        self._rollback_driver.apply(self._lineage.expired(item.timer))
+                        self._rollback_driver.apply(self._detector.expired(item.timer))
                     else:
                         self._dispatch(item.group, self._node, Expired(item.timer))
                 case LocalDelivery():
@@ -351,7 +275,7 @@ class RoleActor(pykka.ThreadingActor):
                     # Redis may have forbidden the node to publish meanwhile. So the actor checks anew that its own
                     # messages arrive, and later reports show the result.
                     self._frame_checks.loopback.is_heard = False
-                case FailedVisit():
+                case Failure():
                     raise item.error
                 case _:
                     assert_never(item)
@@ -386,7 +310,7 @@ class RoleActor(pykka.ThreadingActor):
             self._frame_checks.refuse_sender(channel, error)
 
     def _receive_held(self, channel: str, envelope: Envelope) -> None:
-        """Pass the messages of a frame to the roles, now that the lineage has checked the sender's store."""
+        """Pass the messages of a frame to the roles, now that the detector has checked the sender's store."""
         # The frame was held before the check for duplicates, so that check comes now.
         if self._frame_checks.is_fresh(channel, envelope):
             for letter in envelope.letters:
@@ -444,7 +368,7 @@ class RoleActor(pykka.ThreadingActor):
     def _forget(self, client: str, message: ForgetDecrees) -> None:
         """Let the roles of each named decree forget it, and confirm that to the client.
 
-        Before the cluster's turn the request is ignored, because a node of an older release could not read the records
+        Before TRIM_RELEASE the request is ignored, because a node of an older release could not read the records
         and answers.
         """
         if self._wiring.context.releases.cluster >= TRIM_RELEASE:
@@ -462,7 +386,7 @@ class RoleActor(pykka.ThreadingActor):
             # The end of the cycle writes them again, with a sync where one is needed.
             self._wiring.storage.write(self._fast_path_records.pop(group), sync=False)
         else:
-            effects = self.answer_on_fast_path(group, source, message)
+            effects = self._answer_decree(group, source, message)
             if effects is not None:
                 if effects.persist:
                     self._fast_path_records[group] = effects.persist
@@ -505,7 +429,7 @@ class RoleActor(pykka.ThreadingActor):
                 effects = role_group.flush()
                 if effects is not NOTHING:
                     self._collect(group, effects)
-            if not self._lineage.has_turned:
+            if not self._detector.has_turned:
                 self._rollback_driver.start_if_turned()
             self._outbox.write_then_send()
             if self._fast_path_records or self._reported_to:
@@ -545,7 +469,7 @@ class RoleActor(pykka.ThreadingActor):
             "refused": dict(self._rejections.refused),
             "other_versions": self._peers.other_versions,
             "refused_members": self._peers.refused_members,
-            "old_copies": self._lineage.behind,
+            "old_copies": self._detector.behind,
             "refused_leader": self._peers.refused_leader,
             "is_mute": self._frame_checks.loopback.is_mute,
             "release": RELEASE,

@@ -1,6 +1,6 @@
-"""An actor with its lane sends, writes and times what one without does, whatever comes and in whatever order.
+"""An actor with its fast path sends, writes and times what one without does, whatever comes and in whatever order.
 
-Two real actors get the same frames. The leader's lane may tell its decisions to the other learners a little later, so
+Two real actors get the same frames. The leader's fast path may tell its decisions to the other learners later, so
 these are compared as a whole.
 """
 
@@ -11,8 +11,8 @@ from zlib import crc32
 
 import pytest
 
-from redpaxos.actors.acceptor import AcceptorActor
-from redpaxos.actors.proposer import ProposerActor
+from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.channels.names import OTHER_ACCEPTORS
 from redpaxos.paxos.assembly import assemble_acceptor, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
@@ -62,7 +62,7 @@ from redpaxos.paxos.releases import THRIFTY_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, OpenSession, Operations, Trim
-from tests.actors.lane_stage import AS_PARTNER, CLIENT, DESK, LaneStage, LeaderStage
+from tests.actors.fast_path_stage import AS_PARTNER, CLIENT, DESK, FastPathStage, LeaderStage
 from tests.actors.stage import CHANNELS, CODEC
 from tests.integration.test_own_machine import Sum
 from tests.unit.node_context import context, empty_store
@@ -74,7 +74,7 @@ SHARED = ("_store_reader", "_context")
 LEFT_OVER = ("_first_new", "_checked_in_flight", "_voters")
 
 
-class Side(LaneStage):
+class Side(FastPathStage):
     """One of the two actors. Its timers expire when the test says so."""
 
     def __init__(self, *arguments, **options):
@@ -157,11 +157,11 @@ def fields_of(value, path):
 
 
 class Pair:
-    """An actor with its lane, and one without."""
+    """An actor with its fast path, and one without."""
 
     def __init__(self, make_side, counts):
         self.quick, self.plain = make_side(), make_side()
-        self.plain.mailbox.lane = None
+        self.plain.actor.entrance.fast_path = None
         self.counts = counts
 
     def step(self, act, shown):
@@ -198,18 +198,18 @@ class Pair:
 
 
 class Leader(Side):
-    """A proposer. With `votes_at_once` its own acceptor votes as soon as it is handed a proposal, as in a visit."""
+    """A proposer. With `votes_at_once` its own acceptor votes inline, as soon as it is handed a proposal."""
 
     def __init__(self, members, settings, release, *, votes_at_once):
         super().__init__(
-            ProposerActor, members, settings, release=release, offer=settings.highest_release, machines=MACHINES
+            ProposerCycle, members, settings, release=release, offer=settings.highest_release, machines=MACHINES
         )
         self._votes_at_once = votes_at_once
-        self.wiring.vote_beside = self._vote_beside
+        self.wiring.vote_inline = self._vote_inline
 
     def offer(self, source, target, message):
         if type(message) in (Call, Submit):
-            # The lane would do so, and the roles alone only after this slot. That changes when the next audit begins.
+            # The fast path does so now, the roles only after this slot. That changes when the next audit begins.
             self.actor._log.begin_steady_state()  # noqa: SLF001
         return super().offer(source, target, message)
 
@@ -224,7 +224,7 @@ class Leader(Side):
                 channel, envelope = self._own_vote(letter.message)
                 self.mailbox.deliver(channel, CODEC.encode(envelope))
 
-    def _vote_beside(self, channel, envelope):
+    def _vote_inline(self, channel, envelope):
         if not self._votes_at_once:
             return None
         super().hand_over(channel, CODEC.encode(envelope))
@@ -428,7 +428,7 @@ def compare_leaders(seeds, *, is_mixed):
             surroundings.step()
         pair = surroundings.pair
         pair.expire(BROADCAST)
-        # A message that is not of the steady state makes the lane and the observers catch up.
+        # A message that is not of the steady state makes the fast path and the observers catch up.
         pair.tell(Doubted("n9"))
         assert pair.quick.decisions == pair.plain.decisions, seed
         assert pair.quick.state() == pair.plain.state(), seed
@@ -445,7 +445,7 @@ def test_commands_and_watches_get_the_same_answers_on_the_fast_path(seed_count):
     assert counts["answered"] > 50
 
 
-def test_a_leader_with_its_lane_does_what_one_without_does():
+def test_a_leader_with_its_fast_path_does_what_one_without_does():
     """The runs take over two seconds together, and only together show that each rare case has come."""
     counts = compare_leaders(range(15), is_mixed=False)
     assert counts["Call", True] > 500
@@ -457,10 +457,10 @@ def test_a_leader_with_its_lane_does_what_one_without_does():
 
 
 @pytest.mark.parametrize(("result_count", "is_answered"), [(0, False), (1, True), (2, False)])
-def test_the_leaders_lane_answers_only_a_slot_with_one_result(result_count, is_answered):
+def test_the_leaders_fast_path_answers_only_a_slot_with_one_result(result_count, is_answered):
     results = ((CLIENT, Result(1, 4, ResultKind.DONE, (b"",))),) * result_count
-    lane = LeaderStage().actor._lane  # noqa: SLF001 - no call that fits has another number of results.
-    assert (lane.answer(sending_local(Executed(4, ZERO, (), results, 0, 0))) is not None) == is_answered
+    leader = LeaderStage().actor.fast_path.leader  # No call that fits has another number of results.
+    assert (leader.answer(sending_local(Executed(4, ZERO, (), results, 0, 0))) is not None) == is_answered
 
 
 def handlers_of(roles, kind):
@@ -485,7 +485,7 @@ def handlers_of(roles, kind):
         (Executed, {"OperationHandler", "LogProposer", "DecisionBroadcaster", "Retention"}),
     ],
 )
-def test_the_leaders_lane_knows_every_role_that_it_passes(kind, known):
+def test_the_leaders_fast_path_knows_every_role_that_it_passes(kind, known):
     assert (
         handlers_of(assemble_proposer(context(settings=Settings(kept_entry_bytes=1)), LOG, empty_store()), kind)
         == known
@@ -495,17 +495,17 @@ def test_the_leaders_lane_knows_every_role_that_it_passes(kind, known):
 # ---- the acceptor ----------------------------------------------------------------------------------------------------
 
 
-def test_the_acceptors_lane_knows_every_role_that_it_passes():
+def test_the_acceptors_fast_path_knows_every_role_that_it_passes():
     node, store = context("a1"), empty_store("a1")
     roles = assemble_acceptor(node, LOG, store, admission_of(node, store, "store-1", has_replica=True))
     assert handlers_of(roles, Accept) == {"Acceptor", "ElectionResponder"}
 
 
-def test_an_acceptor_with_its_lane_does_what_one_without_does():
+def test_an_acceptor_with_its_fast_path_does_what_one_without_does():
     counts = Counter()
     for seed in range(5):
         chance = Random(seed)
-        pair = Pair(lambda: Side(AcceptorActor), counts)
+        pair = Pair(lambda: Side(AcceptorCycle), counts)
         ballots, slot = [Ballot(1, "n2")], 0
         for _ in range(STEP_COUNT):
             pair.wait(chance.choice((0, 1, 1, 200)))

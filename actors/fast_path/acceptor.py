@@ -1,0 +1,105 @@
+"""Vote without a cycle, or on the proposer's thread."""
+
+from collections.abc import Callable
+
+from redpaxos.actors.fast_path.frames import FastPath
+from redpaxos.actors.fast_path.known_senders import KnownSenders
+from redpaxos.actors.outgoing.outbox import Outbox
+from redpaxos.actors.timers import Timers
+from redpaxos.actors.wiring import Wiring
+from redpaxos.paxos.consensus.acceptor import Acceptor
+from redpaxos.paxos.election.responder import ElectionResponder
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.membership.admission import Admission
+from redpaxos.paxos.membership.state_transfer import StateTransfer
+from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.paxos.messages.local import Message
+from redpaxos.paxos.messages.wire import Accept
+from redpaxos.paxos.role_group import RoleGroup
+
+# The log's acceptor is flushed only to drop old votes from its memory: after one in so many votes, and after any other
+# message.
+FLUSHED_SLOTS = 32
+# The proposer's thread votes only for a frame of at most this size, and only if the last cycle that wrote took at most
+# this long.
+_INLINE_BYTES = 4096
+_INLINE_MILLISECONDS = 2
+
+
+class AcceptorFastPath(FastPath):
+    """The shortcuts to the log's acceptor. They call the same role as a cycle does."""
+
+    def __init__(
+        self,
+        wiring: Wiring,
+        known_senders: KnownSenders,
+        outbox: Outbox,
+        timers: Timers,
+        *,
+        admission: Admission | StateTransfer,
+        receive: Callable[[str, bytes], None],
+        end_cycle: Callable[[], None],
+    ) -> None:
+        super().__init__(wiring, known_senders, outbox, timers)
+        self._admission = admission
+        self._receive = receive
+        self._end_cycle = end_cycle
+        # Writes are timed only from the first inline call on, which a follower never gets.
+        self.is_timing = False
+        # How long the last timed write took, which decides whether the proposer's thread waits for the next one.
+        self.write_milliseconds = float("inf")
+
+    def attach(self, roles: RoleGroup) -> None:
+        """Use these roles of the log from now on."""
+        self._acceptor = roles.role(Acceptor)
+        self._responder = roles.role(ElectionResponder)
+        # A new member that still copies the votes of others has a state transfer in place of an Admission.
+        self._takes_part_in_log = isinstance(self._admission, Admission) and not self._admission.keeps_out_of(LOG)
+
+    def take(self, channel: str, envelope: Envelope, message: Message) -> tuple[str, Envelope] | None:
+        """Vote in the only slot in flight, write, and answer. Return the answer, or None if a cycle is needed."""
+        if type(message) is not Accept:
+            return None
+        if message.slot != message.chosen_through:
+            # The leader knows the slots below `chosen_through` as chosen, so earlier slots are still in flight.
+            return None
+        if not message.slot % FLUSHED_SLOTS:
+            # After this vote the acceptor drops old votes from its memory, which only a cycle does.
+            return None
+        may_vote = self._takes_part_in_log and self._admission.is_admitted
+        # lets_pass() comes last, because it also notes the frame as received.
+        if not may_vote or not self._known_senders.lets_pass(channel, envelope):
+            return None
+        self._wiring.context.time.milliseconds = self._wiring.clock()
+        answer = self._outbox.answer_now(self._acceptor.accept(envelope.source, message))
+        # A proposal also shows that the leader is alive.
+        self._responder.note_proposal(envelope.source, message)
+        return answer
+
+    def vote_inline(self, channel: str, envelope: Envelope) -> tuple[str, Envelope] | None:
+        """Vote for this node's lone proposal on the proposer's thread. Return the answer, or None without a vote.
+
+        The context's time is that of the vote's beginning, so the difference to the clock is how long the vote took.
+        """
+        if self.write_milliseconds > _INLINE_MILLISECONDS:
+            return None
+        answer = self.take(channel, envelope, envelope.letters[0].message)
+        if answer is not None:
+            self.write_milliseconds = self._wiring.clock() - self._wiring.context.time.milliseconds
+        return answer
+
+    def run_inline(self, channel: str, payload: bytes) -> bool:
+        """Run a cycle for one frame on the proposer's thread. Do nothing and return False if it may take long."""
+        # The first call is declined, because no write was timed yet. It only starts the timing.
+        self.is_timing = True
+        if self.write_milliseconds > _INLINE_MILLISECONDS or len(payload) > _INLINE_BYTES:
+            return False
+        wiring = self._wiring
+        generation = self._timers.generation
+        wiring.context.time.milliseconds = wiring.clock()
+        self._receive(channel, payload)
+        self._end_cycle()
+        if self._timers.generation != generation:
+            # The cycle has started a timer, for which the actor's own thread has to wait.
+            wiring.mailbox.wake()
+        return True

@@ -1,0 +1,56 @@
+"""Answer a message about a decree without creating its roles."""
+
+from collections.abc import Callable
+
+from redpaxos.actors.storage.base import Storage
+from redpaxos.paxos.consensus.acceptor import first_vote
+from redpaxos.paxos.effects import Effects
+from redpaxos.paxos.groups import decides_members
+from redpaxos.paxos.membership.admission import Admission
+from redpaxos.paxos.membership.state_transfer import StateTransfer
+from redpaxos.paxos.messages.local import JsonRequest, Message
+from redpaxos.paxos.messages.wire import (
+    Accept,
+    Decided,
+    Query,
+    Submit,
+)
+from redpaxos.paxos.requests.decrees import answered_at_once, learned_at_once
+
+AnswerDecree = Callable[[str, str, Message], Effects | None]
+"""Takes a group, a source and a message. Returns what the decree's roles would, or None if they are needed."""
+
+
+def decline(_group: str, _source: str, _message: Message) -> None:
+    """Leave every message to the roles."""
+
+
+def answer_as_acceptor(
+    storage: Storage, admission: Admission | StateTransfer, group: str, source: str, message: Message
+) -> Effects | None:
+    """Return the vote for a decree's first proposal, or None if the decree's roles have to handle the message.
+
+    Most decrees are proposed once, so this saves making their roles.
+    """
+    # A new member that still copies the votes of others has a state transfer in place of an Admission.
+    if not isinstance(message, Accept) or not isinstance(admission, Admission):
+        return None
+    # Even an admitted store abstains from some decrees, such as the next change of members before its refresh.
+    if not admission.is_admitted or admission.keeps_out_of(group):
+        return None
+    return first_vote(group, source, message, storage)
+
+
+def answer_as_learner(storage: Storage, group: str, source: str, message: Message) -> Effects | None:
+    """Return what to write for a decree's decision, or None if the decree needs roles."""
+    # A change of members needs roles, because the node has to hear of it and restart.
+    if not isinstance(message, Decided) or decides_members(group):
+        return None
+    return learned_at_once(group, source, message, storage)
+
+
+def answer_as_proposer(storage: Storage, group: str, source: str, message: Message) -> Effects | None:
+    """Answer a client that asks for a decided decree, or write down another node's decision."""
+    if isinstance(message, Submit | Query | JsonRequest):
+        return answered_at_once(group, source, message, storage)
+    return answer_as_learner(storage, group, source, message)

@@ -1,0 +1,114 @@
+"""A cycle runs as a Pykka actor, on Pykka's public API and out of the application's reach."""
+
+import ast
+import threading
+from pathlib import Path
+from queue import SimpleQueue
+
+import pykka
+import pytest
+
+from redpaxos.actors.actor import RoleActor
+from redpaxos.actors.incoming.mailbox import Mailbox
+from redpaxos.transport.threads import OWN_FLAG
+
+ROOT = Path(__file__).resolve().parents[2]
+ACTOR = ROOT / "actors/actor.py"
+DEADLINE_SECONDS = 30
+
+
+class RecordingCycle:
+    """Runs once, and records its calls."""
+
+    kind = "acceptor"
+
+    def __init__(self, error=None):
+        self.mailbox = Mailbox()
+        self.calls = []
+        self._error = error
+        self._threads = SimpleQueue()
+
+    def start(self):
+        self._threads.put(threading.current_thread())
+        self.mailbox.begin(lambda seconds: seconds, self.mailbox.deliver)
+        self.mailbox.wake()
+
+    def run(self):
+        self.calls.append("run")
+        if self._error is not None:
+            raise self._error
+        self.mailbox.stop()
+
+    def stop(self):
+        self.calls.append("stop")
+
+    def fail(self, error):
+        self.calls.append(type(error))
+
+    def run_as_actor(self):
+        """Return the actor's thread, once it has ended."""
+        RoleActor.start("n1", self, self.mailbox)
+        thread = self._threads.get(timeout=DEADLINE_SECONDS)
+        thread.join(DEADLINE_SECONDS)
+        assert not thread.is_alive()
+        return thread
+
+
+def test_an_actor_runs_and_stops_on_a_daemon_thread_of_the_library():
+    cycle = RecordingCycle()
+    thread = cycle.run_as_actor()
+    assert cycle.calls == ["run", "stop"]
+    assert (thread.name, thread.daemon, hasattr(thread, OWN_FLAG)) == ("AcceptorActor-n1", True, True)
+
+
+@pytest.mark.parametrize(
+    ("raised", "told"), [(OSError, OSError), (MemoryError, MemoryError), (SystemExit, RuntimeError)]
+)
+def test_an_actor_fails_once_and_makes_no_orderly_stop(raised, told):
+    cycle = RecordingCycle(raised())
+    cycle.run_as_actor()
+    assert cycle.calls == ["run", told]
+
+
+def test_the_registry_does_not_reach_an_actor_even_while_it_starts(monkeypatch):
+    register = pykka.ActorRegistry.register
+    stopped = []
+
+    def register_and_stop_all(ref):
+        register(ref)
+        pykka.ActorRegistry.broadcast("hello")
+        stopped.extend(pykka.ActorRegistry.stop_all(timeout=DEADLINE_SECONDS))
+
+    monkeypatch.setattr(pykka.ActorRegistry, "register", register_and_stop_all)
+    cycle = RecordingCycle()
+    cycle.run_as_actor()
+    assert (stopped, cycle.calls) == ([False], ["run", "stop"])
+
+
+def test_an_actor_whose_thread_cannot_start_is_not_left_in_the_registry(monkeypatch):
+    def refuse(_):
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    with pytest.raises(RuntimeError, match="new thread"):
+        RecordingCycle().run_as_actor()
+    assert pykka.ActorRegistry.get_by_class(RoleActor) == []
+
+
+def private_names(source):
+    """Return every name with one leading underscore that the source defines, uses, imports or quotes."""
+    texts = (value for node in ast.walk(ast.parse(source)) for _, value in ast.iter_fields(node) if type(value) is str)
+    names = {name for text in texts for name in text.split(".")}
+    return {name for name in names if name.startswith("_") and name[1:2].isalpha()}
+
+
+def test_no_private_name_of_pykka_is_used():
+    private = {name for file in Path(pykka.__file__).parent.glob("*.py") for name in private_names(file.read_text())}
+    assert private & private_names("from pykka._envelope import Envelope")
+    assert private & private_names(ACTOR.read_text()) == set()
+
+
+def test_only_one_file_imports_pykka():
+    folders = ("redpaxos", "actors", "paxos", "transport")
+    sources = {file.resolve(): file.read_text() for folder in folders for file in (ROOT / folder).rglob("*.py")}
+    assert [file for file, source in sources.items() if "import pykka" in source or "from pykka" in source] == [ACTOR]
