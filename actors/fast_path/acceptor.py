@@ -10,8 +10,7 @@ from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.election.responder import ElectionResponder
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.membership.admission import Admission
-from redpaxos.paxos.membership.state_transfer import StateTransfer
+from redpaxos.paxos.membership.gate import VotingGate
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.local import Message
 from redpaxos.paxos.messages.wire import Accept
@@ -36,7 +35,7 @@ class AcceptorFastPath(FastPath):
         outbox: Outbox,
         timers: Timers,
         *,
-        admission: Admission | StateTransfer,
+        admission: VotingGate,
         receive: Callable[[str, bytes], None],
         end_cycle: Callable[[], None],
     ) -> None:
@@ -53,8 +52,7 @@ class AcceptorFastPath(FastPath):
         """Use these roles of the log from now on."""
         self._acceptor = roles.role(Acceptor)
         self._responder = roles.role(ElectionResponder)
-        # A new member that still copies the votes of others has a state transfer in place of an Admission.
-        self._takes_part_in_log = isinstance(self._admission, Admission) and not self._admission.keeps_out_of(LOG)
+        self._takes_part_in_log = not self._admission.keeps_out_of(LOG)
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> tuple[str, Envelope] | None:
         """Vote in the only slot in flight, write, and answer. Return the answer, or None if a cycle is needed."""

@@ -6,8 +6,7 @@ from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.consensus.acceptor import first_vote
 from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.groups import decides_members
-from redpaxos.paxos.membership.admission import Admission
-from redpaxos.paxos.membership.state_transfer import StateTransfer
+from redpaxos.paxos.membership.gate import VotingGate
 from redpaxos.paxos.messages.local import JsonRequest, Message
 from redpaxos.paxos.messages.wire import (
     Accept,
@@ -26,14 +25,13 @@ def decline(_group: str, _source: str, _message: Message) -> None:
 
 
 def answer_as_acceptor(
-    storage: Storage, admission: Admission | StateTransfer, group: str, source: str, message: Message
+    storage: Storage, admission: VotingGate, group: str, source: str, message: Message
 ) -> Effects | None:
     """Return the vote for a decree's first proposal, or None if the decree's roles have to handle the message.
 
     Most decrees are proposed once, so this saves making their roles.
     """
-    # A new member that still copies the votes of others has a state transfer in place of an Admission.
-    if not isinstance(message, Accept) or not isinstance(admission, Admission):
+    if not isinstance(message, Accept):
         return None
     # Even an admitted store abstains from some decrees, such as the next change of members before its refresh.
     if not admission.is_admitted or admission.keeps_out_of(group):
