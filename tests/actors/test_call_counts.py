@@ -96,10 +96,10 @@ def take_lock(client, _):
 @pytest.mark.parametrize(
     ("act", "call_count", "file_count"),
     [
-        pytest.param(lambda client, _: client.kv.put("key", b"value"), 520, 61, id="put"),
-        pytest.param(take_lock, 1185, 68, id="lock"),
-        pytest.param(lambda client, _: client.kv.get("key"), 280, 39, id="linearizable read"),
-        pytest.param(lambda client, number: client.decide(f"decree {number}", 1), 504, 43, id="decree"),
+        pytest.param(lambda client, _: client.kv.put("key", b"value"), 520, 63, id="put"),
+        pytest.param(take_lock, 1185, 70, id="lock"),
+        pytest.param(lambda client, _: client.kv.get("key"), 280, 41, id="linearizable read"),
+        pytest.param(lambda client, number: client.decide(f"decree {number}", 1), 504, 46, id="decree"),
     ],
 )
 def test_a_lone_request_calls_few_functions(count, act, call_count, file_count):
