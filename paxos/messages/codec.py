@@ -126,6 +126,11 @@ class Codec:
             return header + _tag(self._secret, channel, body) + body
         return header + body
 
+    def frame(self, body: bytes, release: int, channel: str = "") -> bytes:
+        """Return any bytes with a valid header and signature. The simulator tests the body's decoder with this."""
+        tag = _tag(self._secret, channel, body) if self._secret else b""
+        return self._headers[release] + tag + body
+
     def decode(self, frame: bytes, channel: str = "") -> Envelope:
         """Return the envelope in a frame that came on this channel.
 

@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
 from redpaxos.paxos.members import Membership
+from redpaxos.paxos.messages.codec import Codec
+from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.simulation.runs.seat_changes import SEAT_CHANGES
 from redpaxos.simulation.scenarios.fault_kinds import (
     AFTER,
@@ -30,7 +32,7 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     Pair,
     cut_links,
 )
-from redpaxos.simulation.scenarios.plan import CHANNELS, LEADER, Fault, Plan
+from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER, LEADER, Fault, Plan
 from redpaxos.simulation.world.disks import Disk
 from redpaxos.simulation.world.network import Network
 from redpaxos.simulation.world.node import SimulatedNode
@@ -355,14 +357,16 @@ class Nemesis:
         self._later(fault.seconds, end_burst)
 
     def _garbage(self, fault: Fault) -> None:
-        """Publish malformed frames on the internal channels: random bytes, some after the start of a real header."""
+        """Publish malformed frames on the internal channels: random bytes, some with a valid header and signature."""
+        codec = Codec(CLUSTER, self._plan.secret)
         for target in (ACCEPTORS, PROPOSERS, LEARNERS, EVERYONE, *fault.targets):
             self._record_fault(fault)
-            # A frame begins with "rp", its wire version, and 0 if it is not signed.
-            header = self._chance.choice((b"", b"rp", b"rp\x02\x00"))
-            payload = header + self._chance.randbytes(self._chance.randint(0, 60))
+            channel = CHANNELS.outgoing(target, "evil")
+            start = self._chance.choice((b"", b"rp", None))
+            body = self._chance.randbytes(self._chance.randint(0, 60))
+            payload = codec.frame(body, RELEASE, channel) if start is None else start + body
             with contextlib.suppress(TransportError):
-                self._foreign_endpoint.publish(CHANNELS.outgoing(target, "evil"), payload)
+                self._foreign_endpoint.publish(channel, payload)
 
     def _lose_subscriptions(self, fault: Fault) -> None:
         """Drop the subscriptions of the targets, or of all if there are none, each for a random time."""

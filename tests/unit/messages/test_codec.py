@@ -171,3 +171,11 @@ def test_the_wire_version_follows_from_the_release_and_cannot_be_changed_on_the_
     frame = codec.encode(envelope)
     assert (frame[2], codec.decode(frame)) == (11, envelope)
     assert kind_of(codec, frame[:2] + bytes((10,)) + frame[3:]) == "undecodable"
+
+
+@pytest.mark.parametrize("secret", [b"", b"secret"])
+def test_garbage_with_a_valid_header_and_signature_is_undecodable(secret) -> None:
+    codec = Codec("demo", secret)
+    with pytest.raises(MalformedError) as raised:
+        codec.decode(codec.frame(b"garbage", 1, "channel"), "channel")
+    assert raised.value.kind == "undecodable"
