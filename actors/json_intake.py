@@ -81,12 +81,14 @@ class JsonIntake:
         if queue.proposals:
             phase = self._proposer.phase
             term = phase.ballot if isinstance(phase, Leading) else None
-            self._handle(*queue.take_proposals(term, self._commands.json_room()))
+            payloads, stale_count = queue.take_proposals(term, self._commands.json_room())
+            self._handle(payloads, stale_count, answers=self._commands.answers_json_channels())
         if queue.refused:
             self._refuse(*queue.take_refused())
         if queue.reads:
             reads, dropped_count = queue.take_reads()
-            self._handle(reads, stale_count=0)
+            # These were queued while this node answered. If another leads by now, the role refuses them.
+            self._handle(reads, stale_count=0, answers=True)
             if dropped_count:
                 self._rejections.refused["too many reads"] += dropped_count
                 self._rejections.warn_once("too many reads", "JSON channel", "drops published reads: too many wait")
@@ -115,9 +117,8 @@ class JsonIntake:
     def _has_room(self) -> bool:
         return not isinstance(self._proposer.phase, Leading) or self._commands.json_room() > 0
 
-    def _handle(self, payloads: Sequence[bytes], stale_count: int) -> None:
+    def _handle(self, payloads: Sequence[bytes], stale_count: int, *, answers: bool) -> None:
         """Parse requests and pass them on. The first `stale_count` may have been chosen under another leader."""
-        answers = self._commands.answers_json_channels()
         release = self._context.releases.cluster
         value_bytes = self._context.settings.value_bytes
         commands: list[Command] = []
@@ -133,8 +134,8 @@ class JsonIntake:
                     self._outbox.announcements += json_channels.malformed(payload, str(error))
                 continue
             if isinstance(request, JsonRead):
-                # If another node has taken the lead since the read was queued, the role refuses it.
-                self._dispatch(LOG, self._node, request)
+                if answers:
+                    self._dispatch(LOG, self._node, request)
             elif request.group != LOG or request.command is None:
                 self._queue_decree(request)
             elif request.id or index >= stale_count:

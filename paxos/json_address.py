@@ -1,6 +1,7 @@
 """Finds the fields by which a published request is answered, even if the request is invalid."""
 
 import contextlib
+import json
 import re
 from itertools import islice
 from typing import TypeVar
@@ -13,9 +14,9 @@ REPLY_NAME = re.compile(r"[A-Za-z0-9_.-]{1,128}")
 
 # A longer field is not quoted. The longest valid id fits, with every character escaped.
 _FIELD_BYTES = 2048
-# These limit the time that is spent on invalid JSON.
+# These limit the time that is spent on invalid JSON, so that a burst of it delays no heartbeat.
 _SCANNED_BYTES = 2 * 1024 * 1024
-_TOKEN_COUNT = 20_000
+_TOKEN_COUNT = 64
 _STRING = rb'"(?:[^"\\]++|\\.)*+"?'
 _TOKEN = re.compile(rb"(?P<open>[\[{]+)|(?P<close>[\]}]+)|(?P<key>%b)(?:\s*+:\s*+(?P<text>%b))?" % (_STRING, _STRING))
 _ABSENT = Raw(b"null")
@@ -47,7 +48,7 @@ def address_of(payload: bytes) -> Address:
     try:
         fields = _decoder.decode(payload)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        fields = _scan(payload)
+        fields = _parse_leniently(payload[:_SCANNED_BYTES])
     reply = _decoded(fields.reply, str) or ""
     return Address(
         _decoded(fields.id, str) or "",
@@ -71,11 +72,24 @@ def _decoded(field: Raw, kind: type[Field]) -> Field | None:
     return None
 
 
+def _parse_leniently(payload: bytes) -> _Fields:
+    """Return the string fields of invalid JSON. The standard library accepts NaN and lone surrogates."""
+    try:
+        # Numbers are not needed, and converting them takes longest.
+        found = json.loads(payload.decode("utf-8-sig", "surrogateescape"), strict=False, parse_int=len, parse_float=len)
+    except (ValueError, RecursionError):
+        found = None
+    if not isinstance(found, dict):
+        return _scan(payload)
+    texts = map(found.get, ("id", "decree", "reply"))
+    return _Fields(*(Raw(json.dumps(text)) if isinstance(text, str) else _ABSENT for text in texts))
+
+
 def _scan(payload: bytes) -> _Fields:
-    """Return the string fields of the outermost object of invalid JSON, such as a proposal of NaN."""
+    """Return the string fields of the outermost object that are among the first tokens of broken JSON."""
     found: dict[bytes, Raw] = {}
     depth = 0
-    for token in islice(_TOKEN.finditer(payload, 0, _SCANNED_BYTES), _TOKEN_COUNT):
+    for token in islice(_TOKEN.finditer(payload), _TOKEN_COUNT):
         depth += len(token["open"] or b"") - len(token["close"] or b"")
         if depth == 1 and token["text"]:
             found[token["key"]] = Raw(token["text"])

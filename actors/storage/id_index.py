@@ -20,6 +20,7 @@ _RAW_ITEM = struct.Struct(f"<{_DIGEST_BYTES}s8s")
 # A bucket is added whenever the buckets have more items than this on average.
 _BUCKET_ITEM_COUNT = 48
 _MISSING_COUNT = 16_384
+_MISSING_ID_CHARACTERS = 128
 
 
 class IdTable:
@@ -53,7 +54,8 @@ class IdTable:
             return self._revision_at(number, offset)
         if len(self._missing) >= _MISSING_COUNT:
             self._missing.clear()
-        self._missing[command_id] = digest
+        if len(command_id) <= _MISSING_ID_CHARACTERS:
+            self._missing[command_id] = digest
         return None
 
     def put(self, command_id: str, revision: int, first_kept_revision: int) -> bool:
@@ -153,7 +155,7 @@ class IdIndex:
                 return replace(record, new_ids=tuple(added))
         elif type(record) is Horizon:
             self._horizons[record.group] = self.horizon(record.group).raised(record)
-        elif type(record) is Removed:
+        elif type(record) is Removed and record.ids:
             table = self._table(record.group)
             for command_id in record.ids:
                 table.remove(command_id, record.end_revision)

@@ -10,7 +10,7 @@ import pytest
 
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.database import Database
-from redpaxos.actors.storage.id_index import IdTable
+from redpaxos.actors.storage.id_index import IdIndex, IdTable
 from redpaxos.paxos.batch import encode_batch, entry_at
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
@@ -119,3 +119,9 @@ def test_a_full_cache_evicts_its_oldest_slots(open_store, monkeypatch):
     again = store.decoded_at_revision(LOG, 3)
     assert again == first
     assert again is not first
+
+
+def test_a_forgotten_decree_gets_no_table_of_ids():
+    with patch("redpaxos.actors.storage.id_index.IdTable") as table:
+        IdIndex().apply([Removed("decree:colour", 0, 1, 2, ())])
+    table.assert_not_called()

@@ -25,7 +25,7 @@ PLAIN = Proposal(LOG, Command("", b"1"))
 )
 def test_a_form_that_older_nodes_refuse_is_taken_only_after_the_upgrade(payload, parsed):
     assert parse_request(payload) == parsed
-    with pytest.raises(MalformedError, match="need release 6, and the cluster runs as release 5"):
+    with pytest.raises(MalformedError, match=r"^unknown: .* need release 6, and the cluster runs as release 5"):
         parse_request(payload, release=5)
 
 
@@ -68,3 +68,10 @@ def test_the_id_and_the_reply_name_are_found_on_either_side_of_an_invalid_value(
 @pytest.mark.parametrize("payload", [b'{"value": {"id": "x"}', b'[{"id": "x"}]', b'{"id": "x', b'{"id": "\xff"}'])
 def test_no_id_is_invented(payload):
     assert address_of(payload) == Address()
+
+
+def test_the_id_is_found_behind_a_long_invalid_value_but_broken_syntax_is_scanned_only_briefly():
+    pairs = b"[1, 2]," * 10_000
+    assert address_of(b'{"value": [%b NaN], "id": "x"}' % pairs).id == "x"
+    assert address_of(b'{"id": "x", "value": [%b ?]}' % pairs).id == "x"
+    assert address_of(b'{"value": [%b ?], "id": "x"}' % pairs).id == ""
