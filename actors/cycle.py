@@ -92,7 +92,7 @@ class Cycle:
             wiring.storage,
             self.store,
             self._peers.known,
-            has_looked=wiring.has_looked,
+            has_searched=wiring.has_searched,
             has_acceptor="acceptor" in wiring.actors,
         )
         actor_name = f"{self._node} {self.kind}"

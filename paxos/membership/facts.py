@@ -67,7 +67,7 @@ class StoreFacts:
         # A node of the same name that the store heard while it waited is gone once the store has the seat.
         self._duplicate_name = _DUPLICATE_NAME + ("admitted" if self.is_admitted else "waiting")
         # Whether another node has answered under this node's name.
-        self.has_heard_namesake = self._duplicate_name in self._known
+        self.has_heard_duplicate_name = self._duplicate_name in self._known
 
     def _under(self, prefix: str) -> dict[str, str]:
         """Return the facts whose names begin with the prefix, by the rest of their names."""
@@ -128,7 +128,7 @@ class StoreFacts:
         """Return the record of an existing cluster. One that runs as release 3 or earlier has an empty id."""
         return PeerStore(_HEARD if cluster_id else self._heard_without_id, self.store_id)
 
-    def note_namesake(self) -> PeerStore:
+    def note_duplicate_name(self) -> PeerStore:
         return PeerStore(self._duplicate_name, self.store_id)
 
     def note_first_members(self, members: Membership) -> PeerStore:

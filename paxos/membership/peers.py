@@ -64,7 +64,7 @@ class StoreBehindError(PeerStoreMismatchError):
         )
 
 
-class TwinRunsError(PeerStoreMismatchError):
+class CloneRunsError(PeerStoreMismatchError):
     """Another process runs as this node on a copy of its store, and was there first."""
 
     def __init__(self, node: str) -> None:

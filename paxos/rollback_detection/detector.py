@@ -31,7 +31,7 @@ from typing import assert_never, get_args
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import CLIENT_PREFIX, EVERYONE, NOTHING, Effects, StartTimer, sending
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
-from redpaxos.paxos.membership.peers import TwinRunsError
+from redpaxos.paxos.membership.peers import CloneRunsError
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.rollback_detection import (
@@ -69,13 +69,13 @@ class RollbackDetector:
         store: str,
         known: Mapping[str, str],
         *,
-        has_looked: bool,
+        has_searched: bool,
         has_acceptor: bool,
     ) -> None:
         """Read the marks of the own store, and those that the actor has recorded of other stores.
 
         - `known` has the remembered store ids, as Peers.known.
-        - `has_looked` says whether this process has searched for a clone already.
+        - `has_searched` says whether this process has searched for a clone already.
         - `has_acceptor` says whether this process runs an acceptor; a member may be started without its own.
         """
         self._context = context
@@ -97,7 +97,7 @@ class RollbackDetector:
         # The search for a clone, while it runs between the upgrade and the beginning of this incarnation.
         self.search: CloneSearch | None = None
         # A new store has met no other store, and needs no search. Names with a leading slash are no stores (facts.py).
-        self._may_have_clone = not has_looked and any(not name.startswith("/") for name in known)
+        self._may_have_clone = not has_searched and any(not name.startswith("/") for name in known)
         # Before release 4, a clone and its original both stop (peers.py). So an actor that still runs at this time has
         # no clone, and a later upgrade needs no search.
         self._searches_until = context.time.milliseconds + 1000 * context.settings.election_timeout_seconds
@@ -140,7 +140,7 @@ class RollbackDetector:
     def receive(self, channel: str, envelope: Envelope) -> Effects | None:
         """Return None if the roles may have the envelope now, and otherwise what to do in its place.
 
-        Raise StoreBehindError or TwinRunsError if this node has to stop.
+        Raise StoreBehindError or CloneRunsError if this node has to stop.
         """
         is_from_client = not envelope.store_id or envelope.source.startswith(CLIENT_PREFIX)
         # A client has no store to judge. Its frame waits only while the actor searches for a clone.
@@ -217,7 +217,7 @@ class RollbackDetector:
         # During the search, only a clone's answer and the questions for a clone matter.
         if self.search is not None:
             if message == TwinFound(self._own_store.incarnation):
-                raise TwinRunsError(self._node)
+                raise CloneRunsError(self._node)
             if isinstance(message, LookForTwin):
                 self.search.hear(sender, message)
             return self._begin_incarnation() if self.search.is_over else NOTHING
@@ -236,7 +236,7 @@ class RollbackDetector:
     def _judge_own_store(self, reporter: Witness, envelope: Envelope, recorded: Iterable[Marked]) -> bool:
         """Return whether the own store has reached all its marks in `recorded`. Raise StoreBehindError if it must stop.
 
-        The error waits for the end of the search for a clone, because the later process has to stop with TwinRunsError
+        The error waits for the end of the search for a clone, because the later process has to stop with CloneRunsError
         instead. After StoreBehindError a node may rejoin on a new store, and a clone would then replace its running
         original.
         """

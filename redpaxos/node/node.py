@@ -102,7 +102,9 @@ class Node:
         self.failure: BaseException | None = None  # Why the node has failed; None again once it runs or stands by.
         self.last_failure: NodeFailedError | None = None  # A new object at each failure, which outlasts a recovery.
         self.incarnation_count = 0
-        self._has_looked = False  # Whether an incarnation has searched for a twin while this process had the directory.
+        self._has_searched = (
+            False  # Whether an incarnation has searched for a twin while this process had the directory.
+        )
         # Either way this becomes a function that gives one more transport with each call.
         self._open_transport = (
             partial(open_own, transport) if callable(transport) else SharedTransport(completed(transport))
@@ -486,7 +488,7 @@ class Node:
                 self._open_store,
                 membership=membership,
                 former=former,
-                has_looked=self._has_looked,
+                has_searched=self._has_searched,
             )
             started.start()
             self._end_failure("runs again")
@@ -500,7 +502,7 @@ class Node:
         if incarnation is not None:
             incarnation.release_stores()
             self.replica = incarnation.replica
-            self._has_looked = incarnation.has_looked
+            self._has_searched = incarnation.has_searched
 
     def _give_up_place(self) -> None:
         """Close the stores, and then free what _take_place() took: the port, the monitor and the directory."""
@@ -509,7 +511,7 @@ class Node:
         # The `with` frees the place even if closing fails. The empty stack stands in if no place is held.
         with held or ExitStack():
             self._close_incarnation()
-        self._has_looked = False  # Without the directory's lock, a twin may start at any time.
+        self._has_searched = False  # Without the directory's lock, a twin may start at any time.
 
     def _free(self) -> None:
         """Give up the place, and close the transport unless the node keeps that until stop()."""

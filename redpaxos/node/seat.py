@@ -28,7 +28,7 @@ from redpaxos.paxos.errors import AFRESH_ADVICE, OldCopyError
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
 from redpaxos.paxos.membership.facts import StoreFacts
-from redpaxos.paxos.membership.peers import PeerStoreMismatchError, StoreBehindError, TwinRunsError
+from redpaxos.paxos.membership.peers import CloneRunsError, PeerStoreMismatchError, StoreBehindError
 from redpaxos.paxos.releases import SEATS_RELEASE
 from redpaxos.paxos.storage.records import PeerStore
 from redpaxos.transport.base import Transport
@@ -108,7 +108,7 @@ class SeatFinder:
             facts = StoreFacts(acceptor)
         is_admitted = facts.is_admitted
         self._has_heard_cluster = facts.has_heard_cluster
-        self._namesake = Namesake(was_heard=facts.has_heard_namesake)
+        self._namesake = Namesake(was_heard=facts.has_heard_duplicate_name)
         # A store that votes, but has no seat from a later change of members, belongs to a first member.
         is_first_member = is_admitted and seat is None
         wants_new_seat = self._asks_itself and self._config.replaces != name
@@ -144,7 +144,7 @@ class SeatFinder:
         if not self._is_old_copy(error):
             return False
         facts = self._facts()
-        if self._config.rejoins and facts.is_admitted and facts.has_heard_namesake:
+        if self._config.rejoins and facts.is_admitted and facts.has_heard_duplicate_name:
             # New stores would not know of the namesake, and would take its seat.
             does = "keeps its stores in spite of --rejoins"
             self._warn("waiting", does, "another node has run under its name; if that is gone, empty this directory")
@@ -174,10 +174,10 @@ class SeatFinder:
         """
         self.was_refused = True
         cause = error.__cause__ or error
-        may_have_namesake = self._config.rejoins and isinstance(cause, FormerSeatError | TwinRunsError)
+        may_have_namesake = self._config.rejoins and isinstance(cause, FormerSeatError | CloneRunsError)
         if may_have_namesake and self._stays_name_in_use():
-            self._remember(StoreFacts.note_namesake)
-        if self._facts().is_admitted or isinstance(cause, TwinRunsError):
+            self._remember(StoreFacts.note_duplicate_name)
+        if self._facts().is_admitted or isinstance(cause, CloneRunsError):
             raise error
         # The actors have written down the refusing cluster, unless their store was set aside since.
         self._remember_cluster("")
@@ -321,7 +321,7 @@ class SeatFinder:
             self._remember_cluster(cluster_id)
         if any(report.node == name and report.has_acceptor for report in reports):
             if not self._namesake.has_seat:
-                self._remember(StoreFacts.note_namesake)
+                self._remember(StoreFacts.note_duplicate_name)
             self._namesake.note_answer(time.monotonic())
         elif _has_members(reports):
             self._namesake.note_silence(asked_at)

@@ -26,7 +26,7 @@ from redpaxos.actors.storage.database import Database
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.node import Node, NodeConfig, disk_stores, incarnation, retries, stores
 from redpaxos.paxos.errors import InvariantViolation, MachineError, StateDiffersError
-from redpaxos.paxos.membership.peers import TwinRunsError
+from redpaxos.paxos.membership.peers import CloneRunsError
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.integration.cluster import DEADLINE_SECONDS, eventually
@@ -234,7 +234,7 @@ def test_a_store_that_may_not_vote_raises_only_in_wait_and_is_not_tried_again(op
     [
         (MachineError("no memory"), True),
         (StateDiffersError("state differs"), True),
-        (TwinRunsError("n1"), False),
+        (CloneRunsError("n1"), False),
         (InvariantViolation("two values"), False),
         (redpaxos.RejectedError("is no member"), False),
     ],

@@ -12,7 +12,7 @@ from redpaxos.admin.members.waiting import waiting_troubles
 from redpaxos.node import NodeConfig, seat
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.facts import StoreFacts
-from redpaxos.paxos.membership.peers import StoreBehindError, TwinRunsError
+from redpaxos.paxos.membership.peers import CloneRunsError, StoreBehindError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 
 MEMBERS = first_members(("n1", "n2", "n3"))
@@ -111,7 +111,7 @@ def test_a_namesake_remembers_the_member_after_a_restart_and_takes_the_seat_when
     assert spare.run(answers(OTHERS, members=MEMBERS.joined("n1", "the spare's", 1, lost="n1"))) == TAKES_SEAT
 
 
-@pytest.mark.parametrize("refusal", [TwinRunsError("n1"), FormerSeatError("this is the old one")])
+@pytest.mark.parametrize("refusal", [CloneRunsError("n1"), FormerSeatError("this is the old one")])
 @pytest.mark.parametrize(("later", "is_set_aside"), [(ALL, False), (OTHERS, True)])
 def test_a_copy_that_has_met_the_running_member_is_not_set_aside(spare, monkeypatch, refusal, later, is_set_aside):
     monkeypatch.setattr(seat, "_MOMENT_SECONDS", 0.0)

@@ -103,7 +103,7 @@ def test_a_restarted_node_follows_the_leader_from_its_first_heartbeat_on(secret)
     node = cluster.nodes[cluster.follower]
     node.crash()
     cluster.run(1.0)
-    node.start(has_looked=True)
+    node.start(has_searched=True)
     # The question for the original takes a round trip, and so does the check of the leader's store.
     cluster.run(SETTINGS.heartbeat_seconds + 10 * DELAY_SECONDS)
     assert cluster.report_of(cluster.follower)["leader"] == cluster.leader

@@ -13,8 +13,8 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     BEFORE,
     CLONED,
     ERROR,
-    IN_LANE,
     MEMORY_REVERTED,
+    ON_FAST_PATH,
     OWN_VOTE,
     REVERTED,
     SILENT_PARTNER,
@@ -25,7 +25,7 @@ from redpaxos.simulation.scenarios.plan import Fault
 from redpaxos.simulation.scenarios.swarm import draw, draw_sequential
 from redpaxos.simulation.scenarios.targeted.sequential import BYSTANDER, LEADING, PARTNER, copy_under_caller
 
-SHORT_PATHS = {IN_LANE, OWN_VOTE, VISIT, TO_PARTNERS}
+SHORT_PATHS = {ON_FAST_PATH, OWN_VOTE, VISIT, TO_PARTNERS}
 HEALTHY = replace(copy_under_caller(0, CLONED, LEADING, 0.1), faults=())
 AMID_THE_CALLS = 1.05
 
@@ -61,7 +61,7 @@ def test_ordinary_seeds_draw_one_caller_with_any_members_and_the_ways_without_la
         pytest.param(replace(HEALTHY, busy_chance=1.0), {TO_PARTNERS}, id="busy actors"),
         pytest.param(
             replace(HEALTHY, settings=replace(HEALTHY.settings, quorum_first=False)),
-            {IN_LANE, OWN_VOTE, VISIT},
+            {ON_FAST_PATH, OWN_VOTE, VISIT},
             id="no partners",
         ),
     ],
@@ -103,7 +103,7 @@ def test_a_slow_disk_keeps_the_own_vote_off_the_leaders_thread():
     the lane.
     """
     fired = checked_run(replace(HEALTHY, faults=(Fault(0.0, "slow disk", (LEADING,), 9.0, 0.004),))).fired
-    assert fired[IN_LANE] > 20
+    assert fired[ON_FAST_PATH] > 20
     assert fired[OWN_VOTE] <= 2
 
 

@@ -49,7 +49,7 @@ COPIES = (REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED, CLONED)
 """
 
 # The fast paths that frames take under a stable leader.
-IN_LANE = "frame in a lane"
+ON_FAST_PATH = "frame in a lane"
 OWN_VOTE = "own vote in the lane"
 VISIT = "visit"
 TO_PARTNERS = "proposal to partners"
@@ -181,7 +181,7 @@ CONSEQUENCES = {
     FLIP_REFUSED: "a store detected a flipped bit, and its node did not start",
     FLIP_HARMLESS: "a store with a flipped bit had lost nothing",
     "node stopped by its storage": "a node stopped because of a disk fault",
-    IN_LANE: "an actor carried out a frame without a cycle",
+    ON_FAST_PATH: "an actor carried out a frame without a cycle",
     OWN_VOTE: "the leader's own acceptor answered a proposal inside the leader's lane",
     VISIT: "an acceptor ran a cycle inside a step of the proposer beside it",
     TO_PARTNERS: "a lone proposal went to the leader's partners alone",

@@ -16,7 +16,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import RoleGroup
-from redpaxos.simulation.scenarios.fault_kinds import IN_LANE, OWN_VOTE, SILENT_PARTNER, TO_PARTNERS, VISIT
+from redpaxos.simulation.scenarios.fault_kinds import ON_FAST_PATH, OWN_VOTE, SILENT_PARTNER, TO_PARTNERS, VISIT
 from redpaxos.simulation.world.cluster import SimulatedCluster
 from redpaxos.simulation.world.jobs import VirtualJobs
 from redpaxos.simulation.world.network import Endpoint, PowerCutError
@@ -87,7 +87,7 @@ class Entrances:
         actor = simulated_actor.actor
         # These two methods return whether they took the frame, so `bool` counts the successes.
         if actor.entrance.fast_path is not None:
-            self._count_calls(actor.fast_path, "take", IN_LANE, bool)
+            self._count_calls(actor.fast_path, "take", ON_FAST_PATH, bool)
         if actor.entrance.inline_cycle is not None:
             self._count_calls(actor.entrance, "inline_cycle", VISIT, bool)
         # A leader sends a lone proposal only to some acceptors, its partners, and to all if one stays silent.

@@ -427,10 +427,10 @@ def test_corrected_members_let_a_store_forget_only_a_cluster_that_could_not_invi
 
 def test_a_store_forgets_the_namesake_that_it_waited_for_once_it_is_admitted():
     store = MemoryStorage("demo", "a1", "store-of-a1")
-    store.write([StoreFacts(store).note_namesake()], sync=True)
-    assert StoreFacts(store).has_heard_namesake
+    store.write([StoreFacts(store).note_duplicate_name()], sync=True)
+    assert StoreFacts(store).has_heard_duplicate_name
     store.write([ADMISSION], sync=True)
-    assert not StoreFacts(store).has_heard_namesake
+    assert not StoreFacts(store).has_heard_duplicate_name
 
 
 @pytest.mark.parametrize("how", ["known", "given"])

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.effects import EVERYONE, Send
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.membership.peers import StoreBehindError, TwinRunsError
+from redpaxos.paxos.membership.peers import CloneRunsError, StoreBehindError
 from redpaxos.paxos.messages.codec import Envelope, Letter
 from redpaxos.paxos.messages.local import Doubted
 from redpaxos.paxos.messages.membership import StoreMismatch
@@ -38,12 +38,12 @@ CLIENT = Envelope("demo", "client-1", "", "", 1, 1, (Letter(LOG, AskReport()),))
 
 
 class Actor:
-    def __init__(self, network, node, store, disk, *, has_looked, has_acceptor=True):
+    def __init__(self, network, node, store, disk, *, has_searched, has_acceptor=True):
         self.network, self.node, self.store, self.disk = network, node, store, disk
         self.context = context(node, network.members, time=network.time)
         known = {f"{name}/{kind}": f"{name}-{kind}" for name in network.members for kind in ("acceptor", "log")}
         self.lineage = RollbackDetector(
-            self.context, disk, store, known, has_looked=has_looked, has_acceptor=has_acceptor
+            self.context, disk, store, known, has_searched=has_searched, has_acceptor=has_acceptor
         )
         self.got, self.doubted, self.sent, self.error = [], [], [], None
 
@@ -80,7 +80,7 @@ class Actor:
                 self.got.append(envelope)
             else:
                 self.apply(effects)
-        except (StoreBehindError, TwinRunsError) as error:
+        except (StoreBehindError, CloneRunsError) as error:
             self.error = error
             self.stop()
 
@@ -96,11 +96,13 @@ class Network:
         self.members, self.time = members, context().time
         self.actors, self.frames, self._nonce = [], deque(), 0
 
-    def start(self, node, store="acceptor", disk=None, *, has_looked=True, turns=True, has_acceptor=True):
+    def start(self, node, store="acceptor", disk=None, *, has_searched=True, turns=True, has_acceptor=True):
         disk = copy.deepcopy(disk) if disk else MemoryStorage("demo", node, f"{node}-{store}", 0)
         self._nonce += 1
         disk.identity = replace(disk.identity, boot_count=disk.identity.boot_count + 1, nonce=self._nonce)
-        self.actors.append(actor := Actor(self, node, store, disk, has_looked=has_looked, has_acceptor=has_acceptor))
+        self.actors.append(
+            actor := Actor(self, node, store, disk, has_searched=has_searched, has_acceptor=has_acceptor)
+        )
         if turns:
             actor.apply(actor.lineage.turn())
         return actor
@@ -260,7 +262,7 @@ def test_a_late_answer_does_not_set_back_what_is_known(network, three):
 def test_a_store_that_is_opened_with_the_same_incarnation_goes_on_counting(network, three):
     a1, a2, _ = three
     a2.stop()
-    network.actors.append(a2 := Actor(network, "a2", "acceptor", a2.disk, has_looked=True))
+    network.actors.append(a2 := Actor(network, "a2", "acceptor", a2.disk, has_searched=True))
     a2.apply(a2.lineage.turn())
     assert network.vote(a2, a1)
 
@@ -328,7 +330,7 @@ def test_a_copy_that_lacks_a_start_stops_before_any_member_records_it(network, t
     old = copy.deepcopy(a2.disk)
     a2 = network.restart(a2)
     network.pass_time()
-    mistaken = network.restart(a2, old, has_looked=False)
+    mistaken = network.restart(a2, old, has_searched=False)
     network.pass_time(5)
     assert is_behind(mistaken)
     assert network.vote(network.start("a2", disk=a2.disk), a1)
@@ -479,7 +481,7 @@ def test_a_sender_whose_numbers_have_gone_back_is_told_now_and_then(network, thr
 
 def test_a_start_takes_part_only_after_it_has_heard_its_own_questions(network, three):
     a1, a2, _ = three
-    a2 = network.restart(a2, has_looked=False)
+    a2 = network.restart(a2, has_searched=False)
     for _ in range(10):
         a2.apply(a2.lineage.expired(LOOK))
     network.frames.clear()
@@ -493,11 +495,11 @@ def test_a_start_takes_part_only_after_it_has_heard_its_own_questions(network, t
 
 def test_a_clone_stops_alone_and_is_behind_for_good(network, three):
     a1, a2, _ = three
-    clone = network.start("a2", disk=a2.disk, has_looked=False)
+    clone = network.start("a2", disk=a2.disk, has_searched=False)
     network.pass_time(6)
-    assert isinstance(clone.error, TwinRunsError)
+    assert isinstance(clone.error, CloneRunsError)
     assert network.vote(a2, a1)
-    again = network.restart(a2, clone.disk, has_looked=False)
+    again = network.restart(a2, clone.disk, has_searched=False)
     network.pass_time(6)
     assert is_behind(again)
 
@@ -507,18 +509,18 @@ def test_a_clone_that_is_behind_says_that_its_twin_runs(network, three):
     old = copy.deepcopy(a2.disk)
     a2.write()
     network.pass_time()
-    clone = network.start("a2", disk=old, has_looked=False)
+    clone = network.start("a2", disk=old, has_searched=False)
     clone.take(a1.envelope(Marks((Marked("a2/acceptor/a2-acceptor", (a2.lineage.own.mark,)),))))
     network.deliver()
-    assert isinstance(clone.error, TwinRunsError)
+    assert isinstance(clone.error, CloneRunsError)
 
 
 def test_of_two_that_start_together_one_goes_on(network, three):
     a1, a2, _ = three
     a2.stop()
-    lower, higher = (network.start("a2", disk=a2.disk, has_looked=False) for _ in range(2))
+    lower, higher = (network.start("a2", disk=a2.disk, has_searched=False) for _ in range(2))
     network.pass_time(12)
-    assert isinstance(lower.error, TwinRunsError)
+    assert isinstance(lower.error, CloneRunsError)
     assert network.vote(higher, a1)
 
 
@@ -551,7 +553,7 @@ def test_twins_of_the_only_member_that_both_run_stop():
 
 
 def test_a_node_that_has_run_for_a_while_does_not_search_at_the_turn(network):
-    a1 = network.start("a1", has_looked=False, turns=False)
+    a1 = network.start("a1", has_searched=False, turns=False)
     assert network.vote(a1, a1)
     network.time.milliseconds += 1000
     a1.apply(a1.lineage.turn())
