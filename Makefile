@@ -52,7 +52,7 @@ equipped: $(VENV)/.ready-dev ## With Redis, Java, strace and root: what a bare m
 		--ignore=tests/transport/test_tls.py
 
 # A program that uses Celery has the redis-py that Celery wants.
-oldest: $(VENV)-oldest/.ready ## Test the transports with the oldest redis-py that is promised, and the port without uvloop
+oldest: $(VENV)-oldest/.ready ## Test the transports with the oldest redis-py that is promised, and the gateway without uvloop
 	@$(VENV)-oldest/bin/python -m pytest --quiet $(BY_FILE) tests/transport \
 		$(addprefix tests/gateway/test_,messages.py protocol.py rights.py running.py)
 
@@ -78,7 +78,7 @@ bench-peers: $(VENV)/.ready-dev ## The same beside etcd, ZooKeeper and others; i
 	@$(BIN)/python -m benchmarks published
 	@$(BIN)/python -m benchmarks port
 
-up: ## Start three nodes, two Redis servers and a port in Docker; PIP_CONF=FILE names a package mirror
+up: ## Start three nodes, two Redis servers and a gateway in Docker; PIP_CONF=FILE names a package mirror
 	@docker/up
 
 replace: ## After one of them has lost its volume: NODE=n3 takes its place again, empty

@@ -1,4 +1,4 @@
-# The image of one redpaxos command line: a node, a port, or any other subcommand. The extra `server` is the port's calculator.
+# The image of one redpaxos command line: a node, a gateway, or any other subcommand. The extra `server` is the gateway's embedded Redis.
 #
 #   docker build -f docker/Dockerfile -t redpaxos .
 #
@@ -23,7 +23,7 @@ RUN --mount=type=secret,id=pip.conf \
         awk '/^-----BEGIN/ { found = 1 } { print >> (found ? ENVIRON["PIP_CERT"] : ENVIRON["PIP_CONFIG_FILE"]) }' /run/secrets/pip.conf; \
     fi \
     && /opt/redpaxos/bin/pip wheel --quiet --no-deps --wheel-dir /wheel . \
-    && /opt/redpaxos/bin/pip install --quiet "$(echo /wheel/*.whl)[fast,port,server]" \
+    && /opt/redpaxos/bin/pip install --quiet "$(echo /wheel/*.whl)[fast,gateway,server]" \
     && /opt/redpaxos/bin/pip uninstall --quiet --yes pip setuptools
 
 FROM python:3.11-slim-bookworm
@@ -43,6 +43,6 @@ ENV PATH=/opt/redpaxos/bin:$PATH \
     REDPAXOS_DATA_DIR=/var/lib/redpaxos
 USER 10001:10001
 # No VOLUME: an anonymous volume would be thrown away with its container, and an acceptor may not forget. Mount one by name.
-# No HEALTHCHECK: what is healthy depends on the subcommand. For a node or a port it is /ready, as compose.yaml has it.
+# No HEALTHCHECK: what is healthy depends on the subcommand. For a node or a gateway it is /ready, as compose.yaml has it.
 ENTRYPOINT ["redpaxos"]
 CMD ["--help"]

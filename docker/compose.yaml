@@ -1,4 +1,4 @@
-# Three nodes, two Redis servers and a port on one host. `make up` checks what this needs, and runs:
+# Three nodes, two Redis servers and a gateway on one host. `make up` checks what this needs, and runs:
 #
 #   docker compose -f docker/compose.yaml up --wait
 #
@@ -88,16 +88,16 @@ services:
     environment: {<<: *environment, REDPAXOS_NAME: n3}
     volumes: ["n3:/var/lib/redpaxos"]
 
-  # For Redis clients (docs/port.md). Other containers use redis://:demo@port:6380, and `docker compose port port 6380` prints the
-  # address for the host. A port that others can reach needs a users' file, which this makes from PORT_PASSWORD.
+  # The gateway (docs/port.md). Other containers use redis://:demo@port:6380, and `docker compose port port 6380` prints the
+  # address for the host. A gateway that others can reach needs a users file, which this makes from PORT_PASSWORD.
   port:
     <<: *node
     entrypoint: [/bin/sh, -ec]
     command:
       - |
-        hash=$$(printf %s "$$PORT_PASSWORD" | redpaxos port hash)
+        hash=$$(printf %s "$$PORT_PASSWORD" | redpaxos gateway hash)
         printf '%s\n' '[users.default]' "password = '$$hash'" 'keys = [""]' 'channels = [""]' 'locks = [""]' >/tmp/users.toml
-        exec redpaxos port run --listen 0.0.0.0:6380 --users-file /tmp/users.toml --http 0.0.0.0:9400
+        exec redpaxos gateway run --listen 0.0.0.0:6380 --users-file /tmp/users.toml --http 0.0.0.0:9400
     environment: {<<: *environment, PORT_PASSWORD: "${PORT_PASSWORD:-demo}"}
     ports: ["127.0.0.1::6380", "127.0.0.1::9400"]
 

@@ -1,6 +1,6 @@
-// Take a lock from Node.js through the port, and fence a write. It needs `npm install ioredis redis-semaphore`.
+// Take a lock from Node.js through the gateway, and fence a write. It needs `npm install ioredis redis-semaphore`.
 //
-//     node fenced_write.js [PORT_URL] [STORAGE_URL]
+//     node fenced_write.js [GATEWAY_URL] [STORAGE_URL]
 //     node fenced_write.js redis://127.0.0.1:6380 redis://localhost:6379
 //
 // It takes the lock, waits for a line of text, and writes that to the storage. An ordinary Redis stands for your database.
@@ -21,17 +21,17 @@ async function readLine() {
   throw new Error("there is no line to write");
 }
 
-async function main(portUrl = "redis://127.0.0.1:6380", storageUrl = "redis://localhost:6379") {
-  const port = new Redis(portUrl);
+async function main(gatewayUrl = "redis://127.0.0.1:6380", storageUrl = "redis://localhost:6379") {
+  const gateway = new Redis(gatewayUrl);
   const storage = new Redis(storageUrl);
   // The library renews the lock while this process runs. It may notice a loss only after the write, so the token decides.
   const onLockLost = () => console.error("the lock is lost");
-  const mutex = new Mutex(port, "report", { lockTimeout: 10_000, acquireTimeout: 60_000, onLockLost });
+  const mutex = new Mutex(gateway, "report", { lockTimeout: 10_000, acquireTimeout: 60_000, onLockLost });
 
   await mutex.acquire();
   try {
     // This is the one line that a plain Redis lacks. It needs the library's key, and the owner that the library put there.
-    const token = await port.call("FENCE", "mutex:report", mutex.identifier);
+    const token = await gateway.call("FENCE", "mutex:report", mutex.identifier);
     if (token === null) throw new Error("the lock was lost before the work began");
     console.log(`holding the lock with token ${token}`);
 

@@ -30,7 +30,7 @@ Inside
     channels/      the names of the channels, and the numbers of the frames on them
     admin/         what operators do: health, members, backups
     tracing/       shows the protocol: events, lines and ladders
-    gateway/       answers Redis clients, for `redpaxos port run`
+    gateway/       answers Redis clients, for `redpaxos gateway run`
     config         reads options and secrets, from the environment and the configuration file
     raised         makes the caller's copy of an exception that a replicated class has raised
     iteration      keeps a watch or another iteration from ending in silence after an exception

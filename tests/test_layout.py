@@ -36,7 +36,7 @@ PLANTED_IMPORTS = (
     ("cli.planted", "redpaxos", "top"),
     ("", "redpaxos.cli", "program"),
     ("client.planted", "redpaxos.gateway", "layers"),
-    ("asyncio.planted", "redpaxos.gateway", "port"),
+    ("asyncio.planted", "redpaxos.gateway", "gateway"),
     ("channels.planted", "redpaxos.actors", "layers"),
     *(
         (f"{part}.actor_user", "redpaxos.actors", "clients")

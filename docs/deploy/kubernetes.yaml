@@ -1,4 +1,4 @@
-# Three nodes, and an application with a port, to start from.
+# Three nodes, and an application with a gateway, to start from.
 #
 # Build docker/Dockerfile, push the image to your registry, and name it below. Then:
 #
@@ -126,7 +126,7 @@ spec:
         resources:
           requests: {storage: 10Gi}
 ---
-# An application that takes locks with its Redis library, through a port in its own pod (docs/port.md). Copy the sidecar and its
+# An application that takes locks with its Redis library, through a gateway in its own pod (docs/port.md). Copy the sidecar and its
 # volumes to your own pods, and remove this Deployment. To try it:
 #
 #   kubectl exec deployment/redpaxos-example -c application -- redis-cli -p 6380 LOCK invoices me 30000
@@ -151,11 +151,11 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         # Such a sidecar starts before the application, and stops after it has released its locks. It needs Kubernetes 1.29.
-        - name: port
+        - name: gateway
           restartPolicy: Always
           image: registry.example/redpaxos:latest
-          # Only this pod can reach its loopback, so the port needs no users.
-          args: [port, run, --listen, "127.0.0.1:6380", --http, "0.0.0.0:9401", --log-format, json]
+          # Only this pod can reach its loopback, so the gateway needs no users.
+          args: [gateway, run, --listen, "127.0.0.1:6380", --http, "0.0.0.0:9401", --log-format, json]
           env:
             - name: REDPAXOS_REDIS
               valueFrom:
@@ -163,14 +163,14 @@ spec:
             - {name: REDPAXOS_CLUSTER, value: main}
             - {name: REDPAXOS_SECRET_FILE, value: /etc/redpaxos/secret}
           ports:
-            - {name: port-http, containerPort: 9401}
+            - {name: gateway-http, containerPort: 9401}
           # No readiness probe: /ready fails while the cluster has no leader, and the whole pod would then get no requests.
           startupProbe:
-            httpGet: {path: /live, port: port-http}
+            httpGet: {path: /live, port: gateway-http}
             periodSeconds: 1
             failureThreshold: 60
           livenessProbe:
-            httpGet: {path: /live, port: port-http}
+            httpGet: {path: /live, port: gateway-http}
             periodSeconds: 10
             timeoutSeconds: 5
           resources:

@@ -25,13 +25,13 @@ import click
 from redpaxos.cli.commands.backup import backup, restore
 from redpaxos.cli.commands.decree import decree
 from redpaxos.cli.commands.elect import elect
+from redpaxos.cli.commands.gateway import gateway, port
 from redpaxos.cli.commands.health import doctor, health, report
 from redpaxos.cli.commands.kv import kv
 from redpaxos.cli.commands.lock import lock
 from redpaxos.cli.commands.log import log
 from redpaxos.cli.commands.member import lead, member
 from redpaxos.cli.commands.node import node
-from redpaxos.cli.commands.port import port
 from redpaxos.cli.commands.propose import decide, propose
 from redpaxos.cli.commands.quota import quota
 from redpaxos.cli.commands.show import demo as demo_command  # `demo` is the folder.
@@ -81,8 +81,9 @@ def cli() -> None:
     """
 
 
-_FOR_OPERATORS = (doctor, status, health, report, member, lead, quota, backup, restore)
-for command in (demo_command, node, port, propose, decide, decree, kv, lock, elect, log, trace, *_FOR_OPERATORS, sim):
+_SERVERS = (node, gateway, port)
+_FOR_OPERATORS = (doctor, status, health, report, member, lead, quota, backup, restore, sim)
+for command in (demo_command, *_SERVERS, propose, decide, decree, kv, lock, elect, log, trace, *_FOR_OPERATORS):
     cli.add_command(command)
 
 

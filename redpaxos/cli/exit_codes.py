@@ -74,7 +74,7 @@ class OneLineGroup(click.Group):
             groups = [
                 name
                 for name, group in self.commands.items()
-                if isinstance(group, click.Group) and group.get_command(ctx, args[0])
+                if isinstance(group, click.Group) and not group.hidden and group.get_command(ctx, args[0])
             ]
             meant = [f"{name} {args[0]}" for name in groups] or _OF_ETCDCTL.get(args[0])
             if not meant:

@@ -85,7 +85,7 @@ def test_a_demo_whose_terminal_is_closed_leaves_no_files(tmp_path: Path) -> None
 
 @pytest.mark.slow
 @pytest.mark.needs("redis-cli")
-def test_the_kept_demo_prints_a_line_that_takes_a_lock_and_its_port_ends_with_it(tmp_path: Path) -> None:
+def test_the_kept_demo_prints_a_line_that_takes_a_lock_and_its_gateway_ends_with_it(tmp_path: Path) -> None:
     """It runs the whole demo."""
     command = [sys.executable, "-m", "redpaxos", "demo", "--keep"]
     environment = os.environ | {"TMPDIR": str(tmp_path)}

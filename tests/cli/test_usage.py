@@ -94,7 +94,7 @@ MISTAKES = [
     (("demo", "--keep", "--in-process"), "--in-process"),
     (("juggle",), "No such command 'juggle'; see redpaxos --help"),
     (("put", "a", "1"), "No such command 'put'. Did you mean redpaxos kv put? See redpaxos --help"),
-    (("run", "n1"), "Did you mean redpaxos node run or redpaxos port run or redpaxos lock run or redpaxos sim run?"),
+    (("run", "n1"), "Did you mean redpaxos node run or redpaxos gateway run or redpaxos lock run or redpaxos sim run?"),
     (("stat",), "Did you mean 'status'? See redpaxos --help"),
 ]
 

@@ -113,19 +113,19 @@ def test_javascript_repeats_until_the_nodes_answer_and_appends_once(redis_server
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.needs("redis-semaphore")
-def test_javascript_takes_a_lock_at_the_port_and_its_late_write_is_refused(redis_server):
+def test_javascript_takes_a_lock_at_the_gateway_and_its_late_write_is_refused(redis_server):
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    with LocalCluster(transport="memory") as nodes, ThreadGateway(nodes.connect) as port:
-        command = ("node", "fenced_write.js", f"redis://127.0.0.1:{port.number}", redis_server.url)
+    with LocalCluster(transport="memory") as nodes, ThreadGateway(nodes.connect) as gateway:
+        command = ("node", "fenced_write.js", f"redis://127.0.0.1:{gateway.number}", redis_server.url)
         start = partial(subprocess.Popen, command, cwd=EXAMPLES, env=ENVIRONMENT, text=True, **pipes)
         with start() as former:
             former_token = int(former.stdout.readline().split()[-1])
-            assert port.redis().delete("mutex:report") == 1  # As when its time ends during a pause.
+            assert gateway.redis().delete("mutex:report") == 1  # As when its time ends during a pause.
             with start() as successor:
                 output, errors = successor.communicate("new\n")
             assert successor.returncode == 0, errors
             assert int(output.splitlines()[0].split()[-1]) > former_token
-            assert port.redis().exists("mutex:report") == 0
+            assert gateway.redis().exists("mutex:report") == 0
             _, errors = former.communicate("old\n")
         assert former.returncode == 1
         assert "a later holder has written" in errors
@@ -136,11 +136,11 @@ def test_javascript_takes_a_lock_at_the_port_and_its_late_write_is_refused(redis
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.needs("redis-semaphore")
-def test_the_javascript_of_the_ports_page_prints_a_token():
+def test_the_javascript_of_the_gateways_page_prints_a_token():
     (block,) = [block for block in blocks("docs/port.md") if block.language == "js"]
-    with LocalCluster(transport="memory") as nodes, ThreadGateway(nodes.connect) as port:
-        body = block.text.replace(":6380", f":{port.number}")
-        done = run("node", "--eval", f"(async () => {{ {body} port.disconnect(); }})()")
+    with LocalCluster(transport="memory") as nodes, ThreadGateway(nodes.connect) as gateway:
+        body = block.text.replace(":6380", f":{gateway.number}")
+        done = run("node", "--eval", f"(async () => {{ {body} gateway.disconnect(); }})()")
     assert done.returncode == 0, done.stderr
     assert int(done.stdout) > 0
 

@@ -115,7 +115,7 @@ class _Reachable:
 
 
 class ThreadGateway(_Reachable):
-    """A gateway in this process. `connect` returns its client, like LocalCluster.connect; options as in GatewayOptions."""
+    """A gateway in this process. `connect` returns its client, and the options are those of GatewayOptions."""
 
     def __init__(self, connect, **options):
         super().__init__()
@@ -151,11 +151,11 @@ class ThreadGateway(_Reachable):
 
 
 class ProcessGateway(_Reachable):
-    """`redpaxos port run` with these further arguments. Its log goes to this process's standard error."""
+    """`redpaxos gateway run` with these further arguments. Its log goes to this process's standard error."""
 
-    def __init__(self, url, cluster, *arguments, number=0):
+    def __init__(self, url, cluster, *arguments, number=0, program=(sys.executable, "-m", "redpaxos", "gateway")):
         super().__init__()
-        command = [sys.executable, "-m", "redpaxos", "port", "run", "--redis", url, "--cluster", cluster, "-o", "json"]
+        command = [*program, "run", "--redis", url, "--cluster", cluster, "-o", "json"]
         command += ["--listen", f"127.0.0.1:{number}", "--calculator", find_server(), *arguments]
         environment = {name: value for name, value in os.environ.items() if not name.startswith("REDPAXOS_")}
         self.process = start_child(command, subprocess.PIPE, errors=2, environment=environment)

@@ -290,7 +290,7 @@ def test_a_scan_of_a_large_hash_ends_in_one_call(gateway):
         (("HEXPIRE", "a", 1), b"none for fields"),
         (("FCALL", "f", 0), b"no functions"),
         (("CLUSTER", "SLOTS"), b"neither a Redis cluster nor a sentinel"),
-        (("CONFIG", "GET", "dir"), b"options of redpaxos port run"),
+        (("CONFIG", "GET", "dir"), b"options of redpaxos gateway run"),
         (("CLIENT", "TRACKING", "ON"), b"client tracking"),
         (("NO\r\nSUCH",), b"unknown command"),
         (("SET", b"\xff", 1), b"must be UTF-8"),

@@ -1,4 +1,4 @@
-"""The port of the Compose file and the sidecar of the manifest: their command lines run, as plain processes.
+"""The gateway of the Compose file and the sidecar of the manifest: their command lines run, as plain processes.
 
 A test cannot have their fixed addresses and paths, so it replaces those, and nothing else.
 """
@@ -35,7 +35,7 @@ def replaced(words, replacements):
 
 @contextmanager
 def running(command, variables):
-    """Run a port with only these variables. Its PATH has no server, so it takes the calculator that the image has."""
+    """Run a gateway with only these variables. Its PATH has no server, so it uses the extra, as the image does."""
     environment = variables | {"PATH": sysconfig.get_path("scripts")}
     with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -52,13 +52,13 @@ def status_of(http, path):
         return connection.getresponse().status
 
 
-def test_the_image_has_a_calculator_and_each_port_a_directory_for_its_socket():
+def test_the_image_has_an_embedded_redis_and_each_gateway_a_directory_for_its_socket():
     assert re.search(r"pip install .*\[\S*\bserver\b", (ROOT / "docker/Dockerfile").read_text())
     assert SERVICE["tmpfs"] == ["/tmp"]
     assert "/tmp" in [mount["mountPath"] for mount in SIDECAR["volumeMounts"] if not mount.get("readOnly")]
 
 
-def test_compose_publishes_the_port_only_on_the_hosts_loopback():
+def test_compose_publishes_the_gateway_only_on_the_hosts_loopback():
     assert SERVICE["ports"] == [f"127.0.0.1::{number}" for number in re.findall(r"0\.0:(\d+)", *SERVICE["command"])]
 
 
@@ -73,7 +73,7 @@ def test_the_sidecar_has_the_nodes_image_and_cluster_and_is_not_taken_for_a_node
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_the_port_of_compose_becomes_healthy_and_wants_its_password(redis_server, tmp_path):
+def test_the_gateway_of_compose_becomes_healthy_and_wants_its_password(redis_server, tmp_path):
     """It starts two interpreters."""
     number, http = free_port(), free_port()
     replacements = {"$$": "$", "0.0.0.0": "127.0.0.1", "6380": number, "9400": http, "/tmp/": f"{tmp_path}/"}

@@ -128,9 +128,11 @@ ENGINES = (
     # A shorter run cannot judge objects. This one finds a leak of two a round, and the large size a leak of one.
     _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 20, "tests.prove.lasting"),
     _in_parts("frames", "spoiled frames", 500_000, "tests.fuzz"),
-    _in_parts("port-streams", "streams of bytes for the port's parser", 500_000, "tests.gateway.searches", "streams"),
-    _in_parts("port-commands", "commands for the port and a real server", 60_000, "tests.gateway.searches", "commands"),
-    _in_parts("port-kills", "kills under the clients of two ports", 100, "tests.gateway.searches", "kills"),
+    _in_parts("port-streams", "byte streams for the gateway's parser", 500_000, "tests.gateway.searches", "streams"),
+    _in_parts(
+        "port-commands", "commands for the gateway and a real server", 60_000, "tests.gateway.searches", "commands"
+    ),
+    _in_parts("port-kills", "kills under the clients of two gateways", 100, "tests.gateway.searches", "kills"),
     _in_parts("members", "seeds of clusters whose members change", 500, "tests.simulation.changing_members"),
     _in_parts("truncation", "clusters that truncate their logs", 400, "tests.simulation.truncated_logs"),
     _in_parts("classes", "clusters with versions of a replicated class", 400, "tests.simulation.classes"),

@@ -1,7 +1,7 @@
 """Do what a page says, from top to bottom, in an empty directory, with a real server and a new cluster.
 
 The server is not on port 6379, so the URL is replaced in the text, and `redis-cli` is a script on the PATH that adds
-the port. A page's `redpaxos port` gets a free number in place of 6380.
+the port. A page's `redpaxos gateway` gets a free number in place of 6380.
 
 The README, and any page that starts Redis itself, gets no server and no cluster but those that its commands start.
 """

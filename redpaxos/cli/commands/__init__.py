@@ -1,20 +1,20 @@
 """The commands, one file for each group of them, and the options of those that ask a cluster.
 
-node     runs a node
-port/    runs a port for Redis clients, and hashes their passwords
-propose  `propose` and `decide`
-decree   lists and forgets decrees
-log      prints, follows and trims the log
-kv       the key-value store
-lock     runs a command under a lock, and lists locks
-elect    holds a lock as a leader, or prints who does
-member   lists and changes the members; `lead` transfers leadership
-quota    shows and changes how large the state may grow
-status   prints the reports of the nodes
-health   says in one line whether the cluster works; `doctor` tries its Redis; `report` is for reporting a fault
-backup   `backup` and `restore`
-show     `demo` shows three nodes that lose their leader; `trace` prints the messages of Paxos
-sim      runs simulated clusters
+node      runs a node
+gateway/  runs a gateway for Redis clients, and hashes their passwords
+propose   `propose` and `decide`
+decree    lists and forgets decrees
+log       prints, follows and trims the log
+kv        the key-value store
+lock      runs a command under a lock, and lists locks
+elect     holds a lock as a leader, or prints who does
+member    lists and changes the members; `lead` transfers leadership
+quota     shows and changes how large the state may grow
+status    prints the reports of the nodes
+health    says in one line whether the cluster works; `doctor` tries its Redis; `report` is for bug reports
+backup    `backup` and `restore`
+show      `demo` shows three nodes that lose their leader; `trace` prints the messages of Paxos
+sim       runs simulated clusters
 """
 
 from collections.abc import Callable

@@ -61,10 +61,9 @@ def _make_stage(*, in_process: bool) -> Stage:
 
 def _keep(stage: Stage, narrator: Narrator) -> None:
     """Keep the stage, which is the demo's cluster, running for the user until Ctrl-C."""
-    # The port lets Redis clients use the cluster, and starts a private Redis or Valkey to compute their commands. That
-    # needs version 7 or newer. The nodes also run on an older one, so a port that cannot start does not fail the demo.
-    if problem := stage.start_port():
-        narrator.say(f"There is no port for Redis clients: {problem}")
+    # The gateway needs Redis or Valkey 7 or newer. Nodes also run on older ones, so its failure does not end the demo.
+    if problem := stage.start_gateway():
+        narrator.say(f"There is no gateway for Redis clients: {problem}")
     narrator.next_commands("The cluster keeps running. Try it in another terminal:", stage.invitation(program()))
     narrator.say("Ctrl-C stops it and removes its data.")
     try:

@@ -21,7 +21,7 @@ class ProcessStage(Stage):
         super().__init__()
         self._config = self._directory / "demo.toml"
         self._nodes: dict[str, subprocess.Popen[bytes]] = {}
-        self._port_number = ""  # Empty while no port runs.
+        self._gateway_port = ""  # Empty while no gateway runs.
 
     def open(self) -> list[str]:
         """Start the servers, and write their addresses to the configuration file for nodes and users."""
@@ -65,17 +65,17 @@ class ProcessStage(Stage):
             return ""
         return self._last_line(node)
 
-    def start_port(self) -> str:
-        """Start `redpaxos port run` on a free port of the loopback. Return why that has failed, or an empty string."""
-        arguments = ["port", "run", "--listen", "127.0.0.1:0", "--output", "json"]
-        with self._log("port").open("ab") as log:
+    def start_gateway(self) -> str:
+        """Start `redpaxos gateway run` on a free loopback port. Return why that failed, or an empty string."""
+        arguments = ["gateway", "run", "--listen", "127.0.0.1:0", "--output", "json"]
+        with self._log("gateway").open("ab") as log:
             process = self._start_redpaxos(arguments, output=subprocess.PIPE, errors=log.fileno())
         self.callback(end_child, process, _STOP_SECONDS)
         assert process.stdout is not None
         announcement = self.enter_context(process.stdout).readline()
         if not announcement:
-            return self._last_line("port")
-        self._port_number = json.loads(announcement)["listen"].rpartition(":")[2]
+            return self._last_line("gateway")
+        self._gateway_port = json.loads(announcement)["listen"].rpartition(":")[2]
         return ""
 
     def _start_redpaxos(self, arguments: list[str], *, output: int, errors: int) -> "subprocess.Popen[bytes]":
@@ -104,8 +104,8 @@ class ProcessStage(Stage):
             (f"{program} log tail --config {self._config}", "print every value that is chosen"),
             (propose, "propose a value"),
         ]
-        if self._port_number:
-            lock = f"redis-cli -p {self._port_number} LOCK invoices me 30000"
+        if self._gateway_port:
+            lock = f"redis-cli -p {self._gateway_port} LOCK invoices me 30000"
             commands.append((lock, "take a lock for 30 s, as any Redis client can; the answer is its fencing token"))
         status = f"{program} status --config {self._config}"
         commands.append((status, f"see which node leads; then kill -9 one of {nodes}, and look again"))

@@ -52,8 +52,8 @@ class Stage(ExitStack, ABC):
         """Kill one of several servers without notice, and describe how. Return an empty string if there is only one."""
         return ""
 
-    def start_port(self) -> str:
-        """Start a port for the user's Redis clients. Return why that has failed, or an empty string."""
+    def start_gateway(self) -> str:
+        """Start a gateway for the user's Redis clients. Return why that has failed, or an empty string."""
         return "this cluster cannot be reached from outside its process"
 
     def invitation(self, program: str) -> list[tuple[str, str]]:

@@ -1,4 +1,4 @@
-"""`redpaxos port run`: run one port in the foreground, until a signal stops it."""
+"""`redpaxos gateway run`: run one gateway in the foreground, until a signal stops it."""
 
 import gc
 import logging
@@ -53,7 +53,7 @@ _SPARE_FILE_COUNT = 256
     type=FilePath(),
     default="",
     metavar="PROGRAM",
-    help="The server that computes commands: Redis or Valkey 7 or newer.  "
+    help="The program for the embedded Redis, which computes commands: Redis or Valkey 7 or newer.  "
     "[default: that of the extra `server`, or redis-server or valkey-server on the PATH]",
 )
 @env_option(
@@ -74,63 +74,65 @@ def run(
 ) -> None:
     """Run a gateway until SIGTERM or Ctrl-C: a client of the cluster that answers as a Redis server does.
 
-    A lock library of any language only changes its URL. The gateway keeps no state, so any number may run. It prints one
-    line when it is up. Before it stops, it answers the commands that have begun.
+    A lock library of any language only changes its URL. The gateway keeps no state, so any number may run. It prints
+    one line when it is up. Before it stops, it answers the commands in flight.
     """
     from redpaxos.cli.logs import FoldingHandler, JsonLines
     from redpaxos.gateway.serving.loops import run_on_new_loop
     from redpaxos.gateway.serving.options import GatewayOptions
     from redpaxos.gateway.serving.server import Gateway
 
-    port = Gateway(GatewayOptions(calculator=_find_calculator(calculator), **options))
-    write_in_background()  # A reader of the log that stands still must not stop the gateway.
-    handler = FoldingHandler(sys.stderr, JsonLines("port", cluster.name) if log_format == "json" else None)
+    gateway = Gateway(GatewayOptions(calculator=_find_embedded_redis(calculator), **options))
+    # Scripts that run the alias `redpaxos port` expect that word in the start-up line and in JSON logs.
+    name = context.find_root().invoked_subcommand or "gateway"
+    write_in_background()  # A stalled log reader must not block the gateway.
+    handler = FoldingHandler(sys.stderr, JsonLines(name, cluster.name) if log_format == "json" else None)
     context.call_on_close(handler.end_bursts)
     logging.basicConfig(level=logging.INFO, handlers=[handler])
     _allow_files()
-    serving = _serve(port, cluster, as_json=as_json or log_format == "json")
+    serving = _serve(gateway, name, cluster, as_json=as_json or log_format == "json")
     run_on_new_loop(serving, has_tls=bool(options["tls_cert_file"]))
     _log.info("the gateway has stopped", extra={"event": "stopped"})
 
 
-async def _serve(port: "Gateway", cluster: Cluster, *, as_json: bool) -> None:
+async def _serve(gateway: "Gateway", name: str, cluster: Cluster, *, as_json: bool) -> None:
     import asyncio
 
     def stop(number: signal.Signals) -> None:
         _log.info("the gateway stops, because it got %s", number.name, extra={"event": "stopping"})
-        port.stop()
+        gateway.stop()
 
     stop_signals = [signal.SIGTERM, signal.SIGINT, signal.SIGQUIT]
-    # As for a node, SIGHUP means the end only if it is the terminal's. The gateway reads changed files without a signal.
+    # As with a node, only a terminal's SIGHUP stops it. Changed files are reloaded without a signal.
     if foreground_group() is not None and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
         stop_signals.append(signal.SIGHUP)
     for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
         signal.signal(number, signal.SIG_IGN)
     for number in stop_signals:
         asyncio.get_running_loop().add_signal_handler(number, stop, number)
-    await port.run(cluster.connect, partial(_announce, cluster.name, as_json=as_json))
+    await gateway.run(cluster.connect, partial(_announce, name, cluster.name, as_json=as_json))
 
 
-def _announce(cluster: str, listen: str, http: str, *, as_json: bool) -> None:
+def _announce(name: str, cluster: str, listen: str, http: str, *, as_json: bool) -> None:
     """Print that the gateway is up."""
     if http:
         _log.info("the gateway serves http://%s/metrics", http, extra={"event": "serving"})
     if as_json:
         print_json({"cluster": cluster, "event": "up", "listen": listen, "http": http})
     else:
-        click.echo(f"port {listen} of cluster {cluster} is up")
+        click.echo(f"{name} {listen} of cluster {cluster} is up")
     gc.freeze()  # The collector skips all objects that exist by now.
     gc.set_threshold(20_000)
 
 
-def _find_calculator(given: str) -> str:
+def _find_embedded_redis(given: str) -> str:
     """Return the absolute path of the Redis or Valkey that computes the commands. Its absence is a usage error."""
     from redpaxos.cli.demo.redis_server import ServerError, find_server
 
     try:
         found = shutil.which(given) if given else find_server()
     except ServerError as error:
-        raise click.ClickException(f"the gateway needs a calculator, and there is {error}") from error
+        raise click.ClickException(f"the gateway needs Redis or Valkey: {error}") from error
     if found is None:
         raise click.BadParameter(f"there is no program {given}", param_hint="--calculator")
     return os.path.abspath(found)

@@ -1,4 +1,4 @@
-"""`redpaxos port hash`: print the hash of a password, for the users' file."""
+"""`redpaxos gateway hash`: print the hash of a password, for the users file."""
 
 import sys
 
@@ -8,9 +8,9 @@ from redpaxos.cli.input import utf8_of
 from redpaxos.cli.repeated import CheckedCommand
 
 
-@click.command("hash", cls=CheckedCommand, short_help="Print the hash of a password, for the users' file.")
+@click.command("hash", cls=CheckedCommand, short_help="Print the hash of a password, for the users file.")
 def hash_password() -> None:
-    """Print the hash of a password, for the file of `port run --users-file`.
+    """Print the hash of a password, for the file of `gateway run --users-file`.
 
     It asks for the password on a terminal, and otherwise reads it from standard input, without the last line end.
     """
