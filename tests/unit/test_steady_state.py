@@ -10,6 +10,7 @@ from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changes, Get, Put, en
 from redpaxos.paxos.messages.local import Chosen, Deposed, Executed, Expired
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import AskReport, Decided
+from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Learned, RoundUsed, may_wait
 from redpaxos.paxos.values import Entry, OpenSession, Operations
@@ -133,3 +134,9 @@ def test_only_small_slots_of_the_log_may_wait_for_their_write() -> None:
     assert not may_wait(Learned(LOG, 0, FIRST, bytes(10_000), 1, 0, ()))
     assert not may_wait(Learned(decree_group("colour"), 0, FIRST, b"small", 1, 0, ()))
     assert not may_wait(RoundUsed(LOG, 1))
+
+
+def test_the_watch_trigger_does_nothing_without_a_watch() -> None:
+    trigger = assemble_proposer(context(), LOG, empty_store()).role(WatchTrigger)
+    assert trigger.handle("n1", TIMER) is NOTHING
+    assert trigger.flush() is NOTHING
