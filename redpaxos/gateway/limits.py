@@ -56,16 +56,25 @@ READ_BYTES = 2 * _MIB
 ELEMENT_COUNT = 10_000
 """The fields of a hash, or the members of a set or sorted set."""
 
-# ---- the calculator --------------------------------------------------------------------------------------------------
+# ---- a group: the commands of one connection that share a transaction ------------------------------------------------
+
+GROUP_COUNT = 128
+GROUP_BYTES = 256 * _KIB
+"""A group ends at this size of its requests, or of its replies and writes."""
+GROUP_SECONDS = 0.1
+"""After computing for so long, a group commits what it has."""
+CLOSED_SECONDS = 0.25
+"""If a group of a closed connection takes longer, its client may have timed out and resent it. Only releases go on."""
+
+# ---- the embedded Redis ----------------------------------------------------------------------------------------------
 
 SCRIPT_SECONDS = 0.5
 CALCULATOR_BYTES = 256 * _MIB
-"""The calculator's memory. Only Linux enforces it."""
+"""The embedded Redis's memory. Only Linux enforces it."""
 RESULT_BYTES = 8 * _MIB
-"""What the calculator returns: the reply, the keys' new contents, and the messages."""
+"""What the embedded Redis returns: the reply, the keys' new contents, and the messages."""
 
-# ---- what a gateway remembers
-# -------------------------------------------------------------------------------------------
+# ---- what a gateway remembers ----------------------------------------------------------------------------------------
 
 GUESS_BYTES = 32 * _MIB
 """The contents of the keys that were used last."""

@@ -1,6 +1,6 @@
 """Read and write the Redis protocol, RESP2 and RESP3.
 
-A *request* is a list of *words*, which are bytes. A *reply* stays in its encoded form: the calculator speaks the
+A *request* is a list of *words*, which are bytes. A *reply* stays in its encoded form: the embedded Redis speaks the
 client's version of the protocol, so the gateway only has to find where each reply ends.
 """
 
@@ -160,7 +160,7 @@ class RequestParser:
 
 
 class ReplySplitter:
-    """Splits well-formed replies of any depth. The output of clients' commands needs calculator/framing.py instead."""
+    """Splits well-formed replies of any depth. The output of clients' commands needs embedded_redis/framing.py."""
 
     def __init__(self) -> None:
         self._buffer = b""

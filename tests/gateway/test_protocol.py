@@ -8,8 +8,10 @@ import pytest
 from redpaxos.errors import NotDoneError
 from redpaxos.gateway import limits
 from redpaxos.gateway.contents import STRING, Contents, from_value
+from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.data.asker import Asker
 from redpaxos.gateway.data.commits import Commits
+from redpaxos.gateway.data.drafts import Order
 from redpaxos.gateway.data.guesses import ABSENT, Guesses, KeyGuess
 from redpaxos.gateway.passwords import has_hash, make_hash
 from redpaxos.gateway.patterns import Glob
@@ -146,14 +148,15 @@ def test_a_command_does_not_share_a_read_that_began_before_it():
             reads.put_nowait(answer)
             return await answer
 
-        commits = Commits(SimpleNamespace(read=read), calculator=None, counts=None)
-        early = asyncio.create_task(commits.fence(Asker.of_gateway(), b"lock", b"me"))
+        commits = Commits(SimpleNamespace(read=read), SimpleNamespace(flush=lambda: None), GatewayCounts())
+        fence = Order.of_fence(Asker.of_gateway(), b"lock", b"me")
+        early = asyncio.create_task(commits.run(Asker.of_gateway(), [fence]))
         stale_answer = await reads.get()
-        late = asyncio.create_task(commits.fence(Asker.of_gateway(), b"lock", b"me"))
+        late = asyncio.create_task(commits.run(Asker.of_gateway(), [fence]))
         stale_answer.set_result([TimeLeft((Item("lock", b"me", 7, 7, 1),), 7, ttl=1.0)])
-        assert await early == 7
+        assert await early == [[b":7\r\n"]]
         reads.get_nowait().set_result([TimeLeft((), 8)])
-        assert await late is None
+        assert await late == [[b"$-1\r\n"]]
 
     asyncio.run(run())
 

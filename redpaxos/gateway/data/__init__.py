@@ -1,6 +1,7 @@
 """What commands do in the cluster. All keys of the gateway begin with `redis/`, but for the claims to locks.
 
-commits   runs a computed command: guesses, computes, and commits or confirms
+commits   runs a group of computed commands: guesses, computes, and commits or confirms
+drafts    computes what a group would reply and write
 guesses   what the gateway last knew of each key
 turns     lets one command at a time write a key
 scripts   finds scripts by their SHA-1

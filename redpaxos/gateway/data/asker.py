@@ -18,8 +18,8 @@ class Asker(Struct, frozen=True):
     user: User
     protocol: int
     database: int
-    ending: asyncio.Future[None]  # Is done when the connection has closed, or is to close after this command.
-    gone: asyncio.Future[None]  # Is done when it has closed.
+    ending: asyncio.Future[None]  # Is done when LOCK has to stop waiting: a command follows, or the connection ends.
+    gone: asyncio.Future[None]  # Is done when the client has left, and may have resent the command.
     began_at: float  # By the monotonic clock.
 
     @classmethod

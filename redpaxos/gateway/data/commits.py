@@ -1,7 +1,7 @@
-"""Run a computed command, or all commands of one MULTI.
+"""Run a group of one connection's computed commands in one transaction, so that nobody sees them out of order.
 
 1. Guess what the keys contain.
-2. Have the calculator compute the replies, the new contents and the messages.
+2. Have the embedded Redis compute the replies, the new contents and the messages.
 3. Commit these in one transaction, on the condition that every key has the guessed revision. If nothing changes,
    confirm the guess by a linearizable read instead.
 4. If the guess was wrong, the store has returned the true contents. Go on at 2.
@@ -11,48 +11,25 @@ neither repeated nor undone. If it is executed late, its conditions keep it from
 """
 
 import asyncio
-import math
 import time
-from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from collections.abc import Sequence
+from functools import partial
+from typing import NamedTuple, TypeAlias
 
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError
 from redpaxos.gateway import limits
-from redpaxos.gateway.contents import from_value
 from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.drafts import Draft, Drafting, Order, WatchedKey, after_write, counted_keys
 from redpaxos.gateway.data.guesses import ABSENT, Guesses, KeyGuess, guess_from
-from redpaxos.gateway.data.names import MESSAGES
 from redpaxos.gateway.data.store import LoopStore
-from redpaxos.gateway.data.turns import Turn
+from redpaxos.gateway.data.turns import Turn, TurnQueues
 from redpaxos.gateway.embedded_redis.batches import Calculator
-from redpaxos.gateway.embedded_redis.computation import Computation, Computed, Instruction, KeyWrite, Loaded
-from redpaxos.gateway.refusals import RefusalError
-from redpaxos.kv import Condition, Delete, Expiring, GetTtl, KeepTtl, Operation, Put, Subject, TimeLeft, Transaction
+from redpaxos.kv import Condition, GetTtl, Subject, TimeLeft, Transaction
 from redpaxos.rpc.kv_messages import expect
 
-
-class WatchedKey(NamedTuple):
-    """A key as WATCH has seen it."""
-
-    revision: int  # 0 if the key did not exist.
-    store_revision: int  # Every later change has a higher one.
-
-
-class _Order(NamedTuple):
-    """What a client wants done in one transaction."""
-
-    asker: Asker
-    instructions: list[Instruction]
-    store_keys: dict[bytes, str]  # Of the instructions' keys, by name.
-    watched: dict[str, WatchedKey]
-
-
-class _Draft(NamedTuple):
-    """What an order comes to if a guess is right. Even a refusal may be due to a wrong guess."""
-
-    outcome: list[bytes] | RefusalError | None  # The replies; or None if a watched key has changed.
-    writes: Sequence[KeyWrite] = ()
-    operations: tuple[Operation, ...] = ()
+Outcome: TypeAlias = list[bytes] | RedpaxosError | None
+"""An order's replies, its error, or None if a watched key has changed."""
 
 
 class _SharedRead(NamedTuple):
@@ -69,104 +46,113 @@ class Commits:
         self._calculator = calculator
         self._counts = counts
         self._guesses = Guesses()
-        self._last_turns: dict[str, asyncio.Future[None]] = {}
+        self._turns: TurnQueues = {}
         self._reads: dict[tuple[str, ...], _SharedRead] = {}  # The latest read of these keys, while it is under way.
 
-    async def run(
-        self, asker: Asker, instructions: list[Instruction], watched: dict[str, WatchedKey]
-    ) -> list[bytes] | None:
-        """Carry out the instructions in one step, and return their replies; None if a watched key has changed."""
-        store_keys = {name: asker.store_key(name) for instruction in instructions for name in instruction.keys}
-        keys = _counted([*store_keys.values(), *watched])
-        for key, seen in watched.items():
-            # A key that was made and removed again has revision 0 as before, and the client may have read it meanwhile.
-            if not seen.revision and await self._store.may_have_changed(asker, key, seen.store_revision):
-                return None
-        turn = Turn(self._last_turns, keys)
-        try:
-            outcome = await self._settle(_Order(asker, instructions, store_keys, watched), keys, turn)
-        finally:
-            turn.leave()
-        if isinstance(outcome, RefusalError):
-            raise outcome
-        return outcome
+    async def run(self, asker: Asker, orders: Sequence[Order]) -> list[Outcome]:
+        """Carry out the first orders, at least one, and return their outcomes. Only a lone order may watch keys.
+
+        Raises RejectedError or NotDoneError if nothing was done. A rejection may be due to any one of the orders.
+        """
+        if not asker.gone.done():
+            try:
+                return await self._run(asker, orders, only_releases=False)
+            except NotDoneError:
+                if not asker.gone.done():
+                    raise
+        return await self._run(asker.detached(), orders, only_releases=True)
 
     async def watch(self, asker: Asker, names: list[bytes], watched: dict[str, WatchedKey]) -> dict[str, WatchedKey]:
         """Return the watched keys, after adding those with these names."""
-        keys = _counted([*map(asker.store_key, names), *watched])
+        keys = counted_keys([*map(asker.store_key, names), *watched])
         new_keys = tuple(key for key in keys if key not in watched)
         results = await self._store.read(asker, new_keys) if new_keys else []
         truths = self._learn(asker, new_keys, results)
         return watched | {key: WatchedKey(truth.revision, results[0].revision) for key, truth in truths.items()}
 
-    async def fence(self, asker: Asker, name: bytes, owner: bytes) -> int | None:
-        """Return a key's revision if the owner is its value, or one of its fields or members."""
-        (truth,) = (await self._read(asker, (asker.store_key(name),))).values()
-        is_owner = truth.revision and owner in from_value(truth.value).names()
-        return truth.revision if is_owner else None
+    async def _run(self, asker: Asker, orders: Sequence[Order], *, only_releases: bool) -> list[Outcome]:
+        for key, seen in orders[0].watched.items():
+            # A key that was made and removed again has revision 0 as before, and the client may have read it meanwhile.
+            if not seen.revision and await self._store.may_have_changed(asker, key, seen.store_revision):
+                return [None]
+        turn = Turn(self._turns)
+        try:
+            return await self._settle(asker, _fitting(orders), turn, only_releases=only_releases)
+        finally:
+            turn.leave()
 
-    async def _settle(self, order: _Order, keys: tuple[str, ...], turn: Turn) -> list[bytes] | RefusalError | None:
+    async def _settle(self, asker: Asker, orders: Sequence[Order], turn: Turn, *, only_releases: bool) -> list[Outcome]:
         """Compute until a guess was right. The asker's deadline ends this with NotDoneError."""
+        keys = _keys_of(orders)
         guesses = self._guesses.of(keys)
         is_confirmed = not keys  # Whether the guesses were read during this command.
+        was_overtaken = False
+        miss_count = 0
         while True:
             if not is_confirmed and any(guess.has_old_time for guess in guesses.values()):
                 # A command may depend on a key's time, and no condition would notice that the time was wrong.
-                guesses = await self._read(order.asker, keys)
+                guesses = await self._read(asker, keys)
                 is_confirmed = True
-            draft = await self._draft(order, guesses)
-            if not draft.operations:
+            # The group halves with each further miss, so that a busy key does not fail the commands for other keys.
+            tried = orders if miss_count < 2 else orders[: (len(orders) + 1) // 2]
+            drafts = await Drafting(self._calculator, asker, guesses, only_releases=only_releases).run(tried)
+            if len(drafts) < len(orders):
+                orders = orders[: len(drafts)]
+                keys = _keys_of(orders)
+                guesses = {key: guesses[key] for key in keys}
+            if not any(draft.operations for draft in drafts):
                 turn.leave()
-                truths = guesses if is_confirmed else await self._read(order.asker, keys)
+                truths = guesses if is_confirmed or not keys else await self._read(asker, keys)
                 if all(guesses[key].agrees_with(truths[key]) for key in keys):
-                    return draft.outcome
-            elif not turn.is_taken and await self._is_overtaken(order, guesses, turn):
+                    return [draft.outcome for draft in drafts]
+            elif not turn.is_taken and await self._is_overtaken(asker, guesses, turn, is_again=was_overtaken):
                 guesses = self._guesses.of(keys)
                 is_confirmed = False
+                was_overtaken = True
                 continue
             else:
-                truths = await self._commit(order, guesses, draft)
+                try:
+                    truths = await self._commit(asker, guesses, drafts)
+                except OutcomeUnknownError as unknown:
+                    not_done = NotDoneError("the cluster has not answered in time")
+                    return [unknown if draft.operations else not_done for draft in drafts]
                 if not truths:
-                    return draft.outcome
+                    return [draft.outcome for draft in drafts]
             self._counts.wrong_guesses += any(guesses[key].revision != truths[key].revision for key in keys)
+            miss_count += 1
             guesses = truths
             is_confirmed = True
 
-    async def _is_overtaken(self, order: _Order, guesses: dict[str, KeyGuess], turn: Turn) -> bool:
+    async def _is_overtaken(self, asker: Asker, guesses: dict[str, KeyGuess], turn: Turn, *, is_again: bool) -> bool:
         """Wait for the turn, and return whether the commands ahead have changed a key, so that a write would fail."""
-        await turn.take(order.asker.deadline)
-        return any(guesses[key].revision != latest.revision for key, latest in self._guesses.of(guesses).items())
+        await turn.take(tuple(guesses), asker.deadline, partial(self._gives_way, guesses, is_again=is_again))
+        return not turn.is_taken or bool(self._outdated(guesses))
 
-    async def _draft(self, order: _Order, guesses: dict[str, KeyGuess]) -> _Draft:
-        asker = order.asker
-        asker.seconds_left()
-        if any(guesses[key].revision != seen.revision for key, seen in order.watched.items()):
-            return _Draft(None)
-        loaded = {
-            name: Loaded(guesses[key].value, guesses[key].ends_at)
-            for name, key in order.store_keys.items()
-            if guesses[key].revision
-        }
-        computation = Computation(order.instructions, loaded, asker.protocol)
-        try:
-            computed = await self._calculator.compute(computation, asker.deadline)
-            # A key that was made and removed again needs no write.
-            writes = [write for write in computed.writes if write.value is not None or write.name in loaded]
-            return _Draft(computed.replies, writes, _operations(order, writes, computed))
-        except RefusalError as refusal:
-            return _Draft(refusal)
+    def _gives_way(self, guesses: dict[str, KeyGuess], *, is_again: bool) -> bool:
+        """Return whether to compute again without the turn: the loser of a race usually has nothing left to write.
 
-    async def _commit(self, order: _Order, guesses: dict[str, KeyGuess], draft: _Draft) -> dict[str, KeyGuess]:
-        """Write a draft if the guesses are right, and return nothing. Otherwise return the keys as they are."""
+        One that is overtaken again keeps its turn, so that it does not starve, unless it raced to create a key.
+        """
+        outdated = self._outdated(guesses)
+        return bool(outdated) and (not is_again or list(guesses.values()) == [ABSENT])
+
+    def _outdated(self, guesses: dict[str, KeyGuess]) -> list[str]:
+        return [key for key, latest in self._guesses.of(guesses).items() if guesses[key].revision != latest.revision]
+
+    async def _commit(self, asker: Asker, guesses: dict[str, KeyGuess], drafts: list[Draft]) -> dict[str, KeyGuess]:
+        """Write the drafts if the guesses are right, and return nothing. Otherwise return the keys as they are."""
         conditions = tuple(Condition(key, Subject.REVISION, "=", guess.revision) for key, guess in guesses.items())
-        transaction = Transaction(conditions, draft.operations, otherwise=tuple(map(GetTtl, guesses)))
+        operations = tuple(operation for draft in drafts for operation in draft.operations)
+        transaction = Transaction(conditions, operations, otherwise=tuple(map(GetTtl, guesses)))
         sent_at = time.monotonic()
-        branch = await self._store.transact(order.asker, transaction)
+        branch = await self._store.transact(asker, transaction)
         if not branch.succeeded:
-            return self._learn(order.asker, list(guesses), [expect(result, TimeLeft) for result in branch.results])
-        for write in draft.writes:
-            key = order.store_keys[write.name]
-            self._guesses.note(key, _after(write, guesses[key], branch.revision, sent_at))
+            return self._learn(asker, list(guesses), [expect(result, TimeLeft) for result in branch.results])
+        latest = dict(guesses)
+        for draft in drafts:
+            for key, write in draft.writes:
+                latest[key] = after_write(write, latest[key], branch.revision, sent_at)
+                self._guesses.note(key, latest[key])
         return {}
 
     async def _read(self, asker: Asker, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
@@ -191,44 +177,15 @@ class Commits:
         return {key: self._guesses.learn(key, truth) for key, truth in zip(keys, truths, strict=True)}
 
 
-def _counted(keys: list[str]) -> tuple[str, ...]:
-    """Return each key once. Raises RefusalError if they are too many for a transaction."""
-    distinct = tuple(dict.fromkeys(keys))
-    if len(distinct) > limits.KEY_COUNT:
-        raise RefusalError(f"a command or transaction has at most {limits.KEY_COUNT} keys, found {len(distinct)}")
-    return distinct
+def _keys_of(orders: Sequence[Order]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(key for order in orders for key in order.keys))
 
 
-def _after(write: KeyWrite, before: KeyGuess, revision: int, sent_at: float) -> KeyGuess:
-    """Return a key as a write has left it."""
-    if write.value is None:
-        return ABSENT
-    if write.seconds is None:
-        return before._replace(revision=revision, value=write.value)
-    return KeyGuess(revision, write.value, ends_at=sent_at + write.seconds, timed_at=sent_at)
-
-
-def _operations(order: _Order, writes: list[KeyWrite], computed: Computed) -> tuple[Operation, ...]:
-    """Return the operations of the store for these writes and messages. Raises RefusalError if they are not allowed."""
-    if len(writes) + 2 * len(computed.messages) > limits.STEP_COUNT:
-        steps = "a changed key takes one, and a message two"
-        raise RefusalError(f"a transaction has at most {limits.STEP_COUNT} steps, so nothing was changed: {steps}")
-    changes = [_operation(order.store_keys[write.name], write) for write in writes]
-    return (*changes, *_publishing(order.asker, computed))
-
-
-def _operation(key: str, write: KeyWrite) -> Operation:
-    if write.value is None:
-        return Delete(key)
-    put = Put(key, write.value)
-    if write.seconds is None:
-        return KeepTtl(put)
-    return put if write.seconds == math.inf else Expiring(put, write.seconds)
-
-
-def _publishing(asker: Asker, computed: Computed) -> Iterator[Operation]:
-    """Yield the operations that publish messages. They leave nothing behind, so a full quota does not stop them."""
-    for channel, message in computed.messages:
-        key = MESSAGES + asker.user.channel(channel)
-        yield Put(key, message)
-        yield Delete(key)
+def _fitting(orders: Sequence[Order]) -> Sequence[Order]:
+    """Return the first orders, as many as one transaction has conditions for."""
+    keys: set[str] = set()
+    for count, order in enumerate(orders):
+        keys.update(order.keys)
+        if len(keys) > limits.KEY_COUNT:
+            return orders[:count]
+    return orders

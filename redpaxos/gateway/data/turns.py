@@ -1,42 +1,64 @@
-"""Let one command at a time write a key.
+"""Let one transaction at a time write a key.
 
 This is for speed alone: of the commands that write on the same guess, all but one would fail. A command that changes
-nothing takes no turn, so those who poll a held lock never delay its holder.
+nothing takes no turn, and those that have lost a race leave the queue together. So neither delays a lock's holder.
 """
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import TypeAlias
+
+TurnQueues: TypeAlias = "dict[str, dict[Turn, None]]"
+"""The turns at each key, in order."""
 
 
 class Turn:
-    """One command's turn at its keys. A command queues at all its keys at once, so no two wait for each other."""
+    """One transaction's turn at its keys. It queues at all of them at once, so no two wait for each other."""
 
-    def __init__(self, last_turns: dict[str, asyncio.Future[None]], keys: Sequence[str]) -> None:
-        """`last_turns` is shared by all commands. For each key it has the end of the turn that was taken last."""
-        self._last_turns = last_turns
+    def __init__(self, queues: TurnQueues) -> None:
+        self.is_taken = False  # From take() until it leaves.
+        self._queues = queues
+        self._keys: Sequence[str] = ()
+        self._waiting: tuple[asyncio.Future[None], Callable[[], bool]] | None = None
+
+    async def take(self, keys: Sequence[str], deadline: float, gives_way: Callable[[], bool]) -> None:
+        """Wait for the earlier turns, at most until the deadline. Leave at once if `gives_way()` holds after them."""
+        self.is_taken = True
         self._keys = keys
-        self._end: asyncio.Future[None] | None = None
-
-    @property
-    def is_taken(self) -> bool:
-        """Whether the command has taken its turn, and not left since."""
-        return self._end is not None
-
-    async def take(self, deadline: float) -> None:
-        """Wait until the earlier commands have left, but no longer than until the deadline."""
-        self._end = asyncio.get_running_loop().create_future()
-        ahead = {self._last_turns[key] for key in self._keys if key in self._last_turns}
-        self._last_turns.update(dict.fromkeys(self._keys, self._end))
-        if ahead:
-            await asyncio.wait(ahead, timeout=deadline - time.monotonic())
+        for key in keys:
+            self._queues.setdefault(key, {})[self] = None
+        if not self._is_first():
+            woken = asyncio.get_running_loop().create_future()
+            self._waiting = (woken, gives_way)
+            await asyncio.wait([woken], timeout=deadline - time.monotonic())
+            self._waiting = None
 
     def leave(self) -> None:
-        """Let the next commands go on; idempotent."""
-        if self._end is None:
-            return
-        for key in self._keys:
-            if self._last_turns.get(key) is self._end:
-                del self._last_turns[key]
-        self._end.set_result(None)
-        self._end = None
+        """Let the next transactions go on; idempotent."""
+        freed = list(self._dequeue())
+        while freed:
+            if queue := self._queues.get(freed.pop()):
+                freed += next(iter(queue)).wake()
+
+    def wake(self) -> Sequence[str]:
+        """End the wait if no turn is ahead. Return the keys that this turn has left by giving way."""
+        if self._waiting is None or not self._is_first():
+            return ()
+        woken, gives_way = self._waiting
+        self._waiting = None
+        woken.set_result(None)
+        return self._dequeue() if gives_way() else ()
+
+    def _is_first(self) -> bool:
+        return all(next(iter(self._queues[key])) is self for key in self._keys)
+
+    def _dequeue(self) -> Sequence[str]:
+        keys = self._keys
+        self._keys = ()
+        self.is_taken = False
+        for key in keys:
+            del self._queues[key][self]
+            if not self._queues[key]:
+                del self._queues[key]
+        return keys

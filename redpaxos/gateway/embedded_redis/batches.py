@@ -1,8 +1,8 @@
-"""Send computations to the calculator in batches, and replace a calculator that fails.
+"""Send computations to the embedded Redis in batches, and replace a server that fails.
 
-A computation goes at once if the calculator is idle. Those that come meanwhile form the next batch. A calculator that
-hangs or crashes does not say over what, so each computation of its batch then runs again *alone*. One that fails
-alone is refused.
+A computation goes at once if the server is idle. Those that come meanwhile form the next batch. A server that hangs or
+crashes does not say over what, so each computation of its batch then runs again *alone*. One that fails alone is
+refused.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ import time
 from collections import deque
 from dataclasses import dataclass
 
-from redpaxos.errors import NotDoneError
+from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.embedded_redis.computation import SECTION_COUNT, Computation, Computed, IrregularError
@@ -36,19 +36,20 @@ class _Job:
     computation: Computation
     result: asyncio.Future[Computed]
     deadline: float
+    is_grouped: bool
     runs_alone: bool = False
     outputs: slice | None = None  # Its place among the outputs of its batch.
 
 
 class Calculator:
-    """The calculator of one gateway, through all its replacements."""
+    """The embedded Redis of one gateway, through all its replacements."""
 
     def __init__(self, program: str, counts: GatewayCounts) -> None:
         self._program = program
         self._counts = counts
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[_Job] = deque()
-        self._batch: list[_Job] = []  # Empty while the calculator is idle.
+        self._batch: list[_Job] = []  # Empty while the server is idle.
         self._sent_at = 0.0  # Of the batch.
         self._watchdog: asyncio.TimerHandle | None = None  # None if the last look has found no work.
         self._replacing: asyncio.Task[None] | None = None
@@ -83,15 +84,28 @@ class Calculator:
 
     async def compute(self, computation: Computation, deadline: float) -> Computed:
         """Return a computation's result. Raises RefusalError if it has none, and NotDoneError at the deadline."""
-        job = _Job(computation, self._loop.create_future(), deadline)
+        result = self.submit(computation, deadline, is_grouped=False)
+        self.flush()
+        return await result
+
+    def submit(self, computation: Computation, deadline: float, *, is_grouped: bool) -> asyncio.Future[Computed]:
+        """Queue a computation for flush(), and return the future of what compute() returns.
+
+        If the server fails, a grouped one ends with a plain RejectedError, and its connection retries one command at a
+        time. Otherwise a pipeline of endless scripts would run ahead of all other connections.
+        """
+        job = _Job(computation, self._loop.create_future(), deadline, is_grouped)
         self._waiting.append(job)
+        return job.result
+
+    def flush(self) -> None:
+        """Begin the queued computations."""
         self._send_batch()
         if self._watchdog is None:
             self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, time.monotonic())
-        return await job.result
 
     def _look_at_times(self, former_look_at: float) -> None:
-        """Replace a calculator that takes too long, and end the computations whose deadline is before the next look."""
+        """Replace a server that takes too long, and end the computations whose deadline is before the next look."""
         now = time.monotonic()
         # By the former look, since which the loop has read its sockets. So a pause of the gateway stops no script.
         if self._batch and former_look_at - self._sent_at > limits.SCRIPT_SECONDS:
@@ -104,7 +118,7 @@ class Calculator:
         self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, now) if has_work else None
 
     def _send_batch(self) -> None:
-        """Send the first computations that wait, if the calculator is idle."""
+        """Send the first computations that wait, if the server is idle."""
         if self._batch or self._process is None:
             return
         commands: list[bytes] = []
@@ -172,7 +186,9 @@ class Calculator:
         for job in self._batch:
             # A plain command gets a second chance, because the server may have been killed from outside.
             is_to_blame = len(self._batch) == 1 and (job.runs_alone or job.computation.scripts)
-            if is_to_blame:
+            if job.is_grouped:
+                _fail(job, RejectedError(reason))
+            elif is_to_blame:
                 _fail(job, RefusalError(f"the command was stopped, and has changed nothing: {reason}"))
             job.runs_alone = True
         self._queue_batch_again()
@@ -192,7 +208,7 @@ class Calculator:
             self._process = None
 
 
-def _fail(job: _Job, error: RefusalError | NotDoneError) -> None:
+def _fail(job: _Job, error: RejectedError | NotDoneError) -> None:
     """End a job with this error, unless it has ended."""
     if not job.result.done():
         job.result.set_exception(error)

@@ -1,20 +1,20 @@
-"""The bytes of one connection: read requests, have them answered one after the other, and keep to the limits.
+"""The bytes of one connection: read requests, have them answered in order, and keep to the limits.
 
-The gateway goes on reading while a command runs, so that it notices when the client has gone. An idle connection has
-neither a task nor a buffer.
+The gateway goes on reading while a command runs, and what arrives meanwhile forms the next group. An idle connection
+has neither a task nor a buffer.
 """
 
 import asyncio
+from collections import deque
 from typing import cast
 
 from redpaxos.gateway import limits, resp
+from redpaxos.gateway.commands import checked_command
 from redpaxos.gateway.refusals import RefusalError
-from redpaxos.gateway.serving.dialogue import Dialogue
+from redpaxos.gateway.serving.dialogue import Dialogue, ParsedRequest
 from redpaxos.gateway.serving.shared import GatewayParts
 
 CHUNK_BYTES = 64 * 1024
-_TURN_COUNT = 32
-"""After so many commands of a pipeline, the other connections get their turn."""
 _CLOSE_SECONDS = 5.0
 """How long a client has to read the last replies of a connection that the gateway closes."""
 
@@ -27,10 +27,18 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._loop = asyncio.get_running_loop()
         self._counts = parts.counts
         self._chunk = chunk
-        self.closed: asyncio.Future[None] = self._loop.create_future()
+        self.closed: asyncio.Future[None] = self._loop.create_future()  # Once the socket and the last command are done.
         self.answering: asyncio.Task[None] | None = None  # While there are requests.
         self._ending: asyncio.Future[None] = self._loop.create_future()  # Once it is done, no further command begins.
-        self._dialogue = Dialogue(parts, self, ending=self._ending, gone=self.closed)
+        self._gone: asyncio.Future[None] = self._loop.create_future()  # Once it is done, only releases are written.
+        self._wait_ended: asyncio.Future[None] = self._loop.create_future()  # For the present command.
+        self._dialogue = Dialogue(parts, self, ending=self._ending, gone=self._gone)
+        self._requests: deque[ParsedRequest] = deque()  # Parsed, and not begun.
+        self._progress_at = 0.0  # When the present group began.
+        self._has_left = False  # Whether the client sends no more.
+        self._is_lost = False
+        self._is_broken = False  # After a protocol error.
+        self._drain_timer: asyncio.TimerHandle | None = None
         self._parser = resp.RequestParser(most_bytes=limits.LOGIN_COMMAND_BYTES, skips=False)
         self._transport: asyncio.Transport | None = None  # None during the handshake of TLS.
         self._timer: asyncio.TimerHandle | None = None  # For the login, or for the closing.
@@ -54,27 +62,31 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._parser.buffer += self._chunk[:nbytes]
         if self.answering is None:
             self.answering = self._loop.create_task(self._answer_all())
-        elif len(self._parser.buffer) > min(limits.READ_AHEAD_BYTES, self._parser.most_bytes):
+            return
+        _set_done(self._wait_ended)
+        if len(self._parser.buffer) > min(limits.READ_AHEAD_BYTES, self._parser.most_bytes):
             self._transport.pause_reading()
 
-    def eof_received(self) -> None:
+    def eof_received(self) -> bool:
         assert self._transport is not None
-        self._begin_no_command()
-        self._transport.abort()  # As for Redis, a client that sends no more has left.
+        self._note_leaving()
+        if self.answering is None:
+            self.end()
+        # The client may still read its replies, but TLS has no half-closed connections.
+        return self._transport.get_extra_info("sslcontext") is None
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._begin_no_command()
-        self.closed.set_result(None)
-        self._set_timer(None)
-        self._dialogue.end()
+        self._is_lost = True
+        self._note_leaving()
+        if self.answering is None:
+            self._clean_up()
 
-    # ---- for the gateway
-    # ------------------------------------------------------------------------------------------------
+    # ---- for the gateway ---------------------------------------------------------------------------------------------
 
     def send(self, data: bytes) -> None:
         """Send bytes. Close the connection if the client has left too much unread."""
         assert self._transport is not None
-        if self._transport.is_closing():
+        if self._is_lost or self._transport.is_closing():
             return
         self._transport.write(data)
         if self._transport.get_write_buffer_size() > limits.UNREAD_BYTES:
@@ -85,6 +97,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
         assert self._transport is not None
         self._counts.cuts[reason] += 1
         self._begin_no_command()
+        _set_done(self._gone)
         self._transport.abort()
 
     def end(self) -> None:
@@ -104,34 +117,72 @@ class GatewayConnection(asyncio.BufferedProtocol):
     async def _answer_all(self) -> None:
         """Answer the requests that have come, and those that come meanwhile."""
         assert self._transport is not None
-        count = 0
-        while not self._ending.done() and await self._answer_next():
-            count += 1
-            if count % _TURN_COUNT == 0:
-                await asyncio.sleep(0)
-        self.answering = None
-        if self._ending.done():
-            self._close()
-        else:
-            self._transport.resume_reading()
-
-    async def _answer_next(self) -> bool:
-        """Answer one request. Return False if there is none."""
-        try:
-            words = self._parser.next_request()
-        except RefusalError as error:
-            self.send(self._dialogue.refuse(error))
-            if isinstance(error, resp.ProtocolError):
-                self._counts.cuts["protocol"] += 1
+        while not self._ending.done() and self._parse():
+            self._progress_at = self._loop.time()
+            if self._wait_ended.done():
+                self._wait_ended = self._loop.create_future()
+            if len(self._requests) > 1 or self._parser.buffer.strip() or self._has_left:
+                _set_done(self._wait_ended)
+            await self._dialogue.answer(self._requests, self._wait_ended)
+            if self._dialogue.has_quit or (self._is_broken and not self._requests):
                 self._begin_no_command()
+            self._follow_login()
+            if self._requests or self._parser.buffer:
+                await asyncio.sleep(0)  # The other connections get their turn.
+        self.answering = None
+        if self._is_lost:
+            self._clean_up()
+        elif self._ending.done() or self._has_left:
+            self.end()
+
+    def _parse(self) -> bool:
+        """Parse as many requests as a group may have, unless some are left. Return whether there are any."""
+        assert self._transport is not None
+        if self._requests:
             return True
-        if words is None:
-            return False
-        self.send(await self._dialogue.answer(words))
-        if self._dialogue.has_quit:
-            self._begin_no_command()
-        self._follow_login()
-        return True
+        buffer = self._parser.buffer
+        least_bytes = len(buffer) - limits.GROUP_BYTES
+        most_count = limits.GROUP_COUNT if self._parser.skips else 1  # A login changes the parser's limits.
+        while len(self._requests) < most_count and len(buffer) > least_bytes and not self._is_broken:
+            try:
+                words = self._parser.next_request()
+                if words is None:
+                    break
+                words[0] = checked_command(words)
+                self._requests.append(words)
+                if words[0] == b"RESET":
+                    break  # So does the end of a login.
+            except RefusalError as error:
+                self._requests.append(error)
+                self._is_broken = isinstance(error, resp.ProtocolError)
+                self._counts.cuts["protocol"] += self._is_broken
+        if not self._has_left and not (self._requests and buffer):
+            self._transport.resume_reading()
+        return bool(self._requests)
+
+    def _note_leaving(self) -> None:
+        """Go on with the requests that have arrived whole, as Redis does, but wait for no lock."""
+        _set_done(self._wait_ended)
+        if not self._has_left and self.answering is not None:
+            self._drain_timer = self._loop.call_later(0, self._check_progress)
+        self._has_left = True
+
+    def _check_progress(self) -> None:
+        """Allow only releases once a group is slow, because the client may have left to send it again."""
+        seconds = self._progress_at + limits.CLOSED_SECONDS - self._loop.time()
+        if seconds > 0:
+            self._drain_timer = self._loop.call_later(seconds, self._check_progress)
+        else:
+            _set_done(self._gone)
+            self._drain_timer = self._loop.call_later(limits.ANSWER_SECONDS, self._begin_no_command)
+
+    def _clean_up(self) -> None:
+        self._begin_no_command()
+        self.closed.set_result(None)
+        self._set_timer(None)
+        if self._drain_timer is not None:
+            self._drain_timer.cancel()
+        self._dialogue.end()
 
     def _follow_login(self) -> None:
         """Apply the limits for a connection with a login, or those for one without."""
@@ -153,12 +204,12 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self.end()
 
     def _begin_no_command(self) -> None:
-        if not self._ending.done():
-            self._ending.set_result(None)
+        _set_done(self._ending)
+        _set_done(self._wait_ended)
 
     def _close(self) -> None:
         assert self._transport is not None
-        if not self._transport.is_closing():
+        if not self._is_lost and not self._transport.is_closing():
             self._transport.close()  # It first sends what is left.
             self._set_timer(self._loop.call_later(_CLOSE_SECONDS, self._transport.abort))
 
@@ -166,3 +217,8 @@ class GatewayConnection(asyncio.BufferedProtocol):
         if self._timer is not None:
             self._timer.cancel()
         self._timer = timer
+
+
+def _set_done(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)

@@ -3,13 +3,14 @@
 import asyncio
 import logging
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeAlias
 
-from redpaxos.errors import OutcomeUnknownError, RedpaxosError
-from redpaxos.gateway import resp
-from redpaxos.gateway.commands import checked_command, wrong_arity
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
+from redpaxos.gateway import limits, resp
+from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
 from redpaxos.gateway.data import listing
 from redpaxos.gateway.data.asker import Asker
 from redpaxos.gateway.refusals import RefusalError, error_reply, outcome_of
@@ -17,16 +18,22 @@ from redpaxos.gateway.serving import greetings
 from redpaxos.gateway.serving.greetings import Greeting
 from redpaxos.gateway.serving.shared import GatewayParts
 from redpaxos.gateway.serving.subscriptions import Topics, Wire
-from redpaxos.gateway.serving.transactions import Transactions
+from redpaxos.gateway.serving.transactions import PreparedCommand, Transactions
 from redpaxos.gateway.users import User
 
-_Handler: TypeAlias = Callable[[Asker, list[bytes]], Awaitable[bytes]]
+_Handler: TypeAlias = Callable[[Asker, list[bytes]], Awaitable[PreparedCommand | bytes]]
+_Step: TypeAlias = PreparedCommand | RedpaxosError | bytes
+ParsedRequest: TypeAlias = list[bytes] | RefusalError
+"""The words of a request, with its command in capitals; or why it is refused."""
 
 _log = logging.getLogger("redpaxos.gateway")
 
+WAIT_ENDED = "LOCK waits only while no command follows it: retry, or wait on a connection of its own"
 _NOBODY = User(password="")
 _BEFORE_LOGIN = (b"HELLO", b"AUTH", b"QUIT", b"RESET")
 _NEVER_QUEUED = (b"MULTI", b"EXEC", b"DISCARD", b"WATCH", b"QUIT", b"RESET")
+_GROUPED = frozenset([*KEY_FINDERS, b"FENCE", b"MULTI", b"EXEC", b"DISCARD", b"UNWATCH"])
+"""These can be prepared before the commands ahead are committed: that has no effect outside the connection."""
 # RESP2 cannot tell a reply from a message, so a connection with subscriptions has only these commands.
 _WHILE_SUBSCRIBED = (b"SUBSCRIBE", b"PSUBSCRIBE", b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"PING", b"QUIT", b"RESET")
 
@@ -40,6 +47,8 @@ class Dialogue:
         self.greeting = Greeting(parts)
         self.has_quit = False
         self._counts = parts.counts
+        self._parts = parts
+        self._wire = wire
         self._ending = ending
         self._gone = gone
         self._transactions = Transactions(parts)
@@ -70,34 +79,30 @@ class Dialogue:
             b"KEYS": partial(listing.keys, parts.store),
             b"FLUSHDB": partial(listing.flush, parts.store),
             b"FLUSHALL": partial(listing.flush, parts.store),
-            b"LOCK": parts.locks.lock,
+            b"LOCK": self._lock,
             b"RENEW": parts.locks.renew,
-            b"UNLOCK": parts.locks.unlock,
+            b"UNLOCK": self._unlock,
         }
 
-    async def answer(self, words: list[bytes]) -> bytes:
-        """Carry out a request, and return its reply. This raises nothing: a client that lost its connection repeats."""
+    async def answer(self, requests: deque[ParsedRequest], wait_ended: asyncio.Future[None]) -> None:
+        """Take the first request, or the first group of them, and send the replies. `wait_ended` stops a LOCK's wait.
+
+        This raises nothing: a client that lost its connection would repeat its commands.
+        """
         greeting = self.greeting
         user = greeting.user or _NOBODY
-        asker = Asker(user, greeting.protocol, greeting.database, self._ending, self._gone, time.monotonic())
-        try:
-            words[0] = checked_command(words)
-            reply = await self._handler_for(words[0])(asker, words)
-            self._counts.outcomes["done"] += 1
-        except RedpaxosError as error:
-            reply = self.refuse(error)
-        except Exception:
-            _log.exception("a command has failed in the gateway", extra={"event": "command_failed"})
-            reply = self.refuse(OutcomeUnknownError("the command has failed in the gateway, whose log says how", ""))
-        if words[0] != b"LOCK":  # It takes as long as it was asked to wait.
-            self._counts.note_duration(time.monotonic() - asker.began_at)
-        return reply
-
-    def refuse(self, error: RedpaxosError) -> bytes:
-        """Return the reply to a request that has ended with an error."""
-        self._transactions.has_refused = True
-        self._counts.outcomes[outcome_of(error)] += 1
-        return error_reply(error)
+        asker = Asker(user, greeting.protocol, greeting.database, wait_ended, self._gone, time.monotonic())
+        first = requests.popleft()
+        is_group = self._is_grouped(first)
+        steps = deque([await self._begin(asker, first)])
+        scripts = self._transactions.group_scripts
+        while is_group and requests and self._is_grouped(requests[0]):
+            if sum(map(len, filter(None, scripts.values()))) > limits.GROUP_BYTES:
+                break
+            steps.append(await self._begin(asker, requests.popleft()))
+        scripts.clear()
+        # LOCK takes as long as it was asked to wait.
+        await self._finish(asker, steps, is_timed=isinstance(first, RefusalError) or first[0] != b"LOCK")
 
     def end(self) -> None:
         """Give up what the connection has at the gateway."""
@@ -107,6 +112,66 @@ class Dialogue:
     @property
     def _only_listens(self) -> bool:
         return self.greeting.protocol == 2 and bool(self._topics.subscribed)
+
+    def _is_grouped(self, request: ParsedRequest) -> bool:
+        if self.greeting.user is None or self._transactions.is_watching:
+            return False
+        return isinstance(request, RefusalError) or request[0] in _GROUPED
+
+    async def _begin(self, asker: Asker, request: ParsedRequest) -> _Step:
+        """Prepare a computed command, or carry out any other."""
+        error: RedpaxosError
+        if isinstance(request, RefusalError):
+            error = request
+        else:
+            try:
+                return await self._handler_for(request[0])(asker, request)
+            except Exception as failure:
+                error = _error_from(failure)
+        self._transactions.has_refused = True
+        return error
+
+    async def _finish(self, asker: Asker, steps: deque[_Step], *, is_timed: bool) -> None:
+        """Commit the prepared commands in as few transactions as possible, and send each reply as soon as it is due."""
+        waiting = [step for step in steps if isinstance(step, PreparedCommand)]
+        most_count = len(waiting)
+        while steps:
+            tried = waiting[:most_count]
+            try:
+                results = await self._commit(asker, tried) if tried else []
+            except Exception as failure:
+                results = [_error_from(failure)] * len(tried)
+                if isinstance(failure, RejectedError) and len(tried) > 1:
+                    results = []
+                    most_count = 1  # Only the command that is to blame gets the error.
+            del waiting[: len(results)]
+            replies = []
+            while steps and (results or not isinstance(steps[0], PreparedCommand)):
+                step = steps.popleft()
+                result = results.pop(0) if isinstance(step, PreparedCommand) else step
+                replies.append(self._counted_reply(asker, result, is_timed=is_timed))
+            self._wire.send(b"".join(replies))
+            if self._ending.done():
+                return
+            if replies and steps:
+                asker = asker.anew()
+
+    async def _commit(self, asker: Asker, commands: list[PreparedCommand]) -> list[RedpaxosError | bytes]:
+        """Return the results of the first commands, at least one."""
+        outcomes = await self._parts.commits.run(asker, [command.order for command in commands])
+        return [
+            outcome if isinstance(outcome, RedpaxosError) else command.reply_from(outcome)
+            for command, outcome in zip(commands, outcomes, strict=False)
+        ]
+
+    def _counted_reply(self, asker: Asker, result: RedpaxosError | bytes, *, is_timed: bool) -> bytes:
+        if is_timed:
+            self._counts.note_duration(time.monotonic() - asker.began_at)
+        if isinstance(result, bytes):
+            self._counts.outcomes["done"] += 1
+            return result
+        self._counts.outcomes[outcome_of(result)] += 1
+        return error_reply(result)
 
     def _handler_for(self, command: bytes) -> _Handler:
         """Return what carries a command out. Raises RefusalError if the connection cannot have it now."""
@@ -118,6 +183,17 @@ class Dialogue:
         if self._transactions.is_queueing and command not in _NEVER_QUEUED:
             return self._transactions.queue
         return self._handlers.get(command, self._transactions.run)
+
+    async def _lock(self, asker: Asker, words: list[bytes]) -> bytes:
+        try:
+            return await self._parts.locks.lock(asker, words)
+        except NotDoneError as error:
+            if words[4:] and asker.ending.done() and not self._ending.done():
+                raise NotDoneError(WAIT_ENDED) from error
+            raise
+
+    async def _unlock(self, asker: Asker, words: list[bytes]) -> bytes:
+        return await self._parts.locks.unlock(asker.detached(), words)
 
     async def _ping(self, asker: Asker, words: list[bytes]) -> bytes:
         if len(words) > 2:
@@ -134,3 +210,11 @@ class Dialogue:
         self.end()
         self.greeting.reset()
         return b"+RESET\r\n"
+
+
+def _error_from(failure: Exception) -> RedpaxosError:
+    """Return the error for the client. Log a failure that is a bug."""
+    if isinstance(failure, RedpaxosError):
+        return failure
+    _log.error("a command has failed in the gateway", exc_info=failure, extra={"event": "command_failed"})
+    return OutcomeUnknownError("the command has failed in the gateway, whose log says how", "")

@@ -1,9 +1,13 @@
-"""Carry out one connection's computed commands, each alone or together between MULTI and EXEC."""
+"""Prepare one connection's computed commands, each alone or together between MULTI and EXEC."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
 
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
 from redpaxos.gateway.data.asker import Asker
-from redpaxos.gateway.data.commits import WatchedKey
+from redpaxos.gateway.data.drafts import Order, WatchedKey
 from redpaxos.gateway.data.scripts import sha_of
 from redpaxos.gateway.embedded_redis.computation import Instruction
 from redpaxos.gateway.refusals import RefusalError, shown
@@ -15,12 +19,26 @@ _NO_SCRIPT = b"-NOSCRIPT No matching script. Please use EVAL.\r\n"
 _NOT_COMPILED = b"-ERR Error compiling"
 
 
+class PreparedCommand(NamedTuple):
+    """A command that waits for the commit of its group."""
+
+    order: Order
+    reply_from: Callable[[list[bytes] | None], bytes]  # Takes the order's outcome.
+
+
 class Transactions:
     """What one connection has queued and watches. Each request has its command in capitals."""
 
     def __init__(self, parts: GatewayParts) -> None:
         self._parts = parts
+        # By SHA-1, with None for a missing one. ioredis sends a script's text once, and its SHA-1 right behind that.
+        self.group_scripts: dict[bytes, bytes | None] = {}
         self.reset()
+
+    @property
+    def is_watching(self) -> bool:
+        """Whether the next EXEC depends on watched keys."""
+        return bool(self._watched)
 
     def reset(self) -> None:
         """Forget what is queued and watched."""
@@ -32,11 +50,12 @@ class Transactions:
         self._has_failed_watch = False  # Then EXEC does nothing, as if a watched key had changed.
         self._watched: dict[str, WatchedKey] = {}
 
-    async def run(self, asker: Asker, words: list[bytes]) -> bytes:
-        """Carry out one computed command."""
-        replies = await self._run_together(asker, [words], watched={})
-        assert replies is not None
-        return replies[0]
+    async def run(self, asker: Asker, words: list[bytes]) -> PreparedCommand | bytes:
+        """Prepare one computed command."""
+        prepared = await self._prepared(asker, words)
+        if isinstance(prepared, bytes):
+            return prepared
+        return PreparedCommand(Order.of(asker, [prepared], {}), partial(self._only_reply, words))
 
     async def queue(self, asker: Asker, words: list[bytes]) -> bytes:
         """Keep a command for EXEC."""
@@ -63,7 +82,7 @@ class Transactions:
         self.has_refused = False
         return resp.OK
 
-    async def execute(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def execute(self, asker: Asker, words: list[bytes]) -> PreparedCommand | bytes:
         """EXEC"""
         if not self.is_queueing:
             raise RefusalError("EXEC without MULTI")
@@ -76,8 +95,9 @@ class Transactions:
             raise RefusalError("Transaction discarded because of previous errors.", "EXECABORT")
         if has_failed_watch:
             return resp.nil_array(asker.protocol)
-        replies = await self._run_together(asker, queued, watched)
-        return resp.nil_array(asker.protocol) if replies is None else resp.array(replies)
+        prepared = await self._all_prepared(asker, queued)
+        order = Order.of(asker, [each for each in prepared if isinstance(each, Instruction)], watched)
+        return PreparedCommand(order, partial(self._exec_reply, asker, queued, prepared))
 
     async def discard(self, asker: Asker, words: list[bytes]) -> bytes:
         """DISCARD"""
@@ -103,10 +123,9 @@ class Transactions:
         self._watched = {}
         return resp.OK
 
-    async def fence(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def fence(self, asker: Asker, words: list[bytes]) -> PreparedCommand:
         """FENCE key owner"""
-        token = await self._parts.commits.fence(asker, words[1], owner=words[2])
-        return resp.nil(asker.protocol) if token is None else resp.integer(token)
+        return PreparedCommand(Order.of_fence(asker, words[1], owner=words[2]), partial(self._only_reply, words))
 
     async def script(self, asker: Asker, words: list[bytes]) -> bytes:
         """SCRIPT LOAD script, or SCRIPT EXISTS sha [sha ...]"""
@@ -121,31 +140,31 @@ class Transactions:
             case _:
                 raise RefusalError(f"unknown subcommand {shown(words[1])}: the gateway has SCRIPT LOAD and EXISTS")
 
-    async def _run_together(
-        self, asker: Asker, requests: list[list[bytes]], watched: dict[str, WatchedKey]
-    ) -> list[bytes] | None:
-        """Carry out commands in one step, and return their replies; None if a watched key has changed."""
-        prepared = await self._all_prepared(asker, requests)
-        instructions = [each for each in prepared if isinstance(each, Instruction)]
-        computed = await self._parts.commits.run(asker, instructions, watched)
+    def _only_reply(self, words: list[bytes], computed: list[bytes] | None) -> bytes:
+        assert computed is not None
+        return self._finished(words, computed[0])
+
+    def _exec_reply(
+        self,
+        asker: Asker,
+        requests: list[list[bytes]],
+        prepared: list[Instruction | bytes],
+        computed: list[bytes] | None,
+    ) -> bytes:
         if computed is None:
-            return None
+            return resp.nil_array(asker.protocol)
         replies = iter(computed)
-        return [
-            self._finished(words, next(replies)) if isinstance(each, Instruction) else each
-            for words, each in zip(requests, prepared, strict=True)
-        ]
+        pairs = zip(requests, prepared, strict=True)
+        return resp.array(
+            [self._finished(words, next(replies)) if isinstance(each, Instruction) else each for words, each in pairs]
+        )
 
     async def _all_prepared(self, asker: Asker, requests: list[list[bytes]]) -> list[Instruction | bytes]:
         """Prepare each request. A short EVALSHA may stand for a long script, so the size is checked again."""
         prepared = []
         size_bytes = 0
-        # ioredis sends a script's text once, and its SHA-1 from then on, even within the same MULTI.
-        sent_scripts: dict[bytes, bytes] = {}
         for words in requests:
-            if words[0] in _WITH_TEXT:
-                sent_scripts[sha_of(words[1])] = words[1]
-            each = await self._prepared(asker, words, sent_scripts)
+            each = await self._prepared(asker, words)
             prepared.append(each)
             if isinstance(each, Instruction) and words[0] in _BY_SHA:
                 size_bytes += len(each.words[1])
@@ -153,23 +172,24 @@ class Transactions:
                 raise RefusalError(f"the scripts of one MULTI have at most {limits.SCRIPT_BYTES} bytes together")
         return prepared
 
-    async def _prepared(
-        self, asker: Asker, words: list[bytes], sent_scripts: dict[bytes, bytes]
-    ) -> Instruction | bytes:
-        """Return what the calculator has to compute for a request, or the reply if there is nothing."""
+    async def _prepared(self, asker: Asker, words: list[bytes]) -> Instruction | bytes:
+        """Return what the embedded Redis has to compute for a request, or the reply if there is nothing."""
         command = words[0]
         if command == b"UNWATCH":
             return resp.OK
         keys = _checked_keys(asker, words)
+        if command in _WITH_TEXT:
+            self.group_scripts[sha_of(words[1])] = words[1]
         if command not in _BY_SHA:
             return Instruction(words, keys)
-        script = sent_scripts.get(words[1].lower())
-        if script is None:
-            script = await self._parts.scripts.find(asker, words[1])
+        sha = words[1].lower()
+        if sha not in self.group_scripts:
+            self.group_scripts[sha] = await self._parts.scripts.find(asker.detached(), sha)  # It may be a release.
+        script = self.group_scripts[sha]
         return _NO_SCRIPT if script is None else Instruction([_BY_SHA[command], script, *words[2:]], keys)
 
     def _finished(self, words: list[bytes], reply: bytes) -> bytes:
-        """Return the reply to a request that the calculator has computed."""
+        """Return the reply to a request that the embedded Redis has computed."""
         command = words[0]
         if command == b"PUBLISH":
             # As in a Redis cluster, the count is that of the server that was asked.
@@ -179,7 +199,7 @@ class Transactions:
         if command in _WITH_TEXT and is_compiled:
             scripts.remember(words[1])
         if command in _BY_SHA and not is_compiled and not scripts.remembers(words[1]):
-            return _NO_SCRIPT  # The script's text came earlier in this MULTI, and was no script.
+            return _NO_SCRIPT  # The script's text came earlier in this group, and was no script.
         return reply
 
 

@@ -55,7 +55,7 @@ MISTAKES = (
     ),
     Mistake(
         "the gateway empties a key instead of removing it",
-        "commits:_operation",
+        "drafts:_operation",
         "Delete(key)",
         "Put(key, b'')",
         "a command leaves its keys as Redis does",
@@ -64,7 +64,7 @@ MISTAKES = (
     ),
     Mistake(
         "a write at the gateway drops its key's time",
-        "commits:_operation",
+        "drafts:_operation",
         "KeepTtl(put)",
         "put",
         "a command leaves a key's time as Redis does",
@@ -96,8 +96,8 @@ MISTAKES = (
     ),
     Mistake(
         "FENCE gives a former holder its successor's token",
-        "Commits.fence",
-        "owner in from_value(truth.value).names()",
+        "Drafting._fence",
+        "owner in from_value(key.value).names()",
         "True",
         "only the owner gets the token",
         DATA + "test_fence_gives_a_token_only_to_the_owner",

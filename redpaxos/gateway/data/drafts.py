@@ -1,0 +1,233 @@
+"""Compute what a group of commands would reply and write, if the guesses of their keys are right.
+
+Each command has its own computation, on the keys as the commands before it leave them. So one that is refused leaves
+no trace in the others. Commands that do not depend on each other go to the embedded Redis together.
+"""
+
+import asyncio
+import math
+import time
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from redpaxos.errors import NotDoneError
+from redpaxos.gateway import limits, resp
+from redpaxos.gateway.contents import from_value
+from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.guesses import ABSENT, KeyGuess
+from redpaxos.gateway.data.names import MESSAGES
+from redpaxos.gateway.embedded_redis.batches import Calculator
+from redpaxos.gateway.embedded_redis.computation import Computation, Computed, Instruction, KeyWrite, Loaded
+from redpaxos.gateway.refusals import RefusalError
+from redpaxos.kv import Delete, Expiring, KeepTtl, Operation, Put
+
+_UNCOMMITTED = -1
+"""The revision of a key that an earlier command of the group has written."""
+_BATCH_COUNT = 32
+"""Other connections wait for at most so many computations of one group."""
+_RELEASING = (b"DEL", b"UNLINK", b"HDEL", b"SREM", b"ZREM", b"EVAL")
+
+
+class WatchedKey(NamedTuple):
+    """A key as WATCH has seen it."""
+
+    revision: int  # 0 if the key did not exist.
+    store_revision: int  # Every later change has a higher one.
+
+
+class Order(NamedTuple):
+    """What a client wants done atomically: one command, or those of one MULTI."""
+
+    instructions: list[Instruction]
+    store_keys: dict[bytes, str]  # Of the instructions' keys, by name.
+    watched: dict[str, WatchedKey]
+    keys: tuple[str, ...]  # Those of the instructions, and the watched ones.
+    fence_owner: bytes | None = None  # Only for FENCE, which has one key and no instruction.
+
+    @classmethod
+    def of(cls, asker: Asker, instructions: list[Instruction], watched: dict[str, WatchedKey]) -> "Order":
+        """Return the order for these instructions. Raises RefusalError if their keys are not allowed."""
+        store_keys = {name: asker.store_key(name) for instruction in instructions for name in instruction.keys}
+        return cls(instructions, store_keys, watched, counted_keys([*store_keys.values(), *watched]))
+
+    @classmethod
+    def of_fence(cls, asker: Asker, name: bytes, owner: bytes) -> "Order":
+        """Return the order for FENCE."""
+        return cls([], {}, {}, (asker.store_key(name),), owner)
+
+
+class Draft(NamedTuple):
+    """What an order comes to if a guess is right. Even a refusal may be due to a wrong guess."""
+
+    outcome: list[bytes] | RefusalError | NotDoneError | None  # The replies; or None if a watched key has changed.
+    writes: Sequence[tuple[str, KeyWrite]] = ()  # Each with its key in the store.
+    operations: tuple[Operation, ...] = ()
+    size_bytes: int = 0  # Of the replies, values and messages.
+
+
+class Drafting:
+    """One pass over a group, from one set of guesses."""
+
+    def __init__(
+        self, calculator: Calculator, asker: Asker, guesses: dict[str, KeyGuess], *, only_releases: bool
+    ) -> None:
+        self._calculator = calculator
+        self._asker = asker
+        self._only_releases = only_releases
+        self._view = dict(guesses)  # The keys after the drafts so far.
+        self._drafts: list[Draft] = []
+        self._step_count = 0
+        self._size_bytes = 0
+
+    async def run(self, orders: Sequence[Order]) -> list[Draft]:
+        """Return the drafts of the first orders: at least one, and at most what one transaction takes."""
+        self._asker.seconds_left()
+        ends_at = time.monotonic() + limits.GROUP_SECONDS
+        least_count = 1
+        while True:
+            batch = self._next_batch(orders, least_count)
+            jobs = [self._submit(order, is_grouped=len(orders) > 1) for order in batch]
+            self._calculator.flush()
+            written: set[str] = set()
+            try:
+                for order, job in zip(batch, jobs, strict=True):
+                    if not written.isdisjoint(order.keys):
+                        break  # It was computed from outdated keys.
+                    draft = await self._draft(order, job)
+                    if draft is None or not self._add(draft):
+                        return self._drafts
+                    written.update(key for key, _ in draft.writes)
+            finally:
+                for job in jobs:
+                    if job is not None and not job.cancel() and not job.cancelled():
+                        job.exception()  # Otherwise asyncio logs an error that nobody has looked at.
+            if len(self._drafts) == len(orders) or time.monotonic() > ends_at:
+                return self._drafts
+            # Commands that poll a held lock share their key, but write nothing.
+            least_count = 1 if written else 4 * len(batch)
+
+    def _next_batch(self, orders: Sequence[Order], least_count: int) -> Sequence[Order]:
+        """Return the orders to compute next. Only the first `least_count` may have keys in common."""
+        batch = orders[len(self._drafts) : len(self._drafts) + _BATCH_COUNT]
+        if len(batch) == 1:
+            return batch
+        keys: set[str] = set()
+        size_bytes = 0
+        for count, order in enumerate(batch):
+            may_depend = count >= least_count and not keys.isdisjoint(order.keys)
+            if may_depend or size_bytes > limits.GROUP_BYTES:
+                return batch[:count]
+            keys.update(order.keys)
+            size_bytes += sum(len(self._view[key].value) for key in order.keys)
+        return batch
+
+    def _submit(self, order: Order, *, is_grouped: bool) -> asyncio.Future[Computed] | None:
+        """Begin an order's computation. FENCE has none, and neither has an order whose watched key has changed."""
+        view = self._view
+        has_changed = any(view[key].revision != seen.revision for key, seen in order.watched.items())
+        if has_changed or order.fence_owner is not None:
+            return None
+        loaded = {
+            name: Loaded(view[key].value, view[key].ends_at)
+            for name, key in order.store_keys.items()
+            if view[key].revision
+        }
+        try:
+            computation = Computation(order.instructions, loaded, self._asker.protocol)
+        except RefusalError as refusal:
+            refused = asyncio.get_running_loop().create_future()
+            refused.set_exception(refusal)
+            return refused
+        return self._calculator.submit(computation, self._asker.deadline, is_grouped=is_grouped)
+
+    async def _draft(self, order: Order, job: asyncio.Future[Computed] | None) -> Draft | None:
+        """Return an order's draft, or None if the orders before it have to be committed first."""
+        if order.fence_owner is not None:
+            return self._fence(self._view[order.keys[0]], order.fence_owner)
+        if job is None:
+            return Draft(None)
+        keys = order.store_keys
+        try:
+            computed = await job
+            # A key that was made and removed again needs no write.
+            writes = [
+                each for each in computed.writes if each.value is not None or self._view[keys[each.name]].revision
+            ]
+            operations = _operations(self._asker, order, writes, computed)
+        except RefusalError as refusal:
+            return Draft(refusal)
+        if self._only_releases and operations and not self._is_release(order, writes):
+            return Draft(NotDoneError("the connection has closed"))
+        parts = [*computed.replies, *(each.value or b"" for each in writes), *(text for _, text in computed.messages)]
+        return Draft(computed.replies, [(keys[each.name], each) for each in writes], operations, sum(map(len, parts)))
+
+    def _fence(self, key: KeyGuess, owner: bytes) -> Draft | None:
+        """Reply with the key's revision if the owner is its value, or one of its fields or members."""
+        if key.revision == _UNCOMMITTED:
+            return None
+        is_owner = key.revision and owner in from_value(key.value).names()
+        return Draft([resp.integer(key.revision) if is_owner else resp.nil(self._asker.protocol)])
+
+    def _is_release(self, order: Order, writes: list[KeyWrite]) -> bool:
+        """Return whether an order removes a key or an element, by commands with which libraries release locks."""
+        if any(instruction.words[0] not in _RELEASING for instruction in order.instructions):
+            return False
+        return any(_removes(write, self._view[order.store_keys[write.name]]) for write in writes)
+
+    def _add(self, draft: Draft) -> bool:
+        """Add a draft to the transaction, or return False if that is full."""
+        self._step_count += len(draft.operations)
+        self._size_bytes += draft.size_bytes
+        if self._drafts and (self._step_count > limits.STEP_COUNT or self._size_bytes > limits.GROUP_BYTES):
+            return False
+        self._drafts.append(draft)
+        for key, write in draft.writes:
+            self._view[key] = after_write(write, self._view[key], _UNCOMMITTED, time.monotonic())
+        return True
+
+
+def _removes(write: KeyWrite, before: KeyGuess) -> bool:
+    return write.value is None or len(from_value(write.value).names()) < len(from_value(before.value).names())
+
+
+def counted_keys(keys: list[str]) -> tuple[str, ...]:
+    """Return each key once. Raises RefusalError if they are too many for a transaction."""
+    distinct = tuple(dict.fromkeys(keys))
+    if len(distinct) > limits.KEY_COUNT:
+        raise RefusalError(f"a command or transaction has at most {limits.KEY_COUNT} keys, found {len(distinct)}")
+    return distinct
+
+
+def after_write(write: KeyWrite, before: KeyGuess, revision: int, sent_at: float) -> KeyGuess:
+    """Return a key as a write has left it."""
+    if write.value is None:
+        return ABSENT
+    if write.seconds is None:
+        return before._replace(revision=revision, value=write.value)
+    return KeyGuess(revision, write.value, ends_at=sent_at + write.seconds, timed_at=sent_at)
+
+
+def _operations(asker: Asker, order: Order, writes: list[KeyWrite], computed: Computed) -> tuple[Operation, ...]:
+    """Return the operations of the store for these writes and messages. Raises RefusalError if they are not allowed."""
+    if len(writes) + 2 * len(computed.messages) > limits.STEP_COUNT:
+        steps = "a changed key takes one, and a message two"
+        raise RefusalError(f"a transaction has at most {limits.STEP_COUNT} steps, so nothing was changed: {steps}")
+    changes = [_operation(order.store_keys[write.name], write) for write in writes]
+    return (*changes, *_publishing(asker, computed))
+
+
+def _operation(key: str, write: KeyWrite) -> Operation:
+    if write.value is None:
+        return Delete(key)
+    put = Put(key, write.value)
+    if write.seconds is None:
+        return KeepTtl(put)
+    return put if write.seconds == math.inf else Expiring(put, write.seconds)
+
+
+def _publishing(asker: Asker, computed: Computed) -> Iterator[Operation]:
+    """Yield the operations that publish messages. They leave nothing behind, so a full quota does not stop them."""
+    for channel, message in computed.messages:
+        key = MESSAGES + asker.user.channel(channel)
+        yield Put(key, message)
+        yield Delete(key)
