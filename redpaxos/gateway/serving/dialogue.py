@@ -13,6 +13,7 @@ from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
 from redpaxos.gateway.data import listing
 from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS, WAIT_ENDED
 from redpaxos.gateway.refusals import RefusalError, error_reply, outcome_of
 from redpaxos.gateway.serving import greetings
 from redpaxos.gateway.serving.greetings import Greeting
@@ -28,7 +29,6 @@ ParsedRequest: TypeAlias = list[bytes] | RefusalError
 
 _log = logging.getLogger("redpaxos.gateway")
 
-WAIT_ENDED = "LOCK waits only while no command follows it: retry, or wait on a connection of its own"
 _NOBODY = User(password="")
 _BEFORE_LOGIN = (b"HELLO", b"AUTH", b"QUIT", b"RESET")
 _NEVER_QUEUED = (b"MULTI", b"EXEC", b"DISCARD", b"WATCH", b"QUIT", b"RESET")
@@ -92,6 +92,8 @@ class Dialogue:
         greeting = self.greeting
         user = greeting.user or _NOBODY
         asker = Asker(user, greeting.protocol, greeting.database, wait_ended, self._gone, time.monotonic())
+        if len(requests) > 1 and await self._answer_lock_group(asker, requests):
+            return
         first = requests.popleft()
         is_group = self._is_grouped(first)
         steps = deque([await self._begin(asker, first)])
@@ -112,6 +114,26 @@ class Dialogue:
     @property
     def _only_listens(self) -> bool:
         return self.greeting.protocol == 2 and bool(self._topics.subscribed)
+
+    async def _answer_lock_group(self, asker: Asker, requests: deque[ParsedRequest]) -> bool:
+        """Answer the first requests if they are lock commands that can share a commit. Return whether they are."""
+        if self.greeting.user is None or self._only_listens or self._transactions.is_queueing:
+            return False
+        group = []
+        for request in requests:
+            if isinstance(request, RefusalError) or request[0] not in LOCK_COMMANDS:
+                break
+            group.append(request)
+        try:
+            results = await self._parts.lock_groups.run(asker, group)
+        except Exception as failure:
+            results = [_error_from(failure)] * len(group)
+        replies = []
+        for words, result in zip(group, results, strict=False):
+            requests.popleft()
+            replies.append(self._counted_reply(asker, result, is_timed=words[0] != b"LOCK"))
+        self._wire.send(b"".join(replies))
+        return bool(replies)
 
     def _is_grouped(self, request: ParsedRequest) -> bool:
         if self.greeting.user is None or self._transactions.is_watching:

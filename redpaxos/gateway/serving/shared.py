@@ -3,10 +3,11 @@
 from redpaxos.client import Client
 from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.data.commits import Commits
+from redpaxos.gateway.data.lock_groups import LockGroups
 from redpaxos.gateway.data.locks import FairLocks
 from redpaxos.gateway.data.messages import MessageWatch
+from redpaxos.gateway.data.ordering import OrderedStore
 from redpaxos.gateway.data.scripts import Scripts
-from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.embedded_redis.batches import Calculator
 from redpaxos.gateway.users import Logins, User
 
@@ -17,9 +18,10 @@ class GatewayParts:
     def __init__(self, client: Client, calculator_program: str, users: dict[bytes, User]) -> None:
         self.counts = GatewayCounts()
         self.logins = Logins(users)
-        self.store = LoopStore(client)
+        self.store = OrderedStore(client)
         self.calculator = Calculator(calculator_program, self.counts)
         self.commits = Commits(self.store, self.calculator, self.counts)
         self.scripts = Scripts(self.store, self.calculator)
         self.messages = MessageWatch(self.store)
         self.locks = FairLocks(self.store)
+        self.lock_groups = LockGroups(self.store, self.locks)

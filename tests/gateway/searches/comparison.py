@@ -1,8 +1,7 @@
 """Send the same random commands to two gateways and to a real server, and compare every reply.
 
 The gateways get each pipeline first. What they refuse for a stated limit is kept from the server, so that both go on
-with the same keys. The server has to be of the calculator's kind, because errors and scores are in the calculator's
-words.
+with the same keys. The server has to be of the same kind as the embedded Redis, which words errors and scores.
 """
 
 from collections import Counter
@@ -81,7 +80,7 @@ class Comparison:
         self._listeners = [_Pair(gateways[0], server) for _ in range(2)]
         self._is_valkey = b"valkey_version" in self._callers[0].theirs("INFO", "server")
         self._holders = {}  # The owner and the token of each lock that is held.
-        self._last_token = 0
+        self._last_tokens = Counter()  # By lock. The locks of one commit have the same token.
         self._trail = []
 
     def run(self, count):
@@ -108,7 +107,7 @@ class Comparison:
     def _commands(self, pair):
         """A pipeline. A mistake about a key's time shows in no other reply than that of PTTL."""
         requests = []
-        for _ in range(self._random.randint(1, 6)):
+        for _ in range(self._random.randint(1, self._random.choice([6, 6, 40]))):
             request = self._drawing.anything()
             requests.append(request)
             if request.command == b"QUIT":
@@ -233,8 +232,8 @@ class Comparison:
         """No server has these commands, so a table of the holders stands in."""
         name, owner = request.words[1:3]
         if request.command == b"LOCK" and name not in self._holders:
-            self._expect(request, ours.kind == b":" and int(ours.content) > self._last_token, True)
-            self._last_token = int(ours.content)
+            self._expect(request, ours.kind == b":" and int(ours.content) > self._last_tokens[name], True)
+            self._last_tokens[name] = int(ours.content)
             self._holders[name] = (owner, ours.content)
         holder, token = self._holders.get(name, (None, None))
         if request.command == b"LOCK":

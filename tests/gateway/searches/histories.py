@@ -18,7 +18,7 @@ from redpaxos.simulation.linearizability.check import Linearizable, check
 from redpaxos.simulation.linearizability.history import Operation, RecordedOutcome
 from redpaxos.simulation.linearizability.models import KeyValueModel
 from redpaxos.simulation.linearizability.models.sum import Sum
-from tests.gateway.gateways import ProcessGateway, RawClient
+from tests.gateway.gateways import ProcessGateway, RawClient, encoded
 from tests.gateway.searches.differences import decoded
 from tests.integration.cluster import Cluster, eventually
 from tests.servers import RedisServer, free_port
@@ -64,6 +64,7 @@ class _Caller:
     def run(self):
         on_a_key = [self._get, self._get, self._set, self._delete, self._acquire, self._swap, self._watch, self._fence]
         others = [self._count, self._count, self._write_both, self._read_both, self._hold_lock]
+        others += [self._pipeline, self._pipeline, self._write_in_order, self._read_order]
         try:
             while not self._crowd.is_over.wait(self._random.random() * self._crowd.pause_seconds):
                 self._number = self._random.choice(self._numbers)
@@ -133,6 +134,46 @@ class _Caller:
 
         self._record("both", ("get",), read)
 
+    def _pipeline(self, _key, _value):
+        """Send several commands at once. Their increments have to take effect in order."""
+        steps = [self._pipeline_step() for _ in range(self._random.randint(2, 4))]
+        invoked = time.monotonic_ns()
+        replies = self._exchange([words for words, *_ in steps])
+        counts = []
+        for (words, key, operation, output_of), data in zip(steps, replies, strict=True):
+            try:
+                output = output_of(self._result(words, data))
+            except _NotDoneError:
+                continue
+            except _UnknownError:
+                output = _NO_ANSWER
+            self._note(key, operation, invoked, output)
+            if key == _COUNTER and output is not _NO_ANSWER:
+                counts.append(output)
+        assert counts == sorted(counts), f"not linearizable: a pipeline has counted {counts}"
+
+    def _pipeline_step(self):
+        key, value = self._random.choice("ab"), next(self._values)
+        steps = [
+            (("INCR", _COUNTER), _COUNTER, ("add", 1), int),
+            (("GET", key), key, ("get",), lambda found: found),
+            (("SET", key, value, "NX"), key, ("compare_and_set", None, value), bool),
+            (("DEL", key), key, ("delete",), bool),
+        ]
+        return self._random.choice(steps)
+
+    def _write_in_order(self, _key, value):
+        """Write two keys in one pipeline. Unless the first write fails, nobody may see the second without it."""
+        requests = [("SET", f"first:{value}", 1), ("SET", f"second:{value}", 1)]
+        self._crowd.latest_pair = value
+        self._result(requests[0], self._exchange(requests)[0])
+        self._crowd.written_pairs.add(value)
+
+    def _read_order(self, _key, _value):
+        pair = self._crowd.latest_pair
+        if self._ask("MGET", f"first:{pair}", f"second:{pair}") == [None, "1"]:
+            self._crowd.reversed_pairs.add(pair)
+
     def _hold_lock(self, _key, owner):
         """Only an owner that is told its token counts as a holder. The tokens are the model's revisions."""
         invoked = time.monotonic_ns()
@@ -179,13 +220,22 @@ class _Caller:
             self.operations.append(Operation(self._name, key, operation, output, invoked, time.monotonic_ns()))
 
     def _ask(self, *words):
+        return self._result(words, *self._exchange([words]))
+
+    def _exchange(self, requests):
+        """Send a pipeline, and return its replies. Those after the connection has closed are empty."""
         connection = self._connection()
         try:
-            data = connection(*words)
+            connection.socket.sendall(b"".join(encoded(*words) for words in requests))
+            replies = [connection.read() for _ in requests]
         except ConnectionError:
-            data = b""
-        if not data:
+            replies = [b""] * len(requests)
+        if not replies[-1]:
             self._connections.pop(self._number).close()
+        return replies
+
+    def _result(self, words, data):
+        if not data:
             self._crowd.count("closed")
             raise _UnknownError
         if data.startswith(b"-UNKNOWN "):
@@ -194,7 +244,7 @@ class _Caller:
         if data.startswith(b"-TRYAGAIN "):
             self._crowd.count("not done")
             raise _NotDoneError
-        # A script is refused if its calculator is killed under it.
+        # A script is refused if the embedded Redis is killed under it.
         if data.startswith(b"-ERR the command was stopped, and has changed nothing"):
             raise _NotDoneError
         assert not data.startswith(b"-"), f"{words} was answered with {data}"
@@ -228,6 +278,9 @@ class Crowd:
         self.is_over = threading.Event()
         self.pause_seconds = pause_seconds
         self.counts = Counter()  # Of replies by their outcome, and of increments by their gateway's number.
+        self.latest_pair = ""  # A pair is two keys that one pipeline writes.
+        self.written_pairs = set()
+        self.reversed_pairs = set()
         self._lock = threading.Lock()
         self._numbers = numbers
         self._callers = [_Caller(f"c{index}", numbers, seed, self) for index in range(_CLIENT_COUNT)]
@@ -265,7 +318,8 @@ class Crowd:
             check([each for each in operations if each.key == _COUNTER], Sum()),
             check([each for each in operations if each.key != _COUNTER], KeyValueModel()),
         ]
-        return [verdict.text() for verdict in verdicts if not isinstance(verdict, Linearizable)]
+        reordered = [f"{pair} was seen out of order" for pair in self.written_pairs & self.reversed_pairs]
+        return reordered + [verdict.text() for verdict in verdicts if not isinstance(verdict, Linearizable)]
 
 
 class _Stage:

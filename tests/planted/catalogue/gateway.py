@@ -13,6 +13,14 @@ LINEARIZABLE = "the gateway's keys are linearizable"
 
 MISTAKES = (
     Mistake(
+        "a pipelined command is computed without the write before it",
+        "Drafting.run",
+        "not written.isdisjoint(order.keys)",
+        "False",
+        "a connection's commands take effect in order",
+        "tests/gateway/test_pipelines.py::test_a_command_sees_the_value_time_and_token_of_those_before_it",
+    ),
+    Mistake(
         "a gateway commits without its condition",
         "Commits._commit",
         "Transaction(conditions,",

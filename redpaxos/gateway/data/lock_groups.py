@@ -1,0 +1,178 @@
+"""Run consecutive LOCK, RENEW and UNLOCK commands of one connection in one transaction.
+
+One read finds the first claim to each lock, and the transaction has the condition that these are unchanged. A group
+ends before a command that needs more than that, which locks.py then carries out alone.
+"""
+
+import asyncio
+import time
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
+from redpaxos.gateway import limits, resp
+from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.locks import FairLocks, _seconds_in
+from redpaxos.gateway.data.store import LoopStore
+from redpaxos.kv import (
+    Append,
+    Branch,
+    Condition,
+    Delete,
+    Expiring,
+    Found,
+    Item,
+    Operation,
+    Put,
+    Range,
+    Subject,
+    Transaction,
+    appended_key,
+)
+from redpaxos.rpc.kv_messages import expect
+
+LOCK_COMMANDS = (b"LOCK", b"RENEW", b"UNLOCK")
+WAIT_ENDED = "LOCK waits only while no command follows it: retry, or wait on a connection of its own"
+
+_COMMAND_COUNT = limits.STEP_COUNT // 2
+"""LOCK takes two steps."""
+_NO_ANSWER = "the cluster has not answered in time"
+
+
+class _LockCommand(NamedTuple):
+    verb: bytes
+    prefix: str
+    owner: bytes
+    seconds: float
+    would_wait: bool
+
+
+class _LockPlan(NamedTuple):
+    command: _LockCommand
+    holder: Item | None
+    operations: tuple[Operation, ...]
+
+
+class LockGroups:
+    """Runs the groups of all connections."""
+
+    def __init__(self, store: LoopStore, locks: FairLocks) -> None:
+        self._store = store
+        self._locks = locks
+
+    async def run(self, asker: Asker, requests: Iterable[list[bytes]]) -> list[RedpaxosError | bytes]:
+        """Return the results of the first requests, or none if the first has to run alone. No LOCK waits."""
+        commands = self._parsed(asker, requests)
+        if all(command.verb == b"UNLOCK" for command in commands):
+            asker = asker.detached()
+        while len(commands) > 1:
+            try:
+                results = await self._attempt(asker, commands)
+            except NotDoneError as error:
+                return [] if asker.gone.done() else [error] * len(commands)
+            except RejectedError:
+                results = None
+            if results is not None:
+                return results
+            del commands[len(commands) // 2 :]  # A busy or rejected lock must not fail the others.
+        return []
+
+    def _parsed(self, asker: Asker, requests: Iterable[list[bytes]]) -> list[_LockCommand]:
+        """Return the commands before the first invalid one."""
+        commands: list[_LockCommand] = []
+        for words in requests:
+            if len(words) > 5 or len(commands) == _COMMAND_COUNT:
+                break
+            try:
+                prefix = self._locks._prefix(asker, words)  # noqa: SLF001
+                seconds = _seconds_in(words[3], least=1) if words[3:] else 0.0
+                would_wait = bool(words[4:] and _seconds_in(words[4], least=0))
+            except RejectedError:
+                break
+            commands.append(_LockCommand(words[0], prefix, words[2], seconds, would_wait))
+        if commands and commands[-1].would_wait:
+            commands.pop()  # It may be the connection's last command, which does wait.
+        return commands
+
+    async def _attempt(self, asker: Asker, commands: list[_LockCommand]) -> list[RedpaxosError | bytes] | None:
+        """Return the results of the first commands, or None if a lock has changed since it was read."""
+        reads = tuple(Range(command.prefix, limit=1) for command in commands)
+        try:
+            read = await self._store.transact(asker, Transaction((), reads, ()))
+        except OutcomeUnknownError as error:
+            raise NotDoneError(_NO_ANSWER) from error
+        plans = _plans(commands, [expect(result, Found) for result in read.results])
+        operations = tuple(operation for plan in plans for operation in plan.operations)
+        if not operations:
+            return [_denial(asker, plan.command) for plan in plans]
+        holders = [plan.holder for plan in plans if plan.holder is not None]
+        conditions = tuple(Condition(holder.key, Subject.REVISION, "=", holder.revision) for holder in holders)
+        try:
+            branch = await self._store.transact(asker, Transaction(conditions, operations, ()))
+        except OutcomeUnknownError as unknown:
+            return [unknown if plan.operations else NotDoneError(_NO_ANSWER) for plan in plans]
+        return await self._results(asker, plans, branch) if branch.succeeded else None
+
+    async def _results(self, asker: Asker, plans: list[_LockPlan], branch: Branch) -> list[RedpaxosError | bytes]:
+        """Return the results of committed plans, after removing the claims that have lost a race for a free lock."""
+        results: list[RedpaxosError | bytes] = []
+        removals = []
+        queues = (result for result in branch.results if isinstance(result, Found))
+        for command, _, operations in plans:
+            if not operations:
+                results.append(_denial(asker, command))
+                continue
+            if command.verb != b"LOCK":
+                results.append(resp.integer(1))
+                continue
+            first = next(queues).items[0]
+            key = appended_key(command.prefix, branch.revision)
+            if first.key == key:
+                results.append(resp.integer(branch.revision))
+                continue
+            is_repeated = first.value == command.owner
+            results.append(NotDoneError("the owner has sent LOCK twice") if is_repeated else _denial(asker, command))
+            claim = Item(key, command.owner, branch.revision, created=branch.revision, version=1)
+            removal = asyncio.create_task(self._locks._remove(claim))  # noqa: SLF001
+            self._locks.removals.add(removal)
+            removal.add_done_callback(self._locks.removals.discard)
+            removals.append(removal)
+        if removals:
+            await asyncio.wait(removals, timeout=asker.deadline - time.monotonic())
+        return results
+
+
+def _plans(commands: list[_LockCommand], queues: list[Found]) -> list[_LockPlan]:
+    """Return what the first commands do, as far as the first claim to each lock tells."""
+    plans = []
+    written: set[str] = set()
+    for command, queue in zip(commands, queues, strict=True):
+        holder = queue.items[0] if queue.items else None
+        operations = _operations(command, holder)
+        is_unread = holder is None and queue.more
+        # No condition says that a lock is still free, so such a reply holds only at the read, before all writes.
+        is_unguarded = holder is None and not operations and bool(written)
+        if operations is None or command.prefix in written or is_unread or is_unguarded:
+            break
+        if operations:
+            written.add(command.prefix)
+        plans.append(_LockPlan(command, holder, operations))
+    return plans
+
+
+def _operations(command: _LockCommand, holder: Item | None) -> tuple[Operation, ...] | None:
+    """Return a command's operations, or None for the holder's repeated LOCK, which needs the claim's time."""
+    if holder is None and command.verb == b"LOCK":
+        return Expiring(Append(command.prefix, command.owner), command.seconds), Range(command.prefix, limit=1)
+    if holder is None or holder.value != command.owner or holder.session:
+        return ()
+    if command.verb == b"RENEW":
+        return (Expiring(Put(holder.key, holder.value), command.seconds),)
+    return (Delete(holder.key),) if command.verb == b"UNLOCK" else None
+
+
+def _denial(asker: Asker, command: _LockCommand) -> RedpaxosError | bytes:
+    """Return the result for an owner that does not hold the lock."""
+    if command.verb != b"LOCK":
+        return resp.integer(0)
+    return NotDoneError(WAIT_ENDED) if command.would_wait else resp.nil(asker.protocol)

@@ -1,0 +1,39 @@
+"""Keep a write whose outcome is unknown from being executed after a later write.
+
+Each write tells the cluster the session's first unanswered operation, and the cluster executes none below that. So a
+later write rules out an abandoned one, provided that all writes before the abandoned one have ended too.
+"""
+
+import asyncio
+from itertools import takewhile
+
+from redpaxos.client import Client
+from redpaxos.errors import OutcomeUnknownError
+from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.store import LoopStore
+from redpaxos.paxos.machines.kv.messages import KeyValueCommand, KeyValueResult
+
+
+class OrderedStore(LoopStore):
+    """A store whose writes wait, after an unknown outcome, for the writes that were sent before that one."""
+
+    def __init__(self, client: Client) -> None:
+        super().__init__(client)
+        self._in_flight: dict[asyncio.Future[None], None] = {}  # The end of each write, oldest first.
+        self._awaited: set[asyncio.Future[None]] = set()
+
+    async def execute(self, asker: Asker, command: KeyValueCommand) -> KeyValueResult:
+        """Have a command executed, and return its result. Raises the error of any other outcome."""
+        while self._awaited:
+            await asyncio.wait([next(iter(self._awaited))], timeout=asker.seconds_left())
+        end: asyncio.Future[None] = self._loop.create_future()
+        self._in_flight[end] = None
+        try:
+            return await super().execute(asker, command)
+        except OutcomeUnknownError:
+            self._awaited.update(takewhile(lambda earlier: earlier is not end, self._in_flight))
+            raise
+        finally:
+            del self._in_flight[end]
+            self._awaited.discard(end)
+            end.set_result(None)

@@ -1,0 +1,203 @@
+"""Commands that share a connection share their commits, and keep their order and their own outcomes."""
+
+import asyncio
+import socket
+import time
+
+import pytest
+
+from redpaxos.errors import OutcomeUnknownError, RejectedError
+from redpaxos.gateway import limits
+from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.ordering import OrderedStore
+from redpaxos.gateway.data.store import LoopStore
+from redpaxos.gateway.data.turns import Turn
+from tests.gateway.gateways import encoded
+from tests.integration.cluster import eventually
+
+pytestmark = pytest.mark.server
+
+OK, NIL, ZERO, ONE = b"+OK\r\n", b"$-1\r\n", b":0\r\n", b":1\r\n"
+
+
+def send(client, *requests):
+    client.socket.sendall(b"".join(encoded(*(each.split() if isinstance(each, str) else each)) for each in requests))
+
+
+def ask(client, *requests):
+    send(client, *requests)
+    return [client.read() for _ in requests]
+
+
+def codes(replies):
+    return [reply.split()[0] for reply in replies]
+
+
+@pytest.fixture(autouse=True)
+def _whole_groups(monkeypatch):
+    monkeypatch.setattr(limits, "GROUP_SECONDS", 30)
+
+
+@pytest.fixture
+def before_transaction(monkeypatch):
+    """Have a function called with each transaction that a gateway is about to send."""
+    transact = LoopStore.transact
+
+    def install(hook):
+        async def hooked(store, asker, transaction):
+            hook(transaction)
+            return await transact(store, asker, transaction)
+
+        monkeypatch.setattr(LoopStore, "transact", hooked)
+
+    return install
+
+
+def test_a_pipeline_takes_few_commits_in_its_order_also_after_a_wrong_guess(gateway, python):
+    python.kv.put("redis/0/n3", b"7")
+    assert ask(gateway.raw(), *(f"INCR n{n}" for n in range(200))) == [ONE] * 3 + [b":8\r\n"] + [ONE] * 196
+    by_key = {item.key: item.revision for item in python.kv.ls("redis/0/").items}
+    revisions = [by_key[f"redis/0/n{n}"] for n in range(200)]
+    assert revisions == sorted(revisions)
+    assert len(set(revisions)) < 10
+
+
+def test_a_command_sees_the_value_time_and_token_of_those_before_it(gateway, other_gateway, python):
+    replies = ask(gateway.raw(), "GET a", "GET a", "SET a 1 EX 600", "INCR a", "MULTI", "INCR a", "EXEC", "FENCE a 3")
+    token = b":%d\r\n" % python.kv.get("redis/0/a").revision
+    assert replies == [NIL, NIL, OK, b":2\r\n", OK, b"+QUEUED\r\n", b"*1\r\n:3\r\n", token]
+    assert 500 < other_gateway.redis().ttl("a") <= 600
+
+
+@pytest.mark.parametrize(
+    "bad",
+    [
+        "NONSENSE",
+        "HSET a b c",
+        "SETRANGE a 1500000 x",
+        ("EVAL", "redis.call('incr', KEYS[1]) redis.call('get', 'undeclared')", 1, "a"),
+        pytest.param(("EVAL", "while true do end", 0), marks=pytest.mark.slow),
+    ],
+)
+def test_an_error_affects_no_other_command(gateway, bad):
+    client = gateway.raw()
+    first, error, *rest = ask(client, "INCR a", bad, "INCR a", "MULTI")
+    assert (first, error[:1], rest, client("EXEC")) == (ONE, b"-", [b":2\r\n", OK], b"*0\r\n")
+
+
+def test_a_write_that_the_store_rejects_affects_no_other(gateway, before_transaction):
+    def reject(transaction):
+        if "redis/0/bad" in repr(transaction.then):
+            raise RejectedError("no room")
+
+    before_transaction(reject)
+    assert codes(ask(gateway.raw(), "INCR a", "INCR bad", "INCR a")) == [b":1", b"-ERR", b":2"]
+
+
+@pytest.mark.parametrize("requests", [("INCR u", "GET v", "INCR w"), ("LOCK u me 9", "RENEW v no 9", "UNLOCK v me")])
+def test_an_unknown_group_is_not_repeated_and_each_of_its_writes_is_unknown(gateway, before_transaction, requests):
+    client, sent = gateway.raw(), []
+
+    def lose(transaction):
+        if transaction.conditions:
+            sent.append(transaction)
+            raise OutcomeUnknownError("no answer", "")
+
+    client("LOCK", "v", "me", 600_000)
+    before_transaction(lose)
+    assert codes(ask(client, *requests, "PING")) == [b"-UNKNOWN", b"-TRYAGAIN", b"-UNKNOWN", b"+PONG"]
+    assert len(sent) == 1
+
+
+def test_after_an_unknown_write_the_next_waits_until_it_can_rule_that_one_out(python, monkeypatch):
+    async def run():
+        events, may_end = [], asyncio.Event()
+
+        async def execute(_store, _asker, command):
+            if command == "lost":
+                raise OutcomeUnknownError("no answer", "")
+            if command == "earlier":
+                await may_end.wait()
+            events.append(command)
+
+        async def end():
+            may_end.set()
+
+        monkeypatch.setattr(LoopStore, "execute", execute)
+        store = OrderedStore(python)
+        writes = [store.execute(Asker.of_gateway(), each) for each in ("earlier", "lost", "later")]
+        await asyncio.gather(*writes, end(), return_exceptions=True)
+        assert events == ["earlier", "later"]
+
+    asyncio.run(run())
+
+
+def test_a_busy_key_does_not_fail_its_group(gateway, python, before_transaction):
+    before_transaction(lambda _: python.kv.put("redis/0/hot", b"1"))
+    assert ask(gateway.raw(), "INCR a", "EXISTS hot", "INCR b") == [ONE] * 3
+
+
+def test_lock_commands_share_their_commits(gateway, python):
+    client = gateway.raw()
+    tokens = ask(client, *(f"LOCK job{n} me 600000" for n in range(100)))
+    assert len({int(token[1:]) for token in tokens}) < 10
+    requests = ["LOCK job0 you 9", "UNLOCK job0 you", "LOCK job0 you 9 600000", "RENEW job0 me 600000"]
+    requests += ["LOCK job1 me 9", "RENEW job2 me x", "UNLOCK job3 me", "UNLOCK job3 me"]
+    assert codes(ask(client, *requests)) == codes([NIL, ZERO, b"-TRYAGAIN", ONE, tokens[1], b"-ERR", ONE, ZERO])
+    assert ask(client, *(f"UNLOCK job{n} me" for n in range(100))) == [ONE] * 3 + [ZERO] + [ONE] * 96
+    assert list(python.kv.items()) == []
+
+
+def test_a_grouped_lock_that_loses_a_race_is_not_granted(gateway, other_gateway, python, before_transaction):
+    rival = other_gateway.raw()
+    before_transaction(lambda transaction: "late" in repr(transaction) and rival("LOCK", "a", "rival", 600_000))
+    lost, granted = ask(gateway.raw(), "LOCK a late 600000", "LOCK b late 600000")
+    assert (lost, granted[:1]) == (NIL, b":")
+    assert [claim.holder for claim in python.lock("a").claims()] == ["rival"]
+
+
+def test_a_command_behind_a_waiting_lock_ends_the_wait(gateway, python):
+    client = gateway.raw()
+    client("LOCK", "job", "holder", 600_000)
+    client.send("LOCK", "job", "waiter", 600_000, 600_000)
+    eventually(lambda: len(python.lock("job").claims()) == 2)
+    assert client("RENEW", "job", "holder", 600_000).startswith(b"-TRYAGAIN LOCK waits only")
+    assert client.read() == ONE
+    assert len(python.lock("job").claims()) == 1
+
+
+def test_a_client_that_half_closes_gets_its_replies(gateway, monkeypatch):
+    monkeypatch.setattr(limits, "CLOSED_SECONDS", 30)
+    client = gateway.raw()
+    client.socket.sendall(b"INCR a\r\nSELECT 1\r\nINCR a\r\nINCR unfinished")
+    client.socket.shutdown(socket.SHUT_WR)
+    assert list(iter(client.read, b"")) == [ONE, OK, ONE]
+
+
+def test_after_a_slow_command_a_closed_connection_only_releases(gateway, python, monkeypatch):
+    monkeypatch.setattr(limits, "CLOSED_SECONDS", 0)
+    client = gateway.raw()
+    ask(client, "SET a me", "ZADD z 1 me 2 you", "LOCK job me 600000")
+    release = ("EVAL", "return redis.call('del', KEYS[1])", 1, "a")
+    send(client, ("EVAL", "while true do end", 0), "SELECT 0", "INCR n", release, "ZREM z me", "UNLOCK job me")
+    client.close()
+    eventually(lambda: not python.lock("job").claims())
+    assert (gateway.redis().keys(), gateway.redis().zrange("z", 0, -1)) == ([b"z"], [b"you"])
+
+
+def test_the_losers_of_a_race_leave_the_queue_at_once():
+    async def run():
+        queues, deadline = {}, time.monotonic() + 30
+        winner, *losers, release = (Turn(queues) for _ in range(100))
+        await winner.take(["k"], deadline, lambda: False)
+        waits = asyncio.gather(
+            *(each.take(["k"], deadline, lambda: True) for each in losers), release.take(["k"], deadline, lambda: False)
+        )
+        await asyncio.sleep(0)
+        winner.leave()
+        assert list(queues["k"]) == [release]
+        await waits
+        release.leave()
+        assert queues == {}
+
+    asyncio.run(run())
