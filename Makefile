@@ -76,7 +76,8 @@ bench-peers: $(VENV)/.ready-dev ## The same beside etcd, ZooKeeper and others; i
 	@benchmarks/peers/install.sh $(abspath $(BIN))/python
 	@$(BIN)/python -m benchmarks peers
 	@$(BIN)/python -m benchmarks published
-	@$(BIN)/python -m benchmarks port
+	@$(BIN)/python -m benchmarks gateway
+	@$(BIN)/python -m benchmarks connections
 
 up: ## Start three nodes, two Redis servers and a gateway in Docker; PIP_CONF=FILE names a package mirror
 	@docker/up

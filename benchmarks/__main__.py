@@ -198,24 +198,52 @@ def classes(*, before: Path | None, json_path: Path | None, data_dir: Path | Non
     "--json",
     "json_path",
     type=click.Path(path_type=Path),
-    help="Where to write the JSON.  [default: benchmarks/results/port.json]",
+    help="Where to write the JSON.  [default: benchmarks/results/gateway.json]",
 )
 @click.option(
     "--data-dir",
     type=click.Path(path_type=Path, exists=True),
     help="Where the nodes' disks are.  [default: a temporary directory]",
 )
-def port(*, quick: bool, json_path: Path | None, data_dir: Path | None) -> None:
-    """Take redis-py's lock through the port, beside cluster.lock(); then among 100 waiters. It takes a minute."""
-    from benchmarks.port import Plan as Port
-    from benchmarks.port import port_tables, run_port
+def gateway(*, quick: bool, json_path: Path | None, data_dir: Path | None) -> None:
+    """Take redis-py's lock through the gateway, beside cluster.lock(); then among 100 waiters. It takes a minute."""
+    from benchmarks.gateway import Plan as Gateway
+    from benchmarks.gateway import gateway_tables, run_gateway
 
     console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
     with console.status("starting") as status:
-        outcome = run_port(Port(round_count=4, polling_seconds=1.0) if quick else Port(), status.update, data_dir)
+        outcome = run_gateway(
+            Gateway(round_count=4, polling_seconds=1.0) if quick else Gateway(), status.update, data_dir
+        )
     console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
-    click.echo("".join(f"\n{table}\n" for table in port_tables(outcome)))
-    write_json(outcome, json_path or _RESULTS / "port.json")
+    click.echo("".join(f"\n{table}\n" for table in gateway_tables(outcome)))
+    write_json(outcome, json_path or _RESULTS / "gateway.json")
+
+
+@main.command()
+@click.option("--rounds", default=14, show_default=True, type=click.IntRange(2), help="For each comparison.")
+@click.option("--seconds", default=0.4, show_default=True, type=click.FloatRange(0.1), help="For each case and round.")
+@click.option(
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/connections.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where the nodes' disks are.  [default: a temporary directory]",
+)
+def connections(*, rounds: int, seconds: float, json_path: Path | None, data_dir: Path | None) -> None:
+    """Compare one shared gateway connection with 100, and a lone lock with 0.5.0. It takes a minute."""
+    from benchmarks.connections import connections_table, run_connections
+
+    console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
+    with console.status("starting") as status:
+        outcome = run_connections(rounds, seconds, status.update, data_dir)
+    console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
+    click.echo(f"\n{connections_table(outcome)}")
+    write_json(outcome, json_path or _RESULTS / "connections.json")
 
 
 @main.command()

@@ -26,12 +26,11 @@ from benchmarks.peers.roster import ETCD, OURS, ROSTER, Setting
 from benchmarks.report import markdown
 from benchmarks.rounds import opened
 from benchmarks.systems.base import System, direct, measure
-from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, unpack_wheel
+from benchmarks.systems.checkout import BASELINE_WHEEL, THIS_CHECKOUT, Checkout, unpack_wheel
 from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
 from redpaxos.admin.health import Health
 
 _BASELINE = "baseline"
-_WHEEL = THIS_CHECKOUT.directory / "tests/release_5/redpaxos-0.5.0-py3-none-any.whl"
 _STEP_COUNT = 10
 _WATCH_SECONDS = 60.0
 # A system goes on working for a moment after its load.
@@ -96,10 +95,10 @@ def run_published(
         directory = Path(temporary)
         outcome = Outcome(gather(directory))
         outcome.conditions["rounds"] = f"{plan.round_count} of {plan.seconds} s a case"
-        outcome.conditions[_BASELINE] = str(baseline.directory) if baseline else _WHEEL.name
+        outcome.conditions[_BASELINE] = str(baseline.directory) if baseline else BASELINE_WHEEL.name
         if is_memory(directory):
             outcome.conditions["WARNING"] = "the data is in memory: name a directory on a disk with --data-dir"
-        checkouts = {OURS: THIS_CHECKOUT, _BASELINE: baseline or unpack_wheel(_WHEEL, directory / "wheel")}
+        checkouts = {OURS: THIS_CHECKOUT, _BASELINE: baseline or unpack_wheel(BASELINE_WHEEL, directory / "wheel")}
         _compare(plan, checkouts, directory, note, outcome)
         for row, name in (("growth", OURS), ("growth-before", _BASELINE)):
             if row in plan.rows:

@@ -1,10 +1,10 @@
-"""What a lock costs through the port: `python -m benchmarks port`.
+"""What a lock costs through the gateway: `python -m benchmarks gateway`.
 
-Three nodes, Redis and one port run as processes. The caller is this process, with redis-py's unmodified lock.
+Three nodes, Redis and one gateway run as processes. The caller is this process, with redis-py's unmodified lock.
 
 1. A free lock, beside `cluster.lock()`. They take turns, and each ratio is taken within a round.
 2. A holder renews its lock while 100 threads of another process poll it.
-3. The port's memory, without and with 1,000 idle connections.
+3. The gateway's memory, without and with 1,000 idle connections.
 """
 
 import multiprocessing
@@ -33,8 +33,8 @@ from redpaxos.cli.child_process import die_with
 from tests.gateway.gateways import ProcessGateway
 
 NATIVE = "`cluster.lock()`"
-THROUGH_PORT = "redis-py's lock through the port"
-_KINDS = ("caller", "port", "calculator", "nodes", "redis")
+THROUGH_GATEWAY = "redis-py's lock through the gateway"
+_KINDS = ("caller", "gateway", "embedded Redis", "nodes", "redis")
 _WAITER_COUNT = 100
 _POLL_PAUSES_SECONDS = (0.1, 0.0)
 """redis-py's default, and then as fast as the waiters can."""
@@ -82,32 +82,34 @@ class Outcome(Struct, frozen=True):
     conditions: dict[str, str]
     rounds: dict[str, list[Round]]
     pollings: list[Polling]
-    # Of port and calculator together, by the number of idle connections.
+    # Of gateway and embedded Redis together, by the number of idle connections.
     resident_bytes: dict[int, int]
 
 
-def run_port(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
+def run_gateway(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
     """Start the processes, and measure. `note` is told what is under way."""
     with ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="redpaxos-port-", dir=data_directory)))
+        directory = Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="redpaxos-gateway-", dir=data_directory))
+        )
         conditions = gather(directory)
         system = RedpaxosCluster(directory / "nodes", client_count=0)
         stack.enter_context(opened([system]))
-        port = stack.enter_context(ProcessGateway(system.url, CLUSTER))
+        gateway = stack.enter_context(ProcessGateway(system.url, CLUSTER))
         cluster = stack.enter_context(redpaxos.connect(system.url, cluster=CLUSTER))
-        server = stack.enter_context(redis.Redis("127.0.0.1", port.number))
+        server = stack.enter_context(redis.Redis("127.0.0.1", gateway.number))
 
         common = {"caller": [os.getpid()], **system.processes()}
-        of_gateway = {"port": [port.process.pid], "calculator": [port.calculator_pid()]}
+        of_gateway = {"gateway": [gateway.process.pid], "embedded Redis": [gateway.calculator_pid()]}
         cases = {
             NATIVE: (cluster.lock("free"), common),
-            THROUGH_PORT: (server.lock("free", timeout=10), common | of_gateway),
+            THROUGH_GATEWAY: (server.lock("free", timeout=10), common | of_gateway),
         }
         rounds = _take_turns(plan, cases, note)
         note("waiters poll one lock")
-        pollings = [_hold(server, port.number, pause, plan.polling_seconds) for pause in _POLL_PAUSES_SECONDS]
+        pollings = [_hold(server, gateway.number, pause, plan.polling_seconds) for pause in _POLL_PAUSES_SECONDS]
         note("idle connections")
-        return Outcome(conditions | dict(system.about()), rounds, pollings, _weigh_connections(port))
+        return Outcome(conditions | dict(system.about()), rounds, pollings, _weigh_connections(gateway))
 
 
 # ---- a free lock -----------------------------------------------------------------------------------------------------
@@ -175,7 +177,7 @@ def _end_with(parent: int) -> None:
 
 
 def _poll_together(number: int, pause_seconds: float, seconds: float) -> float:
-    """Let all waiters poll the held lock at the port with this number. Return their polls a second."""
+    """Let all waiters poll the held lock at the gateway on this TCP port. Return their polls a second."""
 
     def poll(lock: Any) -> int:
         count = 0
@@ -194,17 +196,17 @@ def _poll_together(number: int, pause_seconds: float, seconds: float) -> float:
 # ---- idle connections ------------------------------------------------------------------------------------------------
 
 
-def _weigh_connections(port: ProcessGateway) -> dict[int, int]:
-    """Return the memory of port and calculator, without and with connections that have each run one command."""
+def _weigh_connections(gateway: ProcessGateway) -> dict[int, int]:
+    """Return the memory of the gateway and its embedded Redis, without and with idle connections."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    processes = (port.process.pid, port.calculator_pid())
+    processes = (gateway.process.pid, gateway.calculator_pid())
     found = {0: sum(map(_resident_bytes_of, processes))}
     with ExitStack() as stack:
         for _ in range(_IDLE_COUNT):
-            connection = stack.enter_context(closing(port.raw()))
+            connection = stack.enter_context(closing(gateway.raw()))
             if connection("PING") != b"+PONG\r\n":
-                raise RuntimeError("the port has refused a connection")
+                raise RuntimeError("the gateway has refused a connection")
         found[_IDLE_COUNT] = sum(map(_resident_bytes_of, processes))
     return found
 
@@ -217,16 +219,16 @@ def _resident_bytes_of(process: int) -> int:
 # ---- the tables ------------------------------------------------------------------------------------------------------
 
 
-def port_tables(outcome: Outcome) -> list[str]:
+def gateway_tables(outcome: Outcome) -> list[str]:
     """Return the tables as the manual has them."""
     free = ["free lock", "a second", "p50, ms", *(f"CPU of {kind}, µs" for kind in (*_KINDS, "all"))]
     polled = ["waiters", "their pause, s", "polls a second", "renewals", "median delay, ms", "worst, ms", "lock kept"]
     memory = [[f"{count:,}", f"{size / 1e6:.0f}"] for count, size in outcome.resident_bytes.items()]
     return [
         markdown(free, [_free_row(name, rounds) for name, rounds in outcome.rounds.items()]),
-        markdown(["port ÷ `cluster.lock()`", "ratio", "lower quartile", "upper quartile"], _ratio_rows(outcome)),
+        markdown(["gateway ÷ `cluster.lock()`", "ratio", "lower quartile", "upper quartile"], _ratio_rows(outcome)),
         markdown(polled, [_polling_row(polling) for polling in outcome.pollings]),
-        markdown(["idle connections", "memory of port and calculator, MB"], memory),
+        markdown(["idle connections", "memory of gateway and embedded Redis, MB"], memory),
     ]
 
 
@@ -242,10 +244,10 @@ def _free_row(name: str, rounds: Sequence[Round]) -> list[str]:
 
 
 def _ratio_rows(outcome: Outcome) -> list[list[str]]:
-    pairs = list(zip(outcome.rounds[THROUGH_PORT], outcome.rounds[NATIVE], strict=True))
+    pairs = list(zip(outcome.rounds[THROUGH_GATEWAY], outcome.rounds[NATIVE], strict=True))
     ratios = {
-        "rate": [port.per_second / native.per_second for port, native in pairs],
-        "CPU of all": [port.all_cpu_seconds / native.all_cpu_seconds for port, native in pairs],
+        "rate": [gateway.per_second / native.per_second for gateway, native in pairs],
+        "CPU of all": [gateway.all_cpu_seconds / native.all_cpu_seconds for gateway, native in pairs],
     }
     rows = []
     for name, values in ratios.items():
