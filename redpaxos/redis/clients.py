@@ -13,7 +13,7 @@ from redis.credentials import UsernamePasswordCredentialProvider
 from redpaxos.client import Client
 from redpaxos.client.shared import shared_client
 from redpaxos.config import variable_of
-from redpaxos.errors import AddressError
+from redpaxos.errors import AddressError, NotDoneError
 from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.redis.address import addresses_of_client
 
@@ -24,11 +24,12 @@ _CONNECTIONS: dict[type, Any] = {
 }
 _SETTINGS = ("host", "port", "path", "username", "password", "credential_provider", "ssl_")
 """The beginnings of the settings that make up an address and a login, for threads and for asyncio alike."""
+_PROBE_SECONDS = 1.0
 
 
 def client_for(server: Any, cluster: str | None) -> Client:
     """Return this process's client of the cluster. It uses the Redis that the environment names, or else `server`."""
-    return shared_client(cluster, login_of(server), partial(_for_threads, server))
+    return shared_client(cluster, login_of(server), partial(_checked_server, server))
 
 
 def login_of(server: Any) -> Hashable:
@@ -66,6 +67,40 @@ def _comparable(value: Any) -> Hashable:
     return value if isinstance(value, Hashable) else repr(value)
 
 
+def _checked_server(server: Any) -> Any:
+    """Return a client for threads that can carry the cluster's messages. Raises NotDoneError for a gateway."""
+    client = _for_threads(server)
+    if _is_gateway(client):
+        raise NotDoneError(
+            "this Redis client points at a redpaxos gateway, which does not carry the cluster's messages. "
+            "To share a lock with the gateway's other clients, use redis-py's own lock on this client. "
+            "To keep the drop-in Lock, which does not exclude their libraries' locks, "
+            "set REDPAXOS_REDIS to the Redis server that the nodes use"
+        )
+    return client
+
+
+def _is_gateway(client: Any) -> bool:
+    """Ask the server whether it is a gateway. A separate connection avoids the client's timeout and retries."""
+    pool: Any = getattr(client, "connection_pool", None)
+    if getattr(pool, "connection_class", None) not in (redis.Connection, redis.SSLConnection):
+        return False
+    # The transport reports an unreachable server or bad credentials, and an ACL may forbid INFO.
+    with suppress(Exception):
+        timeouts = {"socket_timeout": _PROBE_SECONDS, "socket_connect_timeout": _PROBE_SECONDS}
+        connection = pool.connection_class(**_settings_of(pool), **timeouts)
+        try:
+            connection.send_command("INFO", "server")
+            return "redpaxos_version:" in str(connection.read_response())
+        finally:
+            connection.disconnect()
+    return False
+
+
+def _settings_of(pool: Any) -> dict[str, Any]:
+    return {name: value for name, value in pool.connection_kwargs.items() if name.startswith(_SETTINGS)}
+
+
 def _for_threads(server: Any) -> Any:
     """Return a client of redis-py for threads, with the address and login of this one."""
     if not isinstance(server, redis.asyncio.Redis | redis.asyncio.RedisCluster):
@@ -76,5 +111,4 @@ def _for_threads(server: Any) -> Any:
         raise AddressError(
             "cannot copy the address of this client of redis.asyncio: set REDPAXOS_REDIS, or pass cluster=CLIENT"
         )
-    settings = {name: value for name, value in pool.connection_kwargs.items() if name.startswith(_SETTINGS)}
-    return redis.Redis(connection_pool=redis.ConnectionPool(connection_class=kind, **settings))
+    return redis.Redis(connection_pool=redis.ConnectionPool(connection_class=kind, **_settings_of(pool)))
