@@ -19,6 +19,7 @@ _SKIPPED_BYTES = 512 * 1024 * 1024
 """Redis itself takes no longer word, so a client that announces one is broken."""
 _WORD_OVERHEAD_BYTES = 6
 """The least that the protocol adds to a word."""
+_SHORT_LENGTH = re.compile(rb"\$([0-9]{1,8})\r\n")
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 # The first byte of a reply says its type.
 _WITH_LENGTH = b"$=!"
@@ -47,6 +48,11 @@ class RequestParser:
         self._size_bytes = 0
         self._is_too_large = False
         self._unskipped_bytes = 0  # The rest of a word that is being skipped.
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether bytes of another request have arrived."""
+        return bool(self.buffer or self._missing_count)
 
     def next_request(self) -> list[bytes] | None:
         """Return the next request, or None if it is not complete yet.
@@ -88,7 +94,8 @@ class RequestParser:
         """Take the words that are complete, until the request is, or turns out to be too large."""
         buffer = self.buffer
         while self._missing_count:
-            length, start = self._read_header(b"$")
+            header = _SHORT_LENGTH.match(buffer)  # The fast path.
+            length, start = (int(header[1]), header.end()) if header else self._read_header(b"$")
             if self._size_bytes + length > self.most_bytes:
                 self._note_too_large()
                 return

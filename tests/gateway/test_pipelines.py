@@ -189,9 +189,9 @@ def test_the_losers_of_a_race_leave_the_queue_at_once():
     async def run():
         queues, deadline = {}, time.monotonic() + 30
         winner, *losers, release = (Turn(queues) for _ in range(100))
-        await winner.take(["k"], deadline, lambda: False)
+        assert [each.take(["k"]) for each in (winner, *losers, release)] == [True] + [False] * 99
         waits = asyncio.gather(
-            *(each.take(["k"], deadline, lambda: True) for each in losers), release.take(["k"], deadline, lambda: False)
+            *(each.wait(deadline, lambda: True) for each in losers), release.wait(deadline, lambda: False)
         )
         await asyncio.sleep(0)
         winner.leave()

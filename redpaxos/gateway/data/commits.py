@@ -125,19 +125,16 @@ class Commits:
 
     async def _is_overtaken(self, asker: Asker, guesses: dict[str, KeyGuess], turn: Turn, *, is_again: bool) -> bool:
         """Wait for the turn, and return whether the commands ahead have changed a key, so that a write would fail."""
-        await turn.take(tuple(guesses), asker.deadline, partial(self._gives_way, guesses, is_again=is_again))
-        return not turn.is_taken or bool(self._outdated(guesses))
+        if not turn.take(tuple(guesses)):
+            await turn.wait(asker.deadline, partial(self._gives_way, guesses, is_again=is_again))
+        return not turn.is_taken or self._guesses.has_changed(guesses)
 
     def _gives_way(self, guesses: dict[str, KeyGuess], *, is_again: bool) -> bool:
         """Return whether to compute again without the turn: the loser of a race usually has nothing left to write.
 
         One that is overtaken again keeps its turn, so that it does not starve, unless it raced to create a key.
         """
-        outdated = self._outdated(guesses)
-        return bool(outdated) and (not is_again or list(guesses.values()) == [ABSENT])
-
-    def _outdated(self, guesses: dict[str, KeyGuess]) -> list[str]:
-        return [key for key, latest in self._guesses.of(guesses).items() if guesses[key].revision != latest.revision]
+        return self._guesses.has_changed(guesses) and (not is_again or list(guesses.values()) == [ABSENT])
 
     async def _commit(self, asker: Asker, guesses: dict[str, KeyGuess], drafts: list[Draft]) -> dict[str, KeyGuess]:
         """Write the drafts if the guesses are right, and return nothing. Otherwise return the keys as they are."""
@@ -178,11 +175,15 @@ class Commits:
 
 
 def _keys_of(orders: Sequence[Order]) -> tuple[str, ...]:
+    if len(orders) == 1:
+        return orders[0].keys
     return tuple(dict.fromkeys(key for order in orders for key in order.keys))
 
 
 def _fitting(orders: Sequence[Order]) -> Sequence[Order]:
     """Return the first orders, as many as one transaction has conditions for."""
+    if len(orders) == 1:
+        return orders
     keys: set[str] = set()
     for count, order in enumerate(orders):
         keys.update(order.keys)

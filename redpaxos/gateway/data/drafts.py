@@ -10,6 +10,8 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from msgspec import Struct
+
 from redpaxos.errors import NotDoneError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.contents import from_value
@@ -35,7 +37,7 @@ class WatchedKey(NamedTuple):
     store_revision: int  # Every later change has a higher one.
 
 
-class Order(NamedTuple):
+class Order(Struct, frozen=True):
     """What a client wants done atomically: one command, or those of one MULTI."""
 
     instructions: list[Instruction]
@@ -56,13 +58,20 @@ class Order(NamedTuple):
         return cls([], {}, {}, (asker.store_key(name),), owner)
 
 
-class Draft(NamedTuple):
+class Draft(Struct, frozen=True):
     """What an order comes to if a guess is right. Even a refusal may be due to a wrong guess."""
 
     outcome: list[bytes] | RefusalError | NotDoneError | None  # The replies; or None if a watched key has changed.
     writes: Sequence[tuple[str, KeyWrite]] = ()  # Each with its key in the store.
     operations: tuple[Operation, ...] = ()
-    size_bytes: int = 0  # Of the replies, values and messages.
+    messages: Sequence[tuple[bytes, bytes]] = ()
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of the replies, values and messages."""
+        replies = self.outcome if isinstance(self.outcome, list) else []
+        values = [write.value or b"" for _, write in self.writes]
+        return sum(map(len, [*replies, *values, *(text for _, text in self.messages)]))
 
 
 class Drafting:
@@ -82,11 +91,17 @@ class Drafting:
     async def run(self, orders: Sequence[Order]) -> list[Draft]:
         """Return the drafts of the first orders: at least one, and at most what one transaction takes."""
         self._asker.seconds_left()
+        if len(orders) == 1:  # The fast path of a lone command.
+            job = self._submit(orders[0], is_grouped=False)
+            self._calculator.flush()
+            draft = await self._draft(orders[0], job)
+            assert draft is not None
+            return [draft]
         ends_at = time.monotonic() + limits.GROUP_SECONDS
         least_count = 1
         while True:
             batch = self._next_batch(orders, least_count)
-            jobs = [self._submit(order, is_grouped=len(orders) > 1) for order in batch]
+            jobs = [self._submit(order, is_grouped=True) for order in batch]
             self._calculator.flush()
             written: set[str] = set()
             try:
@@ -109,8 +124,6 @@ class Drafting:
     def _next_batch(self, orders: Sequence[Order], least_count: int) -> Sequence[Order]:
         """Return the orders to compute next. Only the first `least_count` may have keys in common."""
         batch = orders[len(self._drafts) : len(self._drafts) + _BATCH_COUNT]
-        if len(batch) == 1:
-            return batch
         keys: set[str] = set()
         size_bytes = 0
         for count, order in enumerate(batch):
@@ -158,8 +171,7 @@ class Drafting:
             return Draft(refusal)
         if self._only_releases and operations and not self._is_release(order, writes):
             return Draft(NotDoneError("the connection has closed"))
-        parts = [*computed.replies, *(each.value or b"" for each in writes), *(text for _, text in computed.messages)]
-        return Draft(computed.replies, [(keys[each.name], each) for each in writes], operations, sum(map(len, parts)))
+        return Draft(computed.replies, [(keys[each.name], each) for each in writes], operations, computed.messages)
 
     def _fence(self, key: KeyGuess, owner: bytes) -> Draft | None:
         """Reply with the key's revision if the owner is its value, or one of its fields or members."""

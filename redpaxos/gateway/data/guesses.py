@@ -64,6 +64,10 @@ class Guesses:
             return dict.fromkeys(guesses, ABSENT)
         return guesses
 
+    def has_changed(self, guesses: dict[str, KeyGuess]) -> bool:
+        """Return whether one of these keys has been noted with another revision since."""
+        return any(self._by_key.get(key, ABSENT).revision != guess.revision for key, guess in guesses.items())
+
     def learn(self, key: str, truth: KeyGuess) -> KeyGuess:
         """Remember a key as it was just read, and return it.
 

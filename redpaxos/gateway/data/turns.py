@@ -22,17 +22,21 @@ class Turn:
         self._keys: Sequence[str] = ()
         self._waiting: tuple[asyncio.Future[None], Callable[[], bool]] | None = None
 
-    async def take(self, keys: Sequence[str], deadline: float, gives_way: Callable[[], bool]) -> None:
-        """Wait for the earlier turns, at most until the deadline. Leave at once if `gives_way()` holds after them."""
+    def take(self, keys: Sequence[str]) -> bool:
+        """Queue at these keys, and return whether no turn is ahead."""
+        is_first = self._queues.keys().isdisjoint(keys)
         self.is_taken = True
         self._keys = keys
         for key in keys:
             self._queues.setdefault(key, {})[self] = None
-        if not self._is_first():
-            woken = asyncio.get_running_loop().create_future()
-            self._waiting = (woken, gives_way)
-            await asyncio.wait([woken], timeout=deadline - time.monotonic())
-            self._waiting = None
+        return is_first
+
+    async def wait(self, deadline: float, gives_way: Callable[[], bool]) -> None:
+        """Wait for the turns ahead, at most until the deadline. Leave at once if `gives_way()` holds after them."""
+        woken = asyncio.get_running_loop().create_future()
+        self._waiting = (woken, gives_way)
+        await asyncio.wait([woken], timeout=deadline - time.monotonic())
+        self._waiting = None
 
     def leave(self) -> None:
         """Let the next transactions go on; idempotent."""

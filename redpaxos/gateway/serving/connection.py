@@ -121,7 +121,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
             self._progress_at = self._loop.time()
             if self._wait_ended.done():
                 self._wait_ended = self._loop.create_future()
-            if len(self._requests) > 1 or self._parser.buffer.strip() or self._has_left:
+            if len(self._requests) > 1 or self._parser.has_begun or self._has_left:
                 _set_done(self._wait_ended)
             await self._dialogue.answer(self._requests, self._wait_ended)
             if self._dialogue.has_quit or (self._is_broken and not self._requests):
@@ -143,7 +143,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
         buffer = self._parser.buffer
         least_bytes = len(buffer) - limits.GROUP_BYTES
         most_count = limits.GROUP_COUNT if self._parser.skips else 1  # A login changes the parser's limits.
-        while len(self._requests) < most_count and len(buffer) > least_bytes and not self._is_broken:
+        while buffer and len(self._requests) < most_count and len(buffer) > least_bytes and not self._is_broken:
             try:
                 words = self._parser.next_request()
                 if words is None:

@@ -95,7 +95,7 @@ class Dialogue:
         if len(requests) > 1 and await self._answer_lock_group(asker, requests):
             return
         first = requests.popleft()
-        is_group = self._is_grouped(first)
+        is_group = bool(requests) and self._is_grouped(first)
         steps = deque([await self._begin(asker, first)])
         scripts = self._transactions.group_scripts
         while is_group and requests and self._is_grouped(requests[0]):

@@ -2,7 +2,8 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
@@ -19,7 +20,7 @@ _NO_SCRIPT = b"-NOSCRIPT No matching script. Please use EVAL.\r\n"
 _NOT_COMPILED = b"-ERR Error compiling"
 
 
-class PreparedCommand(NamedTuple):
+class PreparedCommand(Struct, frozen=True):
     """A command that waits for the commit of its group."""
 
     order: Order
