@@ -1,6 +1,6 @@
 """Which commands the gateway has, where their keys are, and why it refuses the others.
 
-The calculator computes the *computed* commands, and the gateway itself answers its *own*. A command's *arity* is the
+The embedded Redis computes the *computed* commands, and the gateway answers its *own*. A command's *arity* is the
 number of its words, with the name. A negative arity is the least number, as in the reply to Redis's COMMAND.
 """
 
@@ -19,7 +19,7 @@ def _at(first: int, end: int | None = None, step: int = 1) -> _KeyFinder:
 
 
 def _counted(place: int, *, has_destination: bool = False) -> _KeyFinder:
-    """The word at this place says how many keys follow it. The calculator refuses a count that is no number."""
+    """The word at this place says how many keys follow it. The embedded Redis refuses a count that is no number."""
 
     def find(words: list[bytes]) -> list[bytes]:
         is_number = words[place].isdigit() and len(words[place]) < 10
@@ -120,7 +120,7 @@ def checked_name(noun: str, name: bytes) -> str:
     """Return the name of a key, channel or lock as text. Raises RefusalError if the store cannot have it."""
     if len(name) > limits.NAME_BYTES:
         raise RefusalError(f"the name of a {noun} has at most {limits.NAME_BYTES} bytes, found {len(name)}")
-    # The calculator's ACL cannot tell a zero byte from a space.
+    # The embedded Redis's ACL cannot tell a zero byte from a space.
     if b"\0" in name:
         raise RefusalError(f"the name of a {noun} has no zero byte, found {shown(name)}")
     try:

@@ -46,9 +46,11 @@ class Contents(NamedTuple):
 
 
 def to_value(contents: Contents) -> bytes:
-    """Return the value under which these contents are stored. Raises RefusalError if they have too many elements."""
+    """Return the value under which these contents are stored. Raises RefusalError if they are too large."""
     kind, words = contents
     if kind == STRING:
+        if len(words[0]) > limits.READ_BYTES:
+            raise RefusalError(f"a string has at most {limits.READ_BYTES} bytes, so nothing was changed")
         return _MARK + STRING + b":" + words[0] if words[0].startswith(_MARK) else words[0]
     names = contents.names()
     if len(names) > limits.ELEMENT_COUNT:

@@ -9,6 +9,7 @@ import pytest
 from redpaxos.errors import NotDoneError
 from redpaxos.gateway import limits
 from redpaxos.kv import Expiring, Put
+from redpaxos.paxos.machines.kv.messages import SetQuota
 from tests.integration.cluster import eventually
 
 pytestmark = pytest.mark.server
@@ -169,7 +170,7 @@ def test_an_answer_that_was_long_under_way_does_not_make_a_later_pttl_too_high(g
 
 
 def test_a_key_whose_time_is_over_exists_until_the_store_ends_it(gateway, python):
-    """Its time in the calculator is a millisecond, which the script outlasts."""
+    """Its time in the embedded Redis is a millisecond, which the script outlasts."""
     client = gateway.raw()
     slow = "local n = 0 for i = 1, 500000 do n = n + i end return redis.call('get', KEYS[1])"
     revision = python.kv.ls(limit=0).revision
@@ -252,7 +253,7 @@ def test_scan_goes_on_at_any_gateway_and_finds_each_key_once(gateway, other_gate
     one, other = gateway.redis(), other_gateway.redis()
     one.sadd("ks", 1), gateway.redis(db=1).set("k", 1)
     found, cursor = [], 0
-    for client in (one, other, one):
+    for client in [one, other] * 11:
         cursor, page = client.scan(cursor, match="k[0-9]*")
         found += page
     assert (cursor, sorted(found)) == (0, sorted(names))
@@ -324,3 +325,22 @@ def test_keys_that_are_too_large_together_are_refused_and_never_look_absent(gate
     client = gateway.raw()
     assert b"bytes together" in client("EXISTS", "a", "b", "c")
     assert client("EXISTS", "a", "c") == b":2\r\n"
+
+
+@pytest.mark.parametrize("quota_bytes", [0, 1], ids=["with room", "at the quota"])
+@pytest.mark.parametrize(("pattern", "left_count"), [("old:*", 0), ("*[^7]", 30)])
+def test_scan_and_del_clear_keys_page_by_page(gateway, other_gateway, python, *, quota_bytes, pattern, left_count):
+    one, other = gateway.redis(), other_gateway.redis()
+    for first in range(3):
+        one.mset({f"old:{number}": "" for number in range(first, 300, 3)})
+    python.kv.call(SetQuota(quota_bytes), 30)
+    try:
+        cursor = 0
+        for client in (one, other, one):
+            cursor, names = client.scan(cursor, match=pattern, count=1000)
+            assert client.delete(*names) == len(names)
+    finally:
+        python.kv.call(SetQuota(0), 30)
+    assert (cursor, len(one.keys())) == (0, left_count)
+    for unknown in (python.kv.ls(limit=0).revision, "9" * 20):
+        assert gateway.raw()("SCAN", unknown).startswith(b"-ERR invalid cursor")

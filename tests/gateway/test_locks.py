@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.errors import OutcomeUnknownError
 from redpaxos.gateway.data import locks
-from redpaxos.kv import CompareAndSet
+from redpaxos.kv import Append, CompareAndSet, Delete, Range
 from tests.integration.cluster import eventually
 
 pytestmark = pytest.mark.server
@@ -149,3 +149,43 @@ def test_the_lock_of_a_silent_owner_ends_with_its_time(gateway):
 def test_wrong_arguments_are_refused(gateway, python, words):
     assert gateway.raw()("LOCK", *words).startswith(b"-ERR")
     assert list(python.kv.items()) == []
+
+
+def test_a_waiter_joins_renews_and_acquires_without_reading_a_long_queue(gateway, python, monkeypatch):
+    """The queue is longer than a page of the store. Only the gateway's first waiter reads it."""
+    client, store, sizes = gateway.raw(), gateway.port.parts.store, []
+    read_page = store.page
+
+    async def count_items(asker, question):
+        found = await read_page(asker, question)
+        sizes.append(len(found.items))
+        return found
+
+    def last_claim():
+        return python.kv.submit(Range("lock/long/#", limit=1, descending=True)).result().items[0]
+
+    for written in [python.kv.submit(Append("lock/long/#", bytes(10_000))) for _ in range(40)]:
+        written.result()
+    ahead = list(python.kv.items())
+    first = gateway.raw()
+    first.send("LOCK", "long", "first", 600_000, 60_000)
+    eventually(lambda: last_claim().value == b"first")
+    monkeypatch.setattr(store, "page", count_items)
+    monkeypatch.setattr(locks, "_RENEWAL_SECONDS", 0.02)
+    assert client("LOCK", "long", "me", 600_000) == NIL
+    client.send("LOCK", "long", "me", 600_000, 60_000)
+    eventually(lambda: last_claim().value == b"me" and last_claim().version > 2)
+    first.close()
+    python.kv.txn([], [Delete(claim.key) for claim in ahead])
+    assert client.read() == b":%d\r\n" % last_claim().created
+    assert max(sizes) == 2
+
+
+def test_an_owner_that_waits_at_two_gateways_at_once_gets_one_token(gateway, other_gateway, python):
+    clients = [at.raw() for at in (gateway, other_gateway) * 2]
+    with python.lock("job", holder="me"):
+        for client in clients:
+            client.send("LOCK", "job", "me", 600_000, 60_000)
+        await_holders(python, "me", "me")
+    (token,) = {client.read() for client in clients}
+    assert [claim.token for claim in python.lock("job").claims()] == [int(token[1:])]

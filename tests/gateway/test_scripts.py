@@ -1,4 +1,4 @@
-"""Scripts, and the calculator that runs them."""
+"""Scripts, and the embedded Redis that runs them."""
 
 import asyncio
 import hashlib
@@ -16,6 +16,7 @@ from redpaxos.gateway.commands import ARITIES, KEY_FINDERS
 from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.embedded_redis.batches import Calculator
 from redpaxos.gateway.embedded_redis.computation import Computation, Instruction
+from tests.integration.cluster import eventually
 from tests.servers import find_server
 
 pytestmark = pytest.mark.server
@@ -190,3 +191,45 @@ def test_a_pause_of_the_gateway_does_not_count_against_a_script():
         assert counts.calculator_restarts == 0
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize(
+    ("step", "reason"),
+    [
+        ("redis.pcall('del', KEYS[1] .. ':1')", b"'job:1'"),
+        ("pcall(redis.call, 'get', 'other')", b"'other'"),
+        ("redis.pcall('rpush', KEYS[1], 1)", b"'rpush'"),
+        ("redis.pcall('setrange', KEYS[1], 3000000, 'x')", b"a string has at most"),
+    ],
+)
+def test_a_script_that_catches_a_refusal_changes_nothing(gateway, python, protocol, step, reason):
+    client = gateway.raw()
+    client("HELLO", protocol)
+    assert b"maximum allowed size" in client("SETRANGE", "job", 3_000_000, "x")
+    assert reason in client("EVAL", f"redis.call('set', KEYS[1], 1) {step} return 1", 1, "job")
+    assert list(python.kv.items()) == []
+    assert (
+        client("EVAL", "redis.pcall('incrby', KEYS[1], 'x') return redis.call('incr', KEYS[1])", 1, "job") == b":1\r\n"
+    )
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux limits the memory")
+def test_a_script_that_runs_out_of_memory_changes_nothing(gateway, python, monkeypatch):
+    """It fills the memory of the embedded Redis."""
+    monkeypatch.setattr(limits, "SCRIPT_SECONDS", 60)
+    monkeypatch.setattr(limits, "ANSWER_SECONDS", 60)
+    script = "redis.call('set', KEYS[1], 1) local s = 'x' for i = 1, 10 do s = s..s..s..s..s..s..s..s end"
+    reply = gateway.raw()("EVAL", script, 1, "job")
+    assert reply.startswith(b"-ERR")
+    assert list(python.kv.items()) == [], reply
+
+
+def test_a_loaded_script_is_renewed_by_each_gateway_that_uses_it(gateway, other_gateway, python, monkeypatch):
+    monkeypatch.setattr("redpaxos.gateway.data.scripts._RENEWAL_SECONDS", 0)
+    sha = gateway.redis().script_load("return 'used'")
+    for client in (gateway.redis(), other_gateway.redis()):
+        python.kv.put(f"redis/script/{sha}", "return 'used'", ttl=600)
+        assert client.evalsha(sha, 0) == b"used"
+        eventually(lambda: python.kv.ttl(f"redis/script/{sha}") > 86_000)

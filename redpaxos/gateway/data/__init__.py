@@ -9,6 +9,7 @@ listing      SCAN, KEYS, FLUSHDB and FLUSHALL
 messages     watches the store for messages, and hands them to subscribers
 locks        LOCK, RENEW and UNLOCK: the cluster's own fair lock
 lock_groups  runs consecutive ones in one transaction
+owners       finds an owner's claims in the queue of a lock
 ordering     keeps an unknown write from being executed after a later one
 store        the cluster's key-value store, for the gateway's event loop
 asker        who has sent a command, and how long it waits

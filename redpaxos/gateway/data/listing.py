@@ -1,25 +1,32 @@
 """SCAN, KEYS, FLUSHDB and FLUSHALL. A user sees only the keys with its own prefixes.
 
-SCAN returns one page of the store at a time, in order, whatever its COUNT. Clients take a cursor for a number, and may
-bring it to any gateway. So the store keeps the last name of the page, and the cursor is the revision of that write.
+SCAN returns the keys in order, in pages that fit one DEL, whatever its COUNT. Clients take a cursor for a number, and
+may bring it to any gateway. So the store keeps the last name of the page, and the cursor is the revision of that write.
+At the quota the name is written and removed in one transaction, and is read from the store's history.
 """
 
 from typing import NamedTuple
 
+from redpaxos.errors import RejectedError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.contents import from_value
 from redpaxos.gateway.data.asker import Asker
 from redpaxos.gateway.data.names import CURSORS, database_prefix
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.patterns import Glob
-from redpaxos.gateway.refusals import RefusalError
-from redpaxos.kv import Append, Delete, Expiring, Range, Transaction, Written, appended_key
+from redpaxos.gateway.refusals import RefusalError, is_over_quota
+from redpaxos.kv import Append, Delete, Expiring, Put, Range, Transaction, Written, appended_key
+from redpaxos.paxos.machines.kv.messages import PAGE_COUNT
 from redpaxos.rpc.kv_messages import expect
+
+_SCAN_COUNT = 100
+"""The most keys in a reply to SCAN. It is below the limit on the keys of a command."""
 
 
 class _Page(NamedTuple):
     names: list[bytes]
     last_name: str | None  # After which the next page begins; None if there is none.
+    size_bytes: int  # Of the values that were read.
 
 
 async def scan(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
@@ -30,12 +37,17 @@ async def scan(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
         raise RefusalError("syntax error")
     pattern = Glob(options.get(b"MATCH", b"*"))
     after = await _name_at(store, asker, words[1])
-    page = await _read_page(store, asker, pattern, after, kind=options.get(b"TYPE"))
-    cursor = 0
-    if page.last_name is not None:
-        note = Expiring(Append(CURSORS, page.last_name.encode()), limits.CURSOR_SECONDS)
-        cursor = expect(await store.execute(asker, note), Written).revision
-    return resp.array([resp.bulk(b"%d" % cursor), resp.word_list(page.names)])
+    kind = options.get(b"TYPE")
+    page = await _read_page(store, asker, pattern, after, kind=kind, limit=_SCAN_COUNT)
+    if len(page.names) < _SCAN_COUNT and page.last_name is not None:
+        # Not all keys match. Each call costs a write, so it looks further.
+        further = await _read_page(store, asker, pattern, page.last_name, kind=kind)
+        if page.size_bytes + further.size_bytes <= limits.READ_BYTES:
+            page = _Page(page.names + further.names, further.last_name, page.size_bytes + further.size_bytes)
+    names = page.names[:_SCAN_COUNT]
+    last_name = names[-1].decode() if len(page.names) > _SCAN_COUNT else page.last_name
+    cursor = 0 if last_name is None else await _save_cursor(store, asker, last_name)
+    return resp.array([resp.bulk(b"%d" % cursor), resp.word_list(names)])
 
 
 async def keys(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
@@ -65,6 +77,18 @@ async def flush(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
     return resp.OK
 
 
+async def _save_cursor(store: LoopStore, asker: Asker, name: str) -> int:
+    """Return a new cursor that goes on after this name."""
+    try:
+        note = Expiring(Append(CURSORS, name.encode()), limits.CURSOR_SECONDS)
+        return expect(await store.execute(asker, note), Written).revision
+    except RejectedError as error:
+        if not is_over_quota(error):
+            raise
+    branch = await store.transact(asker, Transaction((), (Put(CURSORS, name.encode()), Delete(CURSORS)), ()))
+    return branch.revision
+
+
 async def _name_at(store: LoopStore, asker: Asker, cursor: bytes) -> str | None:
     """Return the name after which a cursor goes on; None for the cursor that begins."""
     if not cursor.isdigit() or len(cursor) > 20:
@@ -72,21 +96,27 @@ async def _name_at(store: LoopStore, asker: Asker, cursor: bytes) -> str | None:
     if not int(cursor):
         return None
     (found,) = await store.read(asker, [appended_key(CURSORS, int(cursor))])
-    if not found.items:
-        raise RefusalError(f"invalid cursor: one lasts for {limits.CURSOR_SECONDS:.0f} s, so begin again with 0")
-    return found.items[0].value.decode(errors="replace")
+    if found.items:
+        return found.items[0].value.decode(errors="replace")
+    name = await store.value_written_at(asker, CURSORS, int(cursor)) if int(cursor) <= found.revision else None
+    if name is None:
+        raise RefusalError("invalid cursor: it is unknown or has expired, so begin again with 0")
+    return name.decode(errors="replace")
 
 
-async def _read_page(store: LoopStore, asker: Asker, pattern: Glob, after: str | None, *, kind: bytes | None) -> _Page:
+async def _read_page(
+    store: LoopStore, asker: Asker, pattern: Glob, after: str | None, *, kind: bytes | None, limit: int = PAGE_COUNT
+) -> _Page:
     """Read one page of the store, and return the names in it that match and that the user may see."""
     database = database_prefix(asker.database)
     # The pattern's prefix may end inside a character. Whatever else is dropped from it, no key can match.
     first = database + pattern.prefix.decode(errors="ignore")
-    found = await store.page(asker, Range(first, after=None if after is None else database + after))
+    found = await store.page(asker, Range(first, after=None if after is None else database + after, limit=limit))
     names = []
     for item in found.items:
         name = item.key.removeprefix(database)
         is_wanted = name.startswith(asker.user.keys) and pattern.matches(name.encode())
         if is_wanted and (kind is None or from_value(item.value).kind == kind.lower()):
             names.append(name.encode())
-    return _Page(names, found.items[-1].key.removeprefix(database) if found.more else None)
+    last_name = found.items[-1].key.removeprefix(database) if found.more else None
+    return _Page(names, last_name, sum(len(item.value) for item in found.items))

@@ -6,15 +6,19 @@ gateway, and the owner can go on at any other. A waiting claim has a short time,
 An owner that sends LOCK again takes its claim over, while its former command may still run at another gateway, or be
 executed late. So each command writes or removes a claim only at the revision that it has read, and LOCK never shortens
 a time that another command has given.
+
+A waiter reads only its own claim and the one before it, so its cost does not depend on the length of the queue.
 """
 
 import asyncio
 import time
 from collections.abc import Callable
+from typing import NamedTuple
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.owners import Owners
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.refusals import RefusalError
 from redpaxos.kv import (
@@ -45,6 +49,7 @@ class FairLocks:
 
     def __init__(self, store: LoopStore) -> None:
         self._store = store
+        self._owners = Owners(store)
         self.removals: set[asyncio.Task[None]] = set()  # Of the claims of those who wait no longer.
 
     async def lock(self, asker: Asker, words: list[bytes]) -> bytes:
@@ -54,7 +59,7 @@ class FairLocks:
         prefix = self._prefix(asker, words)
         seconds = _seconds_in(words[3], least=1)
         wait_seconds = _seconds_in(words[4], least=0) if words[4:] else 0.0
-        waiter = _Waiter(self._store, asker, prefix, owner=words[2])
+        waiter = _Waiter(self._store, self._owners, asker, prefix, owner=words[2])
         try:
             token = await waiter.acquire(seconds, wait_until=asker.began_at + wait_seconds)
         finally:
@@ -101,38 +106,72 @@ class FairLocks:
                 await asyncio.sleep(_PAUSE_SECONDS)
 
 
+class _Place(NamedTuple):
+    """Where an owner stands in a queue, at one revision."""
+
+    claim: Item | None
+    ahead: Item | None  # A claim that is in the way: the one before the owner's, or else the holder's.
+    revision: int
+
+
 class _Waiter:
     """One LOCK, from its beginning until it has the lock or gives up."""
 
-    def __init__(self, store: LoopStore, asker: Asker, prefix: str, *, owner: bytes) -> None:
+    def __init__(self, store: LoopStore, owners: Owners, asker: Asker, prefix: str, *, owner: bytes) -> None:
         self.asker = asker  # Gets its whole time again after each wait.
         self.written: Item | None = None  # The claim as this command has written it last, unless it is granted.
         self._store = store
         self._prefix = prefix
+        self._owners = owners
         self._owner = owner
+        self._key = ""  # Of the owner's first claim, once that is known.
         self._renew_at = 0.0
 
     async def acquire(self, seconds: float, wait_until: float) -> int | None:
         """Return the token once the owner holds the lock for `seconds`, or None if it does not in time."""
         while True:
             try:
-                queue = await self._store.page(self.asker, Range(self._prefix))
-                claim = _claim_of(self._owner, queue)
+                claim, ahead, revision = await self._find_place(wait_until)
                 await self._drop_duplicate(claim)
-                is_next = not queue.items or queue.items[0] is claim
-                if is_next:
+                if ahead is None:
                     if token := await self._take(claim, seconds):
                         return token
                 elif time.monotonic() >= wait_until:
                     return None
                 else:
-                    await self._stand_in_line(queue, claim, wait_until)
+                    await self._stand_in_line(claim, ahead, revision, wait_until)
             except NotDoneError:
                 # While it may wait, a caller also waits for the cluster to come back.
                 if time.monotonic() >= wait_until or self.asker.ending.done():
                     raise
                 await asyncio.sleep(_PAUSE_SECONDS)
                 self.asker = self.asker.anew()
+
+    async def _find_place(self, wait_until: float) -> _Place:
+        """Find the owner's first claim. After `wait_until`, the queue is not searched beyond its holder."""
+        place = await self._place_of(self._key) if self._key else None
+        if place is not None:
+            return place
+        self._key = ""
+        head = await self._store.page(self.asker, Range(self._prefix, limit=1))
+        claim = _claim_of(self._owner, head)
+        if claim is not None or not head.items:
+            return _Place(claim, None, head.revision)
+        if time.monotonic() < wait_until:
+            for key in await self._owners.keys_of(self.asker, self._prefix, self._owner, head.revision):
+                if place := await self._place_of(key):
+                    self._key = key
+                    return place
+        return _Place(None, head.items[0], head.revision)
+
+    async def _place_of(self, key: str) -> _Place | None:
+        """Read a claim and the one before it. Return None unless it exists, and is the owner's."""
+        found = await self._store.page(self.asker, Range(self._prefix, end=key + "\0", limit=2, descending=True))
+        claim = _claim_of(self._owner, found)
+        if claim is None or claim.key != key:
+            self._owners.forget(self._prefix, self._owner, key)
+            return None
+        return _Place(claim, found.items[1] if found.items[1:] else None, found.revision)
 
     async def _take(self, claim: Item | None, seconds: float) -> int:
         """Take a lock that was free, or whose first claim is the owner's. Return the token, or 0 after a race."""
@@ -154,19 +193,17 @@ class _Waiter:
         (found,) = await self._store.read(self.asker, [claim.key])
         return min(found.ttl or 0.0, limits.TIME_SECONDS)
 
-    async def _stand_in_line(self, queue: Found, claim: Item | None, wait_until: float) -> None:
-        """Take one step as a waiter: make a claim, renew it, or wait for the one before it to go."""
+    async def _stand_in_line(self, claim: Item | None, ahead: Item, revision: int, wait_until: float) -> None:
+        """Take one step as a waiter: make a claim, or renew it if that is due and wait for the one before it to go."""
         if claim is None:
-            if queue.more:
-                raise RefusalError(f"{len(queue.items)} callers wait for this lock already, which is the limit")
             await self._append(_WAITING_SECONDS)
             self._renew_at = time.monotonic() + _RENEWAL_SECONDS
-        elif time.monotonic() >= self._renew_at:
-            if await self._write_again(claim, _WAITING_SECONDS):
-                self._renew_at = time.monotonic() + _RENEWAL_SECONDS
-        else:
-            ahead = queue.items[queue.items.index(claim) - 1]
-            await self._await_removal(ahead, queue.revision, min(wait_until, self._renew_at))
+            return
+        if time.monotonic() >= self._renew_at:
+            if not await self._write_again(claim, _WAITING_SECONDS):
+                return
+            self._renew_at = time.monotonic() + _RENEWAL_SECONDS
+        await self._await_removal(ahead, revision, min(wait_until, self._renew_at))
 
     async def _append(self, seconds: float) -> bool:
         """Make a claim, and return whether it is first."""

@@ -1,9 +1,12 @@
 """Find scripts by their SHA-1. A gateway remembers those that it has seen last, and the store has the loaded ones."""
 
+import asyncio
 import hashlib
+import time
 from collections import OrderedDict
+from dataclasses import dataclass
 
-from redpaxos.errors import RejectedError
+from redpaxos.errors import RedpaxosError, RejectedError
 from redpaxos.gateway import limits
 from redpaxos.gateway.data.asker import Asker
 from redpaxos.gateway.data.names import SCRIPTS
@@ -15,6 +18,16 @@ from redpaxos.kv import Expiring, Put
 
 _SHA_LENGTH = 40
 _OVERHEAD_BYTES = 200
+_RENEWAL_SECONDS = 30 * 60.0
+"""How often a gateway checks a script that is in use, and the age at which it renews the stored one."""
+_RETRY_SECONDS = 10.0
+
+
+@dataclass(slots=True)
+class _Script:
+    text: bytes
+    is_loaded: bool = False  # Whether it is known to come from SCRIPT LOAD, at any gateway.
+    renew_at: float = 0.0  # By the monotonic clock.
 
 
 class Scripts:
@@ -23,8 +36,14 @@ class Scripts:
     def __init__(self, store: LoopStore, calculator: Calculator) -> None:
         self._store = store
         self._calculator = calculator
-        self._by_sha: OrderedDict[bytes, bytes] = OrderedDict()  # The script that was used last comes last.
+        self._by_sha: OrderedDict[bytes, _Script] = OrderedDict()  # The script that was used last comes last.
         self._size_bytes = 0
+        self._renewals: set[asyncio.Task[None]] = set()
+
+    def close(self) -> None:
+        """Cancel the renewals that are in flight."""
+        for renewal in self._renewals:
+            renewal.cancel()
 
     async def load(self, asker: Asker, script: bytes) -> bytes:
         """Keep a script for all gateways if it compiles, and return the reply to SCRIPT LOAD."""
@@ -33,10 +52,10 @@ class Scripts:
         if reply.startswith(b"-"):
             return reply
         sha = self.remember(script)
+        known = self._by_sha[sha]
+        known.is_loaded = True
         try:
-            await self._store.execute(
-                asker, Expiring(Put(SCRIPTS + sha.decode(), script), limits.LOADED_SCRIPT_SECONDS)
-            )
+            await self._save(asker, sha, known)
         except RejectedError as error:
             # A library loads the script that releases its lock, which has to work in a full store too. This gateway
             # knows the script now, and any other answers NOSCRIPT, so that the library loads it there.
@@ -54,22 +73,44 @@ class Scripts:
         if sha not in self._by_sha:
             return None
         self._by_sha.move_to_end(sha)
-        return self._by_sha[sha]
+        known = self._by_sha[sha]
+        if time.monotonic() >= known.renew_at:
+            known.renew_at = time.monotonic() + _RENEWAL_SECONDS
+            renewal = asyncio.create_task(self._renew(sha, known))
+            self._renewals.add(renewal)
+            renewal.add_done_callback(self._renewals.discard)
+        return known.text
 
     def remember(self, script: bytes) -> bytes:
         """Keep a script in this gateway, and return its SHA-1."""
         sha = sha_of(script)
         if sha not in self._by_sha:
-            self._by_sha[sha] = script
+            self._by_sha[sha] = _Script(script)
             self._size_bytes += len(script) + _OVERHEAD_BYTES
         while self._size_bytes > limits.KNOWN_SCRIPT_BYTES:
             _, oldest = self._by_sha.popitem(last=False)
-            self._size_bytes -= len(oldest) + _OVERHEAD_BYTES
+            self._size_bytes -= len(oldest.text) + _OVERHEAD_BYTES
         return sha
 
     def remembers(self, sha: bytes) -> bool:
         """Return whether this gateway has the script, without asking the store."""
         return sha.lower() in self._by_sha
+
+    async def _renew(self, sha: bytes, script: _Script) -> None:
+        """Give a loaded script its whole time again, unless another gateway just has. No command waits for this."""
+        asker = Asker.of_gateway()
+        try:
+            (found,) = await self._store.read(asker, [SCRIPTS + sha.decode()])
+            script.is_loaded |= bool(found.items)
+            if script.is_loaded and (found.ttl or 0.0) < limits.LOADED_SCRIPT_SECONDS - _RENEWAL_SECONDS:
+                await self._save(asker, sha, script)
+        except RedpaxosError:
+            script.renew_at = time.monotonic() + _RETRY_SECONDS
+
+    async def _save(self, asker: Asker, sha: bytes, script: _Script) -> None:
+        put = Put(SCRIPTS + sha.decode(), script.text)
+        await self._store.execute(asker, Expiring(put, limits.LOADED_SCRIPT_SECONDS))
+        script.renew_at = time.monotonic() + _RENEWAL_SECONDS
 
 
 def sha_of(script: bytes) -> bytes:

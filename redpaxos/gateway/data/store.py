@@ -32,12 +32,19 @@ class LoopStore:
     """The store of one client. Every read is linearizable."""
 
     def __init__(self, client: Client) -> None:
+        self.is_cut_off = False  # Set after several failed probes, and cleared by any answer.
+        self.answer_count = 0
         self._kv = client.kv
         self._session = client.kv.session
         self._thread = self._session.thread
         self._engine = self._thread.engine
         self._loop = asyncio.get_running_loop()
         self._loop_thread_id = threading.get_ident()
+
+    def require_contact(self) -> None:
+        """Raise NotDoneError if the gateway is cut off from the cluster. This sends nothing."""
+        if self.is_cut_off:
+            raise NotDoneError("this gateway gets no answer from the cluster: use another, or see redpaxos status")
 
     async def require_release(self, asker: Asker) -> None:
         """Return once the cluster supports the gateway. Raises RejectedError if it runs as an older release."""
@@ -55,9 +62,11 @@ class LoopStore:
         withdraw = partial(self._withdraw, pending)
         asker.gone.add_done_callback(withdraw)
         try:
-            return await result
+            answer = await result
         finally:
             asker.gone.remove_done_callback(withdraw)
+        self._note_answer()
+        return answer
 
     async def transact(self, asker: Asker, transaction: Transaction) -> Branch:
         """Have a transaction executed, as execute() does."""
@@ -88,6 +97,11 @@ class LoopStore:
                 return False
             position = Changes(key, page.next_revision, page.next_skip)  # The changes were those of longer keys.
 
+    async def value_written_at(self, asker: Asker, prefix: str, revision: int) -> bytes | None:
+        """Return the first value that this revision wrote under a prefix; None if the store's history has none."""
+        page = expect(await self._ask(asker, Changes(prefix, revision, limit=1)), Changed)
+        return next((change.value for change in page.changes if change.revision == revision), None)
+
     async def changes(self, position: Changes) -> Changed:
         """Wait for the next changes, for however long the cluster is down. The page may be empty."""
         body = await self._run(self._engine.reads.watch, KEY_VALUE, encode_query(position), "", FOREVER_SECONDS)
@@ -106,7 +120,12 @@ class LoopStore:
         await self.require_release(asker)
         ask = self._engine.reads.ask
         body = await self._run(ask, KEY_VALUE, encode_query(question), "linearizable", "", asker.seconds_left())
+        self._note_answer()
         return decode_answer(body)
+
+    def _note_answer(self) -> None:
+        self.answer_count += 1
+        self.is_cut_off = False
 
     async def _run(self, work: Callable[..., Work[T]], *arguments: Any) -> T:
         """Run a coroutine function of the client's engine, in the client's next pass."""

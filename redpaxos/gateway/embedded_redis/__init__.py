@@ -1,9 +1,9 @@
-"""The calculator: a private, empty Redis or Valkey that computes what a command does to given keys.
+"""The embedded Redis: a private, empty Redis or Valkey that computes what a command does to given keys.
 
 It keeps nothing from one computation to the next, and nothing is committed before it has answered. So it can be killed
 and replaced at any time.
 
-    batches      sends computations in batches, and replaces a calculator that fails
+    batches      sends computations in batches, and replaces a server that fails
     computation  one computation: loads the keys, passes the commands on, and reads the keys back
     framing      delimits the server's output by command, and makes one reply of each
     process      starts the server, talks to it, and ends it

@@ -1,6 +1,6 @@
-"""One computation: load the keys into the calculator, pass the commands on, read the keys back, and remove them.
+"""One computation: load the keys into the embedded Redis, pass the commands on, read the keys back, and remove them.
 
-The calculator's keyspace events tell which keys the commands have changed, and whether they have set a key's time. The
+The server's keyspace events tell which keys the commands have changed, and whether they have set a key's time. The
 time that is read back cannot tell that, because it runs on while the commands do.
 """
 
@@ -19,7 +19,7 @@ from redpaxos.gateway.refusals import RefusalError, shown
 SECTION_COUNT = 2
 """The events of the loading, and then those of the commands."""
 
-# The reply has for each key its type, its milliseconds, the number of its words, and those words.
+# The reply has for each key its type, its milliseconds, its date, the number of its words, and those words.
 _READ_BACK = b"""
 local found = {}
 for _, key in ipairs(KEYS) do
@@ -30,6 +30,7 @@ for _, key in ipairs(KEYS) do
     elseif kind == 'zset' then words = redis.call('ZRANGE', key, 0, -1, 'WITHSCORES') end
     found[#found + 1] = kind
     found[#found + 1] = string.format('%.0f', redis.call('PTTL', key))
+    found[#found + 1] = string.format('%.0f', redis.call('PEXPIRETIME', key))
     found[#found + 1] = tostring(#words)
     for _, word in ipairs(words) do found[#found + 1] = word end
 end
@@ -39,7 +40,7 @@ return found
 """
 _MARK = resp.word_list([b"PUBLISH", MARK_CHANNEL, b""])
 _AS_SCRIPT_USER = resp.word_list([b"AUTH", SCRIPT_USER, b"none"])
-_AS_PORT = resp.word_list([b"AUTH", b"default", b"none"])
+_AS_GATEWAY = resp.word_list([b"AUTH", b"default", b"none"])
 _LOADERS = {STRING: b"SET", HASH: b"HSET", SET: b"SADD", ZSET: b"ZADD"}
 _EVENT = b"__keyevent@0__:"
 _TIME_SET = _EVENT + b"expire"
@@ -52,11 +53,21 @@ _BEFORE_WILDCARD = re.compile(rb"(?=[*?\[\]\\])")
 _CONTROL_BLANK = re.compile(rb"[\t-\r]")
 _SPACE = b"[^\x01-\x1f!-\x7f\x80-\xff]"
 """An ACL's pattern has no blanks. This matches a space, and the zero byte, which no key has."""
-_ACL_ERRORS = (b"-ERR ACL failure in script", b"-ERR The user executing the script")  # The latter is Redis 7.0's.
+# The ACL's log has every denial, even one that the script has caught.
+_TAKE_DENIAL = [resp.word_list([b"ACL", b"LOG", b"1"]), resp.word_list([b"ACL", b"LOG", b"RESET"])]
+_NO_DENIAL = resp.array([])
+_DENIED_NAME = re.compile(rb"\r\nobject\r\n\$\d+\r\n([^\r]*)")
+_NO_MEMORY = re.compile(rb"-ERR (Error running script[^\r]*)?not enough memory")
+# These commands can make a huge string. Scripts run with the default limit, so that ours never stops one halfway.
+_GROWING = (b"APPEND", b"SETRANGE")
+_LIMIT_STRINGS = resp.word_list([b"CONFIG", b"SET", b"proto-max-bulk-len", b"%d" % limits.READ_BYTES])
+_RESTORE_STRING_LIMIT = resp.word_list([b"CONFIG", b"SET", b"proto-max-bulk-len", b"512mb"])
+_DATE_TOLERANCE_MILLISECONDS = 1000
+"""A key's date is ignored if it is further from the store's expiry: a clock has been set, or has stood still."""
 
 
 class Instruction(NamedTuple):
-    """A command for the calculator, with its name in capitals."""
+    """A command for the embedded Redis, with its name in capitals."""
 
     words: list[bytes]
     keys: list[bytes]
@@ -67,6 +78,7 @@ class Loaded(NamedTuple):
 
     value: bytes
     ends_at: float  # By the monotonic clock; infinity if the key has no time.
+    date: int = 0  # That of the KeyWrite which has set the time, if it is known.
 
 
 class KeyWrite(NamedTuple):
@@ -75,6 +87,7 @@ class KeyWrite(NamedTuple):
     name: bytes
     value: bytes | None  # None removes the key.
     seconds: float | None  # Its new time, or infinity for none. With None it keeps its time.
+    date: int = 0  # When a new time ends, in Unix milliseconds. The store keeps only the duration.
 
 
 class Computed(NamedTuple):
@@ -86,7 +99,7 @@ class Computed(NamedTuple):
 
 
 class IrregularError(Exception):
-    """The calculator has answered what it never should, so it may have kept something of this computation."""
+    """The embedded Redis has answered what it never should, so it may have kept something of this computation."""
 
 
 class Computation:
@@ -94,7 +107,7 @@ class Computation:
 
     def __init__(self, instructions: list[Instruction], loaded: dict[bytes, Loaded], protocol: int) -> None:
         self.protocol = protocol
-        # What the calculator compiles, to run it or for SCRIPT LOAD.
+        # What the embedded Redis compiles, to run it or for SCRIPT LOAD.
         self.scripts = [words[1] for words, _ in instructions if words[0] in SCRIPT_COMMANDS]
         self.scripts += [words[2] for words, _ in instructions if words[0] == b"SCRIPT"]
         self._keys = list(dict.fromkeys(key for instruction in instructions for key in instruction.keys))
@@ -102,13 +115,17 @@ class Computation:
         self._loads = [_load_command(name, key.value) for name, key in loaded.items()]
         self._commands = [_MARK]
         self._places: list[int] = []  # Of the instructions among the commands.
+        self._script_places: list[int] = []
+        self._dates: dict[bytes, int] = {}
         for instruction in instructions:
             self._add(instruction)
+            if self._ends and _uses_dates(instruction.words):
+                self._dates |= {name: loaded[name].date for name in instruction.keys if name in self._ends}
         self._commands.append(resp.word_list([b"EVAL", _READ_BACK, b"%d" % len(self._keys), *self._keys, MARK_CHANNEL]))
         # Only the store ends keys. So a key whose time is over is loaded with this much, to outlast the computation.
         self._grace_milliseconds = 1
         self._milliseconds: dict[bytes, int] = {}  # The times with which the keys were loaded last.
-        self._sent_at = 0.0  # By the date, which the calculator's times follow.
+        self._sent_at = 0.0  # By the date, which the embedded Redis's times follow.
 
     def request(self) -> list[bytes]:
         """Return the commands to send now. result() takes the output of each."""
@@ -117,11 +134,11 @@ class Computation:
         self._milliseconds = {
             name: max(self._grace_milliseconds, int((ends_at - now) * 1000)) for name, ends_at in self._ends.items()
         }
-        times = [resp.word_list([b"PEXPIRE", name, b"%d" % left]) for name, left in self._milliseconds.items()]
+        times = [self._expiry_command(name) for name in self._ends]
         return self._loads + times + self._commands
 
     def result(self, outputs: list[bytes], loading: Section, running: Section) -> Computed | None:
-        """Return the result, or None if a key has ended in the calculator, and the request has to be sent again.
+        """Return the result, or None if a key has ended in the embedded Redis, and the request has to be sent again.
 
         Raises RefusalError if the result must not be committed, and IrregularError.
         """
@@ -129,25 +146,40 @@ class Computation:
         places = [first + place for place in self._places]
         for place, output in enumerate(outputs):
             if output.startswith(b"-") and place not in places:
-                raise IrregularError(f"the calculator has answered {shown(output)}")
+                raise IrregularError(f"the embedded Redis has answered {shown(output)}")
         if self._has_lost_key(loading, running):
             return None
+        for place in self._script_places:
+            reply, _, denial = outputs[first + place : first + place + 3]
+            _require_whole_script(reply, denial)
         events = [(channel, key) for channel, key in running if channel.startswith(_EVENT)]
         messages = [(channel, message) for channel, message in running if not channel.startswith(_EVENT)]
         writes = self._writes(events, outputs[-1]) if events else []
-        return Computed([_unless_forbidden(single_reply(outputs[place])) for place in places], writes, messages)
+        return Computed([single_reply(outputs[place]) for place in places], writes, messages)
 
     def _add(self, instruction: Instruction) -> None:
         """Add an instruction's commands. Only a script can use undeclared keys, so it gets an ACL."""
         words = instruction.words
-        is_script = words[0] in SCRIPT_COMMANDS
-        if is_script:
+        after = []
+        if words[0] in SCRIPT_COMMANDS:
             rules = [b"ACL", b"SETUSER", SCRIPT_USER, b"resetkeys", *map(_rule_for, instruction.keys)]
             self._commands += [resp.word_list(rules), _AS_SCRIPT_USER]
+            self._script_places.append(len(self._commands))
+            after = [_AS_GATEWAY, *_TAKE_DENIAL]
+        elif words[0] in _GROWING:
+            self._commands.append(_LIMIT_STRINGS)
+            after = [_RESTORE_STRING_LIMIT]
         self._places.append(len(self._commands))
-        self._commands.append(resp.word_list(_as_whole_scan(words) if words[0] in _SCANS else words))
-        if is_script:
-            self._commands.append(_AS_PORT)
+        self._commands += [resp.word_list(_as_whole_scan(words) if words[0] in _SCANS else words), *after]
+
+    def _expiry_command(self, name: bytes) -> bytes:
+        """Return the command that gives a loaded key its time: by its exact date, if a command may look at that."""
+        left = self._milliseconds[name]
+        until_date = self._dates.get(name, 0) - math.ceil(self._sent_at * 1000)
+        if until_date > self._grace_milliseconds and abs(until_date - left) <= _DATE_TOLERANCE_MILLISECONDS:
+            self._milliseconds[name] = until_date
+            return resp.word_list([b"PEXPIREAT", name, b"%d" % self._dates[name]])
+        return resp.word_list([b"PEXPIRE", name, b"%d" % left])
 
     def _has_lost_key(self, loading: Section, running: Section) -> bool:
         """Return whether the time with which a key was loaded has run out. If so, give the keys longer next time."""
@@ -174,12 +206,13 @@ class Computation:
         writes = []
         end = 0
         for name in self._keys:
-            kind, milliseconds, count = words[end : end + 3]
-            start = end + 3
+            kind, milliseconds, date, count = words[end : end + 4]
+            start = end + 4
             end = start + int(count)
             if name in changed:
                 value = to_value(Contents(kind, words[start:end])) if kind in _LOADERS else None
-                writes.append(KeyWrite(name, value, _seconds(int(milliseconds), is_set=name in timed)))
+                seconds = _seconds(int(milliseconds), is_set=name in timed)
+                writes.append(KeyWrite(name, value, seconds, max(0, int(date))))
         return writes
 
 
@@ -218,12 +251,20 @@ def _seconds(milliseconds: int, *, is_set: bool) -> float | None:
     return max(1, milliseconds) / 1000
 
 
-def _unless_forbidden(reply: bytes) -> bytes:
-    """Return a reply. Raises RefusalError if the calculator's ACL has stopped a script.
+def _uses_dates(words: list[bytes]) -> bool:
+    """Return whether a command may read a key's expiry as a date, or compare it with one."""
+    text = b" ".join(words).upper() if words[0] in SCRIPT_COMMANDS else words[0]
+    return b"EXPIRETIME" in text or b"EXPIREAT" in text
 
-    Redis would have run that script to its end. Its first half alone might leave a lock without its time.
+
+def _require_whole_script(reply: bytes, denial: bytes) -> None:
+    """Raise RefusalError if a rule of the gateway has kept a script from one of its steps.
+
+    Redis would have run all of that script. A part alone might leave a lock without its time.
     """
-    if reply.startswith(_ACL_ERRORS):
+    if denial != _NO_DENIAL:
         rule = "at the gateway, a script uses only its declared keys, and the commands for data"
-        raise RefusalError(f"{rule}, so nothing was changed: {reply.removeprefix(b'-ERR ').decode(errors='replace')}")
-    return reply
+        name = b"".join(_DENIED_NAME.findall(denial))
+        raise RefusalError(f"{rule}, so nothing was changed: it has used {shown(name)}")
+    if _NO_MEMORY.match(reply):
+        raise RefusalError("the script has run out of memory, so nothing was changed")

@@ -1,4 +1,4 @@
-"""Delimit the calculator's output by command, and turn each command's output into exactly one reply.
+"""Delimit the embedded Redis's output by command, and turn each command's output into exactly one reply.
 
 Redis and Valkey quote a client's text in some errors without removing its line breaks. Such output parses as several
 replies, as the start of a longer one, or not at all. So parsing never decides where an output ends: each command is
@@ -21,7 +21,7 @@ _HEADER = re.compile(
 
 
 class Exchange:
-    """One request to the calculator, and the output of each of its commands."""
+    """One request to the embedded Redis, and the output of each of its commands."""
 
     def __init__(self, commands: list[bytes]) -> None:
         # Chosen after the commands and never reused, so no command or stored value can contain it.
@@ -47,7 +47,7 @@ class Exchange:
             self._buffer = bytearray(rest)
         has_surplus = self._buffer or len(self.outputs) > self._command_count
         if self.is_complete and has_surplus:
-            raise resp.ProtocolError("the calculator sent output that belongs to no command")
+            raise resp.ProtocolError("the embedded Redis sent output that belongs to no command")
 
 
 def single_reply(output: bytes) -> bytes:

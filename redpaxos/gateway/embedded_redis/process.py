@@ -1,4 +1,4 @@
-"""Start the calculator's server, talk to it, and end it.
+"""Start the embedded Redis, talk to it, and end it.
 
 One connection carries commands. A second one hears all that is published: the messages of commands, the server's
 keyspace events, and the *marks* by which computations divide these into *sections*.
@@ -49,7 +49,6 @@ _SETTINGS = {
     "logfile": os.devnull,
     "databases": "1",
     "notify-keyspace-events": "EA",
-    "proto-max-bulk-len": str(limits.READ_BYTES),  # Also limits what APPEND and SETRANGE make.
     "slowlog-log-slower-than": "-1",
     "crash-log-enabled": "no",
     "crash-memcheck-enabled": "no",
@@ -90,7 +89,7 @@ class CalculatorProcess:
             self.close()
             reason = "it does not answer" if isinstance(error, TimeoutError) else str(error)
             advice = "the gateway needs Redis or Valkey 7 or newer"
-            raise NotDoneError(f"the calculator {program} did not start: {reason}; {advice}") from error
+            raise NotDoneError(f"the embedded Redis {program} did not start: {reason}; {advice}") from error
         except BaseException:
             self.close()
             raise
@@ -205,7 +204,7 @@ class CalculatorProcess:
     def _read_outputs(self) -> None:
         data = self._receive(self._commands)
         if self._exchange is None:
-            raise resp.ProtocolError("the calculator sent output while it was idle")
+            raise resp.ProtocolError("the embedded Redis sent output while it was idle")
         self._exchange.feed(data)
 
     def _read_events(self) -> None:
@@ -220,7 +219,7 @@ class CalculatorProcess:
     def _receive(self, connection: socket.socket) -> bytes:
         data = connection.recv(_CHUNK_BYTES)
         if not data:
-            raise OSError(f"the calculator has ended, as it does beyond {limits.CALCULATOR_BYTES} bytes of memory")
+            raise OSError(f"the embedded Redis has ended, as it does beyond {limits.CALCULATOR_BYTES} bytes of memory")
         self._received_bytes += len(data)
         if self._received_bytes > limits.RESULT_BYTES:
             raise OSError(f"the result has more than {limits.RESULT_BYTES} bytes")

@@ -1,4 +1,4 @@
-"""The commands about a connection itself, which libraries send as they connect. None needs the cluster."""
+"""The commands about a connection itself, which libraries send as they connect. None waits for the cluster."""
 
 import itertools
 import re
@@ -12,7 +12,7 @@ from redpaxos.gateway.users import ANYONE, DEFAULT_USER, User
 from redpaxos.version import __version__
 
 _REDIS_VERSION = "7.0.0"
-"""What the gateway claims to be, whatever its calculator is, so that libraries use only what every gateway has."""
+"""What the gateway claims to be, whatever its embedded Redis is, so that libraries use only what all gateways have."""
 _INFO = {
     "Server": [f"redis_version:{_REDIS_VERSION}", "redis_mode:standalone", f"redpaxos_version:{__version__}"],
     "Memory": ["maxmemory:0", "maxmemory_policy:noeviction"],
@@ -113,6 +113,18 @@ class Greeting:
                 raise RefusalError(
                     f"unknown subcommand {shown(words[1])}: the gateway has SETNAME, GETNAME, SETINFO and ID"
                 )
+
+    async def info(self, asker: Asker, words: list[bytes]) -> bytes:
+        """INFO [section ...]"""
+        asked = {word.lower() for word in words[1:]}
+        wants_all = not asked or not asked.isdisjoint((b"all", b"default", b"everything"))
+        titles = [title for title in _INFO if wants_all or title.lower().encode() in asked]
+        text = "\r\n".join("\r\n".join((f"# {title}", *_INFO[title], "")) for title in titles).encode()
+        if self._parts.store.is_cut_off:
+            # Load balancers look for the master. Clients would remember "slave", and refuse to write after the outage.
+            text = text.replace(b"role:master", b"role:disconnected")
+        # RESP3 marks it as plain text, so that redis-cli prints its lines.
+        return b"=" + resp.bulk(b"txt:" + text)[1:] if asker.protocol == 3 else resp.bulk(text)
 
     async def _log_in(self, asker: Asker, name: bytes, password: bytes) -> None:
         """Become this user. After a wrong password the connection stays what it was."""

@@ -95,7 +95,7 @@ class _Scrape(Collector):
         yield _plain("connections", gateway.connection_count, "Open connections of clients.")
         yield _plain("subscriptions", gateway.parts.messages.subscription_count, "Subscriptions of all connections.")
         yield _plain("wrong_guesses_total", counts.wrong_guesses, "Commands that had to be computed again.")
-        yield _plain("calculator_restarts_total", counts.calculator_restarts, "Calculators that were replaced.")
+        yield _plain("calculator_restarts_total", counts.calculator_restarts, "Restarts of the embedded Redis.")
         yield _plain("failed_logins_total", counts.failed_logins, "Logins with a wrong user or password.")
         yield _labelled("commands_total", "outcome", counts.outcomes, "Commands that were answered.")
         yield _labelled("connections_cut_total", "reason", counts.cuts, "Connections that the gateway has closed.")

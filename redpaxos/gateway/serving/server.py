@@ -26,6 +26,9 @@ _log = logging.getLogger("redpaxos.gateway")
 
 _PROBE_SECONDS = 0.9
 """Kubernetes waits a second for a probe."""
+_CONTACT_SECONDS = 1.0
+_SILENT_COUNT = 5
+"""A gateway is cut off after so many intervals of this length without an answer. A failover takes less."""
 _PAUSE_SECONDS = 0.1
 _END_SECONDS = limits.ANSWER_SECONDS + 0.5
 _TLS_BUFFER_BYTES = 16 * 1024
@@ -78,6 +81,7 @@ class Gateway:
             held.enter_context(polled_by_loop(thread_of(client).transport))
             self.parts = GatewayParts(client, options.calculator, self._users.value if self._users else {})
             held.callback(self.parts.logins.close)
+            held.callback(self.parts.scripts.close)
             held.callback(self.parts.calculator.close)
             await self.parts.calculator.start()
             if http is not None:
@@ -101,7 +105,7 @@ class Gateway:
         if self._stopping.is_set():
             return "it is stopping"
         if not self.parts.calculator.is_up:
-            return "its calculator is being replaced"
+            return "its embedded Redis is being replaced"
         try:
             async with asyncio.timeout(_PROBE_SECONDS):
                 await self.parts.messages.present_revision(Asker.of_gateway())
@@ -124,6 +128,7 @@ class Gateway:
 
     def _start_chores(self) -> None:
         self._start(self._greet_cluster())
+        self._start(self._monitor_contact())
         if self._users is not None:
             self._start(self._users.follow(self._take_users))
         if self._certificate is not None:
@@ -135,6 +140,24 @@ class Gateway:
             await self.parts.store.require_release(Asker.of_gateway())
         except RedpaxosError as error:
             _log.warning("the gateway refuses commands for now: %s", error, extra={"event": "not_ready"})
+
+    async def _monitor_contact(self) -> None:
+        """Notice when the cluster stops answering. This counts intervals, so a pause of the gateway is no outage."""
+        store = self.parts.store
+        silent_count = 0
+        while True:
+            answer_count = store.answer_count
+            if silent_count:
+                self._start(self._probe_cluster())
+            await asyncio.sleep(_CONTACT_SECONDS)
+            silent_count = silent_count + 1 if store.answer_count == answer_count else 0
+            if silent_count == _SILENT_COUNT:
+                store.is_cut_off = True
+                _log.warning("the cluster does not answer, so PING fails until it does", extra={"event": "not_ready"})
+
+    async def _probe_cluster(self) -> None:
+        with suppress(RedpaxosError):
+            await self.parts.messages.present_revision(Asker.of_gateway())
 
     def _take_users(self, users: dict[bytes, User]) -> None:
         self.parts.logins.users = users

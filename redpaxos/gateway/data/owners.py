@@ -1,0 +1,65 @@
+"""Find an owner's claims in the queue of a lock, so that a repeated LOCK keeps its place.
+
+The store cannot search by value. But claims are only appended and never change their owner, so all waiters of a lock
+share one index, which reads only the claims that are new.
+"""
+
+import asyncio
+
+from redpaxos.errors import NotDoneError
+from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.store import LoopStore
+from redpaxos.kv import Range
+
+_LIFETIME_SECONDS = 60.0
+"""An index is dropped after this time, and with it the removed claims that it still lists."""
+
+
+class Owners:
+    """The indexes of the locks whose queues were joined recently."""
+
+    def __init__(self, store: LoopStore) -> None:
+        self._store = store
+        self._by_prefix: dict[str, _Index] = {}
+
+    async def keys_of(self, asker: Asker, prefix: str, owner: bytes, revision: int) -> list[str]:
+        """Return the keys of the owner's claims up to at least this revision, in order. Some may have been removed."""
+        if prefix not in self._by_prefix:
+            self._by_prefix[prefix] = _Index(self._store, prefix)
+            asyncio.get_running_loop().call_later(_LIFETIME_SECONDS, self._by_prefix.pop, prefix)
+        index = self._by_prefix[prefix]
+        try:
+            async with asyncio.timeout(asker.seconds_left()):
+                await index.catch_up(asker, revision)
+        except TimeoutError:
+            raise NotDoneError("the cluster has not answered a read in time") from None
+        return list(index.keys_by_owner.get(owner, ()))
+
+    def forget(self, prefix: str, owner: bytes, key: str) -> None:
+        """Note that a claim has been removed."""
+        index = self._by_prefix.get(prefix)
+        if index is not None and key in index.keys_by_owner.get(owner, ()):
+            index.keys_by_owner[owner].remove(key)
+
+
+class _Index:
+    """The claims to one lock."""
+
+    def __init__(self, store: LoopStore, prefix: str) -> None:
+        self.keys_by_owner: dict[bytes, list[str]] = {}
+        self._store = store
+        self._prefix = prefix
+        self._last_key: str | None = None
+        self._revision = 0  # No claim up to this revision is missing.
+        self._reading = asyncio.Lock()
+
+    async def catch_up(self, asker: Asker, revision: int) -> None:
+        """Add the claims up to this revision. One read serves all callers that have waited for it."""
+        async with self._reading:
+            while self._revision < revision:
+                page = await self._store.page(asker, Range(self._prefix, after=self._last_key))
+                for claim in page.items:
+                    self.keys_by_owner.setdefault(claim.value, []).append(claim.key)
+                    self._last_key = claim.key
+                if not page.more:
+                    self._revision = page.revision
