@@ -14,6 +14,7 @@ machine itself raises, call() raises CommandRaisedError, and ask() raises Reject
 """
 
 import reprlib
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -21,7 +22,7 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
-from redpaxos.errors import CommandRaisedError, RedpaxosError, RejectedError
+from redpaxos.errors import CommandRaisedError, NotDoneError, RedpaxosError, RejectedError
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.replicated import Answer, Method, NoResult, asking_for_details, methods_of, read
 from redpaxos.paxos.releases import CHANGES_RELEASE, RAISED_RELEASE
@@ -91,7 +92,18 @@ class MachineClient:
             is_run_by_replicas = thread.engine.connection.release < CHANGES_RELEASE
             return self.call(method.with_defaults(command) if is_run_by_replicas else command, timeout=timeout)
 
-        ask = partial(self.ask, consistency=consistency, timeout=timeout)
+        def ask(question: bytes) -> bytes:
+            began_at = time.monotonic()
+            answer = self.ask(question, consistency=consistency, timeout=timeout)
+            if consistency == "linearizable" or not _is_rejection(answer):
+                return answer
+            # Any node may have answered, and the leader may have a version of the class that can run the read.
+            left_seconds = self._session.thread.seconds(timeout) - (time.monotonic() - began_at)
+            if left_seconds > 0:
+                with suppress(NotDoneError):
+                    return self.ask(question, timeout=left_seconds)
+            return answer
+
         # Whatever the consistency of the reads, the check of a command is linearizable.
         ask_leader = partial(self.ask, timeout=timeout)
         return cast(T, Proxy(kind, _Caller(kind, ask, ask_leader, call)))
@@ -201,6 +213,14 @@ class _Caller:
 
 
 _decode_answer: Callable[[bytes], Answer] = msgspec.msgpack.Decoder(Answer).decode
+
+
+def _is_rejection(encoded: bytes) -> bool:
+    """Return whether an answer has neither a result nor an exception of the method."""
+    with suppress(msgspec.MsgspecError, UnicodeDecodeError):
+        answer = _decode_answer(encoded)
+        return isinstance(answer, NoResult) and answer.raised is None
+    return False
 
 
 def _bytes(body: bytes) -> bytes:

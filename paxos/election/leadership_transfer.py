@@ -9,6 +9,9 @@ A client asks for it, or the leader begins it before it stops.
 So nothing is in flight when the leader changes, and the new leader gets all waiting commands. Phase 1 and phase 2 are
 as safe as ever. Ongaro, "Consensus: Bridging Theory and Practice", section 3.10; ladder 7 in docs/protocol.md.
 
+A leader that cannot run a replicated class keeps asking for a node that can. Each such transfer shrinks the leader's
+set of broken classes, so the leadership does not flap.
+
 A *tick* is one expiry of the transfer's timer, twice a heartbeat. Each repeats the last message.
 """
 
@@ -31,8 +34,10 @@ from redpaxos.paxos.effects import (
     sending,
     sending_local,
 )
+from redpaxos.paxos.election.class_support import ClassSupport
 from redpaxos.paxos.messages.leadership import AskReady, Ready, Resigned, TakeOver
 from redpaxos.paxos.messages.local import (
+    HEARTBEAT,
     Deposed,
     Elected,
     Expired,
@@ -55,6 +60,8 @@ LEADERSHIP_TRANSFER = "hand over"
 _TICKS_PER_HEARTBEAT = 2
 # At most so many requests are open, and so many answers are kept.
 _ANSWER_COUNT = 100
+# A leader with a broken class asks for a successor at each of so many heartbeats, and then once in so many.
+_SEARCH_HEARTBEATS = 20
 
 
 class NotTransferring(Struct):
@@ -84,13 +91,16 @@ class LeadershipTransfer:
 
     handles = get_args(LeadershipTransferMessage)
 
-    def __init__(self, context: NodeContext, proposer: LogProposer) -> None:
+    def __init__(self, context: NodeContext, proposer: LogProposer, classes: ClassSupport | None = None) -> None:
         self._node = context.node
         self._members = context.quorum.members
         self._priority = context.priority
         # Names this run of the node. A client's request names the run that it is meant for.
         self._incarnation = context.incarnation
         self._proposer = proposer
+        self._classes = classes
+        # How many heartbeats in a row this leader has had a broken class.
+        self._broken_heartbeats = 0
         settings = context.settings
         tick_seconds = settings.heartbeat_seconds / _TICKS_PER_HEARTBEAT
         self._timer = StartTimer(LEADERSHIP_TRANSFER, tick_seconds)
@@ -126,6 +136,7 @@ class LeadershipTransfer:
                 return self._nothing_in_flight()
             case Elected():
                 self._ballot = message.ballot
+                self._broken_heartbeats = 0
                 # A transfer that is still open began in this node's last time as leader, and has failed.
                 return self._end(self._failure_kind(), "the former leader was elected again")
             # A transfer stays open, because only the next `Following` tells whether the transferee has won.
@@ -134,6 +145,8 @@ class LeadershipTransfer:
                 return NOTHING
             case Following():
                 return self._following(message.leader)
+            case Expired() if message.timer == HEARTBEAT:
+                return self._search_successor()
             case Expired():
                 return self._tick() if message.timer == LEADERSHIP_TRANSFER else NOTHING
             case _:
@@ -177,6 +190,16 @@ class LeadershipTransfer:
         # A transfer that has got so far goes on, and its end lets this node stop.
         return NOTHING if isinstance(self.phase, ProposingPaused) else self._ask_ready("", self._take_over_ticks)
 
+    def _search_successor(self) -> Effects:
+        """Ask for a node that can run more classes. No transfer begins until one answers, so none is blocked."""
+        broken = self._classes.known_broken() if self._classes and self._ballot != ZERO else frozenset()
+        self._broken_heartbeats = self._broken_heartbeats + 1 if broken else 0
+        is_due = self._broken_heartbeats < _SEARCH_HEARTBEATS or self._broken_heartbeats % _SEARCH_HEARTBEATS == 0
+        if not (broken and is_due and isinstance(self.phase, NotTransferring)):
+            return NOTHING
+        question = AskReady(self._ballot, self._proposer.next_slot, tuple(sorted(broken)))
+        return sending(PROPOSERS, question) + sending_local(SlotsAwaited(self._proposer.next_slot))
+
     def _ask_ready(self, transferee: str, ticks: int) -> Effects:
         self.phase = AwaitingReady(transferee, ticks)
         return self._ask_again(self.phase)
@@ -210,6 +233,8 @@ class LeadershipTransfer:
         Unasked, only a higher priority than the leader's counts. If all proposers were asked, any that may lead does.
         """
         match self.phase:
+            case NotTransferring() if self._broken_heartbeats:
+                return priority > 0
             case NotTransferring():
                 return priority > self._priority
             case AwaitingReady(transferee=""):

@@ -5,6 +5,8 @@ has answered it. So a node that cannot lead is never told to, and delays nobody.
 once, without a pre-vote. A node with a higher priority than the leader offers to take over after it has kept up for a
 while. With priority 0 it never leads. Ladder 7 in docs/protocol.md.
 
+A node that cannot run a replicated class makes no offer, since it would give the leadership back.
+
 A *probe* asks the acceptors for any answer, to show that a quorum is in reach.
 """
 
@@ -13,11 +15,12 @@ from typing import assert_never, get_args
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.context import NUMBER_BITS, NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, sending, sending_local
+from redpaxos.paxos.election.class_support import ClassSupport
 from redpaxos.paxos.messages.leadership import AskReady, Ready, TakeOver
-from redpaxos.paxos.messages.local import Chosen, PrepareToStop, TakeLeadership
+from redpaxos.paxos.messages.local import Chosen, JobDone, PrepareToStop, TakeLeadership
 from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
 
-TransfereeMessage = AskReady | TakeOver | ProbeReply | Chosen | Heartbeat | PrepareToStop
+TransfereeMessage = AskReady | TakeOver | ProbeReply | Chosen | Heartbeat | PrepareToStop | JobDone
 
 _FIRST_PROBE = 1 << (NUMBER_BITS - 1)
 """The transferee's probes use the upper half of a run's numbers, so the candidate counts none of their answers."""
@@ -36,7 +39,10 @@ class Transferee:
     # While it is idle, the transferee needs only the last of many chosen slots (paxos/role_group.py).
     observes = Chosen
 
-    def __init__(self, context: NodeContext, next_slot: int) -> None:
+    def __init__(self, context: NodeContext, next_slot: int, classes: ClassSupport | None = None) -> None:
+        self._classes = classes
+        # This node answers only if it has no broken class, or just a part of these. None if classes do not matter.
+        self._broken_on_leader: frozenset[str] | None = None
         self._node = context.node
         self._quorum = context.quorum
         # Every slot below is learned here.
@@ -77,6 +83,8 @@ class Transferee:
             case Chosen():
                 self._next_slot = message.slot + 1
                 return NOTHING if self._requested_by == ZERO else self._answer()
+            case JobDone():
+                return self._answer()
             case TakeOver():
                 if not self._may_take_over(source, message.ballot):
                     return NOTHING
@@ -100,6 +108,7 @@ class Transferee:
     def _asked_ready(self, source: str, message: AskReady) -> Effects:
         """Get ready to lead. A node with priority 0 refuses, so that the leader does not wait for that node."""
         if self._may_take_over(source, message.ballot):
+            self._broken_on_leader = frozenset(message.broken_classes) or None
             return self._get_ready(message.ballot, message.chosen_through)
         if self._priority == 0 and self._is_other_leader(source, message.ballot):
             return sending(source, Ready(message.ballot, priority=0))
@@ -133,6 +142,7 @@ class Transferee:
             return NOTHING
         self._heartbeat_count = 0
         self._needed_heartbeats = min(2 * self._needed_heartbeats, _MAX_HEARTBEATS)
+        self._broken_on_leader = frozenset()
         return self._get_ready(message.ballot, message.chosen_through)
 
     def _get_ready(self, leader: Ballot, end_slot: int) -> Effects:
@@ -152,5 +162,17 @@ class Transferee:
             return NOTHING
         if self._next_slot < self._end_slot or not self._quorum.prepared(self._answered_by):
             return NOTHING
+        is_suitable = self._runs_enough_classes()
+        if is_suitable is None:
+            return NOTHING
         self._requested_by = ZERO
-        return sending(leader.node, Ready(leader, self._priority))
+        return sending(leader.node, Ready(leader, self._priority)) if is_suitable else NOTHING
+
+    def _runs_enough_classes(self) -> bool | None:
+        """Return whether this node's classes let it take over; None while it tries to load them."""
+        if self._classes is None or self._broken_on_leader is None:
+            return True
+        broken = self._classes.check_broken()
+        if broken is None:
+            return None
+        return not broken or broken < self._broken_on_leader

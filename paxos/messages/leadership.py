@@ -13,10 +13,14 @@ class AskReady(Struct, frozen=True, array_like=True, tag=40, gc=False):
     """The leader asks one proposer, or all of them, whether it is ready to take over.
 
     The proposer answers once it has learned every slot below `chosen_through`, all of which are chosen.
+
+    A leader that looks for a successor because it cannot run some replicated classes names them in `broken_classes`.
+    Then only a proposer that can run more answers. Nodes before release 6 ignore the field.
     """
 
     ballot: Ballot
     chosen_through: Slot
+    broken_classes: tuple[NodeName, ...] = ()
 
 
 class Ready(Struct, frozen=True, array_like=True, tag=41, gc=False):

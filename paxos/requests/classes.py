@@ -10,6 +10,9 @@ A change is *stale* if it does not fit the replica's version, or if the log has 
 nothing and leaves no result in the session. So its call is still open: this leader runs it again, or the client sends
 it to the next leader.
 
+A class is *broken* on a node that lacks its code or cannot load its state. A leader then looks for a successor
+(paxos/election/leadership_transfer.py). It holds the calls back at the start of its term, and later rejects them.
+
 Once the upgrade to release 5 is finalised, the leader converts a class's old state: it proposes one change that has all
 fields (paxos/replica/conversions.py). Until then it proposes the calls themselves, and every replica runs them.
 """
@@ -39,6 +42,10 @@ ClassMessage = JobDone | Elected | Deposed
 _SLOW_MILLISECONDS = 2000
 # A job has no more reads than this, because it may answer only the first ones.
 _READ_COUNT = 1000
+# For so long after a job, it tells whether the class is broken even though the state has changed since.
+_TRIED_MILLISECONDS = 1000
+# For so many election timeouts, a new leader does not reject the calls of a broken class.
+_TRANSFER_TIMEOUTS = 2
 
 
 def _run(name: str, runner: Runner, job: RunnerJob) -> JobDone:
@@ -86,6 +93,27 @@ class ClassQueue:
         self._converted_use_count: int | None = None
         # Why this leader cannot convert the machine's old state; empty if it has found no reason.
         self._why_old = ""
+        # Whether the class was broken in the last job, the version on which that ran, and until when that counts for
+        # other versions too.
+        self.is_broken = bool(machine.blueprint.why_missing)
+        self._tried_version: int | None = None
+        self._tried_until = 0
+        self._job_version = 0
+        # Whether a job is due only to find that out.
+        self._needs_trial = False
+        # Until then, by this node's clock, the calls of a broken class wait for another leader.
+        self.transfer_deadline = 0
+
+    def try_loading(self) -> bool:
+        """Return whether `is_broken` is up to date. If it is not, a job will load the state."""
+        has_nothing_to_load = self._machine.takes_calls or bool(self._machine.blueprint.why_missing)
+        is_tried = self._tried_version == self._machine.version or self._context.time.milliseconds < self._tried_until
+        self._needs_trial = not (has_nothing_to_load or is_tried)
+        return not self._needs_trial
+
+    @property
+    def _awaits_transfer(self) -> bool:
+        return self.is_broken and self._context.time.milliseconds < self.transfer_deadline
 
     @property
     def is_full(self) -> bool:
@@ -167,8 +195,9 @@ class ClassQueue:
         if is_leading and is_convertible:
             return self._begin_conversion()
         effects = self._propose_calls() if is_leading and is_old else NOTHING
-        if not self.takes_reads:
-            # These reads have waited for a conversion, or an old state has come since. Their clients ask again.
+        if not self.takes_reads or (self._has_run and self._awaits_transfer):
+            # These reads have waited for a conversion, an old state has come since, or another node is about to lead.
+            # Their clients ask again.
             return effects + cannot_answer([asker for asker, _ in self._take_reads(len(self._reads))])
         return effects + self._begin_job(has_calls=is_leading and not is_old)
 
@@ -228,13 +257,14 @@ class ClassQueue:
         calls = self._open_calls() if has_calls and self._calls else []
         # A machine that still takes calls from the log has had no change, and so has no stored fields to load.
         is_first = has_calls and not self._has_run and not self._machine.takes_calls
-        if not (calls or self._reads or is_first):
+        if not (calls or self._reads or is_first or self._needs_trial):
             return NOTHING
         questions = [read.question for read in islice(self._reads.values(), _READ_COUNT)]
         job = self._machine.job_for(self._runner.version, questions, calls)
         self._job_began_at = self._context.time.milliseconds
         self._job_call_count = len(calls)
         self._job_end_slot = self._executor.end_slot
+        self._job_version = job.version
         self._has_run = True
         return sending_local(RunJob(self._name, partial(_run, self._name, self._runner, job)))
 
@@ -243,6 +273,12 @@ class ClassQueue:
         self._job_began_at = None
         if self._is_converting:
             return self._end_conversion(done)
+        self.is_broken = bool(self._runner.problem)
+        self._tried_version = self._job_version
+        self._tried_until = self._context.time.milliseconds + _TRIED_MILLISECONDS
+        self._needs_trial = False
+        if self._awaits_transfer:
+            return NOTHING
         answered = zip(self._take_reads(len(done.answers)), done.answers, strict=True)
         sends = [
             Send(client, fitted(answer_with(number, body, self._job_end_slot), read.room_bytes))
@@ -261,8 +297,12 @@ class ClassHandler:
 
     handles = get_args(ClassMessage)
 
-    def __init__(self, context: NodeContext, executor: Executor) -> None:
+    def __init__(self, context: NodeContext, executor: Executor, *, may_transfer: bool = False) -> None:
+        """`may_transfer` if another node could take over from a leader with a broken class."""
         self._executor = executor
+        self._time = context.time
+        transfer_seconds = _TRANSFER_TIMEOUTS * context.settings.election_timeout_seconds if may_transfer else 0
+        self._transfer_milliseconds = round(1000 * transfer_seconds)
         self.queues = {name: ClassQueue(name, machine, context, executor) for name, machine in executor.classes.items()}
         # The leader runs calls when every slot below is executed; END_SLOT while this node does not lead.
         self._ready_slot = END_SLOT
@@ -276,6 +316,8 @@ class ClassHandler:
                 self._ready_slot = message.free_slot if isinstance(message, Elected) else END_SLOT
                 for queue in self.queues.values():
                     queue.end_term()
+                    # A deposed leader may still have reads, which its successor should answer.
+                    queue.transfer_deadline = self._time.milliseconds + self._transfer_milliseconds
                 return NOTHING
             case _:
                 assert_never(message)
@@ -287,6 +329,15 @@ class ClassHandler:
         for queue in self.queues.values():
             effects += queue.advance(is_leading=is_leading)
         return effects
+
+    def known_broken(self) -> frozenset[str]:
+        """Return the classes that were broken when this node last tried them."""
+        return frozenset(name for name, queue in self.queues.items() if queue.is_broken)
+
+    def check_broken(self) -> frozenset[str] | None:
+        """Return the classes that are broken now, or None if a job has to find out."""
+        are_known = [queue.try_loading() for queue in self.queues.values()]
+        return self.known_broken() if all(are_known) else None
 
     def troubles(self) -> dict[str, str]:
         """Return what an operator should know, by the name of the class's machine."""

@@ -128,6 +128,33 @@ def test_a_version_that_cannot_load_the_state_is_named_and_the_former_one_finds_
         assert (lottery.all(), warnings(client)) == ({1: told}, [])
 
 
+@pytest.mark.slow
+def test_a_node_that_cannot_load_the_state_leaves_calls_and_reads_to_the_others(monkeypatch):
+    deployed = [Lottery]
+
+    def make():
+        return deployed[-1]()
+
+    with LocalCluster("memory", machines={"lottery": make}) as cluster:
+        client = cluster.connect(timeout=DEADLINE_SECONDS)
+        machine = client.machine("lottery")
+        told = {1: machine.proxy(Lottery).draw(1)}
+        cluster.stop("n3")
+        deployed.append(Unfit)
+        cluster.start("n3")
+        eventually(lambda: client.transfer_lead("n3"))
+        eventually(lambda: told.update({2: machine.proxy(Lottery).draw(2)}))
+        assert cluster.leader() != "n3"
+        ask = machine.ask
+
+        def ask_unfit_node(question, *, consistency="linearizable", timeout):
+            node = "" if consistency == "linearizable" else "n3"
+            return ask(question, consistency=consistency, node=node, timeout=timeout)
+
+        monkeypatch.setattr(machine, "ask", ask_unfit_node)
+        assert machine.proxy(Lottery, consistency="session").all() == told
+
+
 def test_a_read_that_times_out_behind_a_method_names_the_method(cluster):
     client = cluster.connect(timeout=DEADLINE_SECONDS)
     with ThreadPoolExecutor() as pool:

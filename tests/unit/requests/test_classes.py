@@ -62,10 +62,10 @@ def number_in(body):
 class Node:
     """The handlers of one node. The test decides when a job runs, and what the log has."""
 
-    def __init__(self, kind=Sum, *, release=5, settings=None):
+    def __init__(self, kind=Sum, *, release=5, settings=None, may_transfer=False):
         self.context = context(settings=settings or Settings())
         self.executor = Executor({"sum": checked("sum", kind()), "kv": KeyValue()})
-        self.classes = ClassHandler(self.context, self.executor)
+        self.classes = ClassHandler(self.context, self.executor, may_transfer=may_transfer)
         proposer = LogProposer(LOG, self.context, empty_store())
         self.operations = OperationHandler(self.context, proposer, self.executor, self.classes.queues)
         queries = QueryHandler(self.context, self.executor, 0, None, self.classes.queues)
