@@ -4,8 +4,9 @@ port        the interface that every machine implements
 raised      an exception of a machine, as the result of its command
 replicated  the methods of a plain class, how replicas run them before release 5, and its stand-in if it is missing
 fields      encodes the arguments and results of such a class, and its fields before release 5
-passing     lets the arguments and results of its methods arrive as they are, or refuses them
+passing     lets the arguments and results of its methods arrive with all their data, or refuses them
 zones       carries the time zones in them, which release 4 does not know
+undeclared  the attributes of an argument that the receiver lacks
 exceptions  the classes, arguments and attributes of an exception that one of its methods raises
 stored      the machine of such a class: its fields as bytes
 changes     what the log carries for that machine, and its versions

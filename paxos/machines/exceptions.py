@@ -22,7 +22,7 @@ VALUE_BYTES = 16 * 1024
 DETAILS_BYTES = 256 * 1024
 """An exception with larger details travels without any."""
 
-ARGUMENTS = Passed("the arguments of an exception", tuple[Any, ...])
+ARGUMENTS = Passed("the arguments of an exception", tuple[Any, ...], is_exact=True)
 
 
 class Details(Struct, frozen=True, array_like=True):
@@ -54,8 +54,8 @@ def attribute_of(kind: type, name: str) -> Passed:
     # The annotations in the body of the class come first, then those of each `__init__`.
     for place in (kind, *(vars(base).get("__init__") for base in kind.__mro__)):
         with suppress(KeyError, NameError, TypeError):
-            return Passed(what, get_type_hints(place, include_extras=True)[name])
-    return Passed(what, Any)
+            return Passed(what, get_type_hints(place, include_extras=True)[name], is_exact=True)
+    return Passed(what, Any, is_exact=True)
 
 
 def _details(error: BaseException) -> Details:

@@ -1,13 +1,16 @@
-"""Arguments and results of a replicated class, which arrive as they were sent or are refused.
+"""Arguments and results of a replicated class, which arrive with all their data or are refused.
 
-msgspec builds a value from its annotation. So a subclass would arrive as its base, a date under `Any` as text, and a
-`__post_init__` would run once more. The sender therefore decodes its own bytes, and compares.
+msgspec builds a value from its annotation. So a subclass would arrive as its base, and a `__post_init__` would run
+once more. The sender therefore decodes its own bytes, and compares.
 
 Where the annotation names a type, a value may become that type if it loses nothing: a tuple becomes a list, 1 becomes
 1.0, and a dict becomes a dataclass. A `datetime` keeps its zone (zones.py).
+
+A value may also arrive in the form that msgspec encodes it in, as a date under `Any` arrives as text. Programs written
+for release 4 rely on that. Only an *exact* annotation refuses it.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import is_dataclass
 from datetime import datetime
@@ -17,13 +20,15 @@ from typing import Any, NamedTuple
 
 from msgspec import MsgspecError, Struct
 from msgspec import inspect as types
-from msgspec.msgpack import encode
+from msgspec.msgpack import decode, encode
 
-from redpaxos.paxos.machines.fields import Annotation
-from redpaxos.paxos.machines.zones import Originals, decode_zoned, is_zoned, with_zones
+from redpaxos.paxos.machines.fields import Annotation, without_sets
+from redpaxos.paxos.machines.undeclared import default_paths, undeclared_paths
+from redpaxos.paxos.machines.zones import Originals, decode_zoned, is_zoned, with_zones, without_zones
 
 _ANY = types.AnyType()
 _PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
+_PLAIN_TYPES = (types.StrType, types.IntType, types.FloatType, types.BoolType, types.BytesType, types.NoneType)
 _COLLECTIONS = (list, tuple, set, frozenset)
 # The containers of these packages, such as a defaultdict, hold nothing but their items.
 _KNOWN_PACKAGES = ("builtins", "collections", "redpaxos")
@@ -33,20 +38,32 @@ _ABSENT = object()
 class Passed(Annotation):
     """The annotation of an argument or a result."""
 
-    def __init__(self, what: str, hint: Any) -> None:
+    def __init__(self, what: str, hint: Any, *, is_exact: bool = False) -> None:
         super().__init__(what, hint)
         self._declared = types.type_info(hint)
+        self._is_exact = is_exact
+        # The text of a type has all its parts, even if it is recursive.
+        described = repr(self._declared)
+        self._has_records = "fields=" in described
+        self._has_defaults = "required=False" in described
+        # Most records are *flat*: dataclasses of numbers and texts. They have a fast path.
+        self._flat_names: frozenset[str] = frozenset()
+        if isinstance(self._declared, types.DataclassType) and all(map(_is_plain, self._declared.fields)):
+            self._flat_names = frozenset(field.name for field in self._declared.fields)
 
     def encode(self, value: object) -> bytes:
         """Return the value's bytes. Raises TypeError if it does not fit, or would arrive as another value."""
         # Most values are plain, and need no comparison part by part.
         if (plain := self._encoded_if_plain(value)) is not None:
             return plain
+        flat = self._encoded_if_flat(value) if self._flat_names else None
+        if flat is not None:
+            return flat
         try:
             encoded = super().encode(value)
             arrived = self.decode(encoded)
             originals: Originals = {}
-            _compare(_Pair("", value, arrived, self._declared), originals)
+            _compare(_Pair("", value, arrived, self._declared), originals, is_exact=self._is_exact)
             return with_zones(encoded, arrived, originals) if originals else encoded
         except _DifferenceError as difference:
             raise TypeError(f"{self._what} would not arrive as it is: {difference}") from None
@@ -67,11 +84,34 @@ class Passed(Annotation):
             return None
         return encoded if type(arrived) is type(value) and arrived == value else None
 
+    def _encoded_if_flat(self, value: object) -> bytes | None:
+        """Return the bytes of a dataclass of plain values that arrives as it is; None for any other value."""
+        with suppress(Exception):
+            encoded = encode(value)
+            arrived = self._decode(encoded)
+            if type(arrived) is type(value) and vars(arrived) == vars(value) and encode(arrived) == encoded:
+                return encoded
+        return None
+
     def decode(self, encoded: bytes) -> Any:
         """Return a new value, with its time zones if the bytes have them."""
         if is_zoned(encoded):
             return self._checked(lambda: decode_zoned(encoded, self._decode))
         return super().decode(encoded)
+
+    def default_paths(self, encoded: bytes) -> list[str]:
+        """Return the paths of the attributes that a receiver may lack, because they have their defaults."""
+        return default_paths(without_zones(encoded), self._declared) if self._has_defaults else []
+
+    def require_declared(self, encoded: bytes, defaults: Collection[str]) -> None:
+        """Raise ValueError if decoding a valid value drops an attribute other than those with their `defaults`."""
+        if not self._has_records:
+            return
+        if self._flat_names and self._flat_names.issuperset(decode(without_zones(encoded))):
+            return
+        if lost := undeclared_paths(without_zones(encoded), self._declared).difference(defaults):
+            name = min(lost).removeprefix(".")
+            raise ValueError(f"{self._what} has the attribute {name!r}, which this node's version of the class lacks")
 
     def encode_unchecked(self, value: object) -> bytes:
         """Return the bytes that release 4 makes of a result, which all replicas of a call in the log must agree on."""
@@ -94,7 +134,7 @@ class _DifferenceError(Exception):
         super().__init__(f"at {pair.place}, {how}" if pair.place else how)
 
 
-def _compare(pair: _Pair, originals: Originals) -> None:
+def _compare(pair: _Pair, originals: Originals, *, is_exact: bool) -> None:
     """Raise _DifferenceError if a value or any part of it would not arrive as it was sent.
 
     Each `datetime` that would only lose its zone is added to `originals`.
@@ -105,10 +145,19 @@ def _compare(pair: _Pair, originals: Originals) -> None:
         return
     if pair.arrived is _ABSENT:
         raise _DifferenceError(pair, "the value would be lost")
-    if not is_same_class and not _may_convert(pair):
+    if not is_exact and _is_set_without_records(pair):
+        # Converted items cannot be paired, and have no attributes to lose. So this only collects time zones.
+        with suppress(_DifferenceError, TypeError):
+            _compare(pair, originals, is_exact=True)
+        return
+    if is_same_class or _may_convert(pair):
+        parts = _parts(pair)
+    elif not is_exact and _keeps_data(pair):
+        parts = _converted_parts(pair)
+    else:
         raise _DifferenceError(pair, f"{kind.__name__} would become {type(pair.arrived).__name__}")
-    for part in _parts(pair):
-        _compare(part, originals)
+    for part in parts:
+        _compare(part, originals, is_exact=is_exact)
     is_datetime = isinstance(pair.sent, datetime) and isinstance(pair.arrived, datetime)
     if is_datetime and pair.sent.tzinfo is not pair.arrived.tzinfo:
         originals[id(pair.arrived)] = pair.sent
@@ -130,6 +179,33 @@ def _may_convert(pair: _Pair) -> bool:
     # A plain value may be parsed into the annotation's type, as a text into a date or a member of an Enum.
     is_parsed = kind in _PLAIN and type(pair.arrived) not in _PLAIN
     return is_parsed or (_is_named(pair.declared) and pair.sent == pair.arrived)
+
+
+def _is_set_without_records(pair: _Pair) -> bool:
+    """Return whether a value is sent or arrives as a set, and its annotation has no record."""
+    is_set = isinstance(pair.sent, set | frozenset) or isinstance(pair.arrived, set | frozenset)
+    return is_set and "fields=" not in repr(pair.declared)
+
+
+def _keeps_data(pair: _Pair) -> bool:
+    """Return whether a value that arrives as another class loses nothing but its class."""
+    if _is_record(pair.sent.__class__):
+        becomes_base = isinstance(pair.sent, type(pair.arrived))
+        return not becomes_base and not undeclared_paths(encode(without_sets(pair.sent)), pair.declared)
+    return not (isinstance(pair.sent, (dict, *_COLLECTIONS)) and _public_attributes(pair.sent))
+
+
+def _converted_parts(pair: _Pair) -> Iterable[_Pair]:
+    """Return the parts of a value that arrives as another class, such as a record as a dict."""
+    if isinstance(pair.sent, (dict, *_COLLECTIONS)):
+        return _parts(pair)
+    if not _is_record(pair.sent.__class__):
+        return ()
+    sent = {field.encode_name: getattr(pair.sent, name) for name, field in _fields(pair.sent.__class__).items()}
+    if isinstance(pair.arrived, dict):
+        # The encoding of a Struct may add a tag, and omit defaults.
+        return _entries(pair._replace(sent={key: sent.get(key, value) for key, value in pair.arrived.items()}))
+    return _attributes(pair._replace(sent=sent)) if _is_record(pair.arrived.__class__) else ()
 
 
 def _parts(pair: _Pair) -> Iterable[_Pair]:
@@ -169,8 +245,11 @@ def _attributes(pair: _Pair) -> Iterator[_Pair]:
     else:
         sent = {name: getattr(pair.sent, name) for name in (*fields, *_public_attributes(pair.sent))}
     for name, value in sent.items():
-        declared = fields[name].type if name in fields else _ANY
-        yield _Pair(f"{pair.place}.{name}", value, getattr(pair.arrived, name, _ABSENT), declared)
+        arrived = getattr(pair.arrived, name, _ABSENT)
+        # Most attributes are plain, and need no pair.
+        if type(value) in _PLAIN and type(value) is type(arrived) and value == arrived:
+            continue
+        yield _Pair(f"{pair.place}.{name}", value, arrived, fields[name].type if name in fields else _ANY)
 
 
 def _public_attributes(record: object) -> list[str]:
@@ -223,6 +302,11 @@ def _member(declared: types.Type, kinds: Any) -> types.Type | None:
     if isinstance(declared, types.UnionType):
         return next(filter(None, (_member(one, kinds) for one in declared.types)), None)
     return declared if isinstance(declared, kinds) else None
+
+
+def _is_plain(field: types.Field) -> bool:
+    members = field.type.types if isinstance(field.type, types.UnionType) else (field.type,)
+    return all(isinstance(member, _PLAIN_TYPES) for member in members)
 
 
 def _is_named(declared: types.Type) -> bool:

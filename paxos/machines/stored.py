@@ -33,6 +33,7 @@ from redpaxos.paxos.machines.changes import (
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.replicated import NoResult, ReplicatedClass
 from redpaxos.paxos.machines.runner import Blueprint, FieldError, Runner, RunnerJob
+from redpaxos.paxos.machines.zones import KEEP_UTC
 from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.paxos.storage.snapshot import split_into_parts
 
@@ -73,7 +74,7 @@ class SharedQuota(Protocol):
 
 def _conversion(old: ReplicatedClass, blueprint: Blueprint) -> bytes:
     """Return the content of a change that writes all fields of the old state. Raises FieldError."""
-    edits = encode(blueprint.whole_state(old.instance))
+    edits = encode([*blueprint.whole_state(old.instance), KEEP_UTC])
     if len(edits) > CHANGE_BYTES:
         raise FieldError("", f"its fields have {len(edits)} bytes, and one change may have {CHANGE_BYTES}")
     return encode(CallOutcome(FIRST_VERSION, edits, b""))

@@ -2,6 +2,9 @@
 
 MessagePack has only the moment of a `datetime`, which is decoded in UTC, and release 4 knows no other form. So those
 *plain* bytes stay as they are, and a *zoned* encoding wraps them, with each `datetime` as it was by its place.
+
+A class that has run under release 4 may rely on UTC. Its conversion notes that in the state, as a table that belongs to
+no field. Release 5 keeps such a table too, in snapshots and backups, so the replicas agree without a release gate.
 """
 
 from collections.abc import Callable
@@ -13,11 +16,15 @@ import msgspec
 from msgspec import Struct
 from msgspec.msgpack import encode
 
+from redpaxos.paxos.machines.changes import Edit, Tables
 from redpaxos.paxos.machines.exact import ValueCodec, declared_fields, is_record
 from redpaxos.paxos.machines.fields import without_sets
 
 Originals = dict[int, datetime]
 """By the id of a decoded `datetime`: the same moment as it was sent, in another zone."""
+
+KEEP_UTC = Edit("/utc", [], {b"": b""}, is_replaced=True)
+"""Notes that a class was converted from release 4. The table has an entry, because snapshots omit an empty one."""
 
 # No MessagePack begins with this byte.
 _ZONED = b"\xc1"
@@ -28,6 +35,11 @@ class _Zoned(Struct, frozen=True, array_like=True):
     plain: bytes
     # By the encoded attribute names, keys and positions that lead to each `datetime`.
     times: dict[bytes, bytes]
+
+
+def has_zones(instance: object, tables: Tables) -> bool:
+    """Return whether the arguments and results of a class with this state keep their time zones."""
+    return KEEP_UTC.field not in tables or bool(getattr(type(instance), "__redpaxos_time_zones__", False))
 
 
 def is_zoned(encoded: bytes) -> bool:

@@ -6,7 +6,7 @@ import pickle
 from contextlib import ExitStack
 from copy import copy
 from datetime import date
-from typing import Any
+from typing import TypedDict
 from unittest.mock import Mock
 
 import pytest
@@ -135,6 +135,10 @@ def test_the_caller_gets_the_exceptions_that_the_class_knows_and_can_tell_that_t
     assert isinstance(caught.value, RejectedError)
 
 
+class Receipt(TypedDict):
+    name: str
+
+
 class Shelf:
     counts: dict[str, int] = {}  # noqa: RUF012
 
@@ -142,9 +146,9 @@ class Shelf:
         self.counts[name] = 1
         return self.counts
 
-    def put_and_tell_day(self, name: str) -> dict[str, Any]:
+    def put_and_tell_day(self, name: str) -> Receipt:
         self.counts[name] = 1
-        return {"day": date(2030, 1, 1)}
+        return {"name": name, "day": date(2030, 1, 1)}
 
     def overfill(self) -> None:
         raise FullError(limit=self.counts)
@@ -156,7 +160,7 @@ class Shelf:
 
 def test_a_call_whose_result_would_arrive_as_another_value_is_undone(start):
     shelf = start("one", shelf=Shelf)[1].machine("shelf").proxy(Shelf)
-    with pytest.raises(TypeError, match="date would become str; the call was undone") as caught:
+    with pytest.raises(TypeError, match="a key would be lost; the call was undone") as caught:
         shelf.put_and_tell_day("a")
     assert isinstance(caught.value, RejectedError)
     assert shelf.put("b") == {"b": 1}

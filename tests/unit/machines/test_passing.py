@@ -1,4 +1,4 @@
-"""Arguments and results arrive as they were sent, or are refused."""
+"""Arguments and results arrive with all their data, or are refused."""
 
 import math
 import uuid
@@ -215,9 +215,10 @@ def test_what_a_record_has_cached_does_not_count():
     ("hint", "value", "why"),
     [
         (Animal, Bird(2), "it is: Bird would become Animal"),
-        (Animal, Table(4), "Table would become Animal"),
         (Zoo, Zoo({"a": [Animal(4), Bird(2)]}), r"at \.cages\['a'\]\[1\], Bird would become Animal"),
         (set[Animal], {Bird(2)}, "would be lost"),
+        (list[int], with_attribute(Basket([1])), "Basket would"),
+        (Animal, make_dataclass("Stool", ["legs", "height"])(3, 1), "Stool would become Animal"),
         (Cat, Kitten(), "is invalid"),
         (Taxed, Taxed(1), r"at \.cents, the value would change"),
         (Taxed, {"cents": 1}, r"at \.cents, the value would change"),
@@ -228,6 +229,20 @@ def test_what_a_record_has_cached_does_not_count():
         (Table, {"legs": 4, "colour": "red"}, r"at \.colour, the value would be lost"),
         (Row, ["a", "b"], "an item would be lost"),
         (Film, {"actors": [], "year": 1}, "a key would be lost"),
+        (int, True, "Expected `int`, got `bool`"),
+        (bool, 1, "Expected `bool`, got `int`"),
+        (Any, Model(name="a"), "is invalid"),
+    ],
+)
+def test_a_value_that_would_lose_data_is_refused(hint, value, why):
+    with pytest.raises(TypeError, match=why):
+        Passed("it", hint).encode(value)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "why"),
+    [
+        (Animal, Table(4), "Table would become Animal"),
         (set[int], [1, 1], "an item would be lost"),
         (dict, {"price": Decimal(1)}, "Decimal would become str"),
         (dict[str, Any], {"day": DAY}, "date would become str"),
@@ -240,14 +255,17 @@ def test_what_a_record_has_cached_does_not_count():
         (list[int], Basket([1]), "Basket would become list"),
         (dict[str, int], Register(a=1), "Register would become dict"),
         (float, 2**60 + 1, "int would become float"),
-        (int, True, "Expected `int`, got `bool`"),
-        (bool, 1, "Expected `bool`, got `int`"),
-        (Any, Model(name="a"), "is invalid"),
+        (tuple[int, list[int]], Point(1, [2]), "Point would become tuple"),
+        (dict[str, Any], {"size": Size.SMALL}, "Size would become str"),
+        (Any, {(1, DAY)}, "set would become list"),
+        (Any, [Cat(), Person("a"), Row("a"), uuid.UUID(int=1)], "Cat would become dict"),
+        (set[str], {DAY}, "would be lost"),
     ],
 )
-def test_a_value_that_would_change_is_refused(hint, value, why):
+def test_a_value_that_only_changes_its_class_arrives_as_in_release_4_unless_it_must_be_exact(hint, value, why):
+    assert repr(arrived(hint, value)) == repr(Annotation("it", hint).copy(value))
     with pytest.raises(TypeError, match=why):
-        Passed("it", hint).encode(value)
+        Passed("it", hint, is_exact=True).encode(value)
 
 
 def test_a_pydantic_model_is_no_annotation():
