@@ -42,7 +42,7 @@ DATABASE_COUNT = 16
 LISTED_COUNT = 100_000
 """The keys that KEYS returns."""
 OWNER_BYTES = 256
-"""The owner of LOCK. With it, one page of the store has a queue of at least 200 waiters."""
+"""The owner of LOCK."""
 TIME_SECONDS = LONGEST_TTL_SECONDS
 """The time of a key or a lock."""
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -344,3 +345,15 @@ def test_scan_and_del_clear_keys_page_by_page(gateway, other_gateway, python, *,
     assert (cursor, len(one.keys())) == (0, left_count)
     for unknown in (python.kv.ls(limit=0).revision, "9" * 20):
         assert gateway.raw()("SCAN", unknown).startswith(b"-ERR invalid cursor")
+
+
+@pytest.mark.parametrize("words", [("PEXPIREAT", "k"), ("SET", "k", 1, "PXAT"), ("GETEX", "k", "PXAT")])
+def test_pexpiretime_returns_the_date_that_was_set(gateway, monkeypatch, words):
+    monkeypatch.setattr("redpaxos.gateway.embedded_redis.computation._DATE_TOLERANCE_MILLISECONDS", 60_000)
+    client, date = gateway.raw(), int(time.time() * 1000) + 600_000
+    client("SET", "k", 1), client(*words, date)
+    for _ in range(5):
+        assert client("PEXPIRETIME", "k") == b":%d\r\n" % date
+        assert client("EVAL", "return redis.call('pexpiretime', KEYS[1])", 1, "k") == b":%d\r\n" % date
+        assert client("PEXPIREAT", "k", date, "GT") == client("PEXPIREAT", "k", date, "LT") == b":0\r\n"
+        client("INCR", "k")

@@ -141,7 +141,7 @@ class Drafting:
         if has_changed or order.fence_owner is not None:
             return None
         loaded = {
-            name: Loaded(view[key].value, view[key].ends_at)
+            name: Loaded(view[key].value, view[key].ends_at, view[key].date)
             for name, key in order.store_keys.items()
             if view[key].revision
         }
@@ -216,7 +216,7 @@ def after_write(write: KeyWrite, before: KeyGuess, revision: int, sent_at: float
         return ABSENT
     if write.seconds is None:
         return before._replace(revision=revision, value=write.value)
-    return KeyGuess(revision, write.value, ends_at=sent_at + write.seconds, timed_at=sent_at)
+    return KeyGuess(revision, write.value, ends_at=sent_at + write.seconds, timed_at=sent_at, date=write.date)
 
 
 def _operations(asker: Asker, order: Order, writes: list[KeyWrite], computed: Computed) -> tuple[Operation, ...]:

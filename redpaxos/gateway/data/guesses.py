@@ -24,6 +24,7 @@ class KeyGuess(NamedTuple):
     value: bytes = b""
     ends_at: float = math.inf  # By the monotonic clock, so that the gateway's date does not matter.
     timed_at: float = 0.0  # When the gateway began to set or read that time.
+    date: int = 0  # The end in Unix milliseconds, if this gateway has set it.
 
     @property
     def has_old_time(self) -> bool:
@@ -74,6 +75,8 @@ class Guesses:
         The store starts a time a moment after its write. A guess that agrees keeps its end, so that PTTL does not rise.
         """
         known = self._by_key.get(key, ABSENT)
+        if known.date and known.revision == truth.revision:
+            truth = truth._replace(date=known.date)
         if known.agrees_with(truth):
             truth = truth._replace(ends_at=min(known.ends_at, truth.ends_at))
         self.note(key, truth)

@@ -59,7 +59,7 @@ class Dialogue:
             b"AUTH": self.greeting.auth,
             b"SELECT": self.greeting.select,
             b"CLIENT": self.greeting.client,
-            b"INFO": greetings.info,
+            b"INFO": self.greeting.info,
             b"WAIT": greetings.wait,
             b"PING": self._ping,
             b"QUIT": self._quit,
@@ -222,6 +222,7 @@ class Dialogue:
             raise wrong_arity(b"PING")
         if self._only_listens:
             return resp.word_list([b"pong", b"".join(words[1:])])
+        self._parts.store.require_contact()
         return resp.bulk(words[1]) if words[1:] else b"+PONG\r\n"
 
     async def _quit(self, asker: Asker, words: list[bytes]) -> bytes:

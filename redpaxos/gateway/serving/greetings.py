@@ -139,16 +139,6 @@ class Greeting:
         self._user_name = name
 
 
-async def info(asker: Asker, words: list[bytes]) -> bytes:
-    """INFO [section ...]"""
-    asked = {word.lower() for word in words[1:]}
-    wants_all = not asked or not asked.isdisjoint((b"all", b"default", b"everything"))
-    titles = [title for title in _INFO if wants_all or title.lower().encode() in asked]
-    text = "\r\n".join("\r\n".join((f"# {title}", *_INFO[title], "")) for title in titles).encode()
-    # RESP3 marks it as plain text, so that redis-cli prints its lines.
-    return b"=" + resp.bulk(b"txt:" + text)[1:] if asker.protocol == 3 else resp.bulk(text)
-
-
 async def wait(asker: Asker, words: list[bytes]) -> bytes:
     """WAIT replicas timeout. A quorum has every write that was acknowledged, and no replica of Redis has any."""
     resp.integer_in(words[1])
