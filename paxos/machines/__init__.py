@@ -14,6 +14,13 @@ runner      calls the methods of the class, outside the replica
 live        finds what a method has changed in one field
 noting      notes which fields and keys a method uses, and which objects it changes, shares or keeps
 exact       encodes values so that they come back the same
+values      lists and compares the parts of values
+plain       decodes a value part by part, so that no hook runs and no attribute is dropped
+records     builds a dataclass or a Struct without its constructor
+mismatches  rejects a call that would guess about the attributes of another version
+unreadable  the placeholder for a value that this version cannot load
+body        the constants and unannotated objects in the body of a class
+bytecode    the names that a method mentions and assigns
 loading     saves users' machines for a backup, and loads them into a new cluster
 kv/         the key-value store
 

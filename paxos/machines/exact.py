@@ -4,42 +4,55 @@ Most values are *plain*: msgspec encodes them, and decodes them by their annotat
 another is *tagged* with its type instead: a `defaultdict`, a `datetime` with a zone, a number beyond 64 bits, or one
 that its annotation does not describe. Each part of a tagged value is again plain or tagged.
 
-A *record* is a dataclass, a Struct or a class of attrs. Another version of the class may have stored attributes that
-this version's record lacks. They are kept beside the record, and stored with it again.
+A record with a hook is tagged too, because only that encoding has room for the attributes that the hook derives. So is
+a record with attributes that only another version of the class declares.
 """
 
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import is_dataclass
-from datetime import date, datetime, time, timedelta, timezone
-from decimal import Decimal
+from datetime import datetime, time, timedelta, timezone
 from enum import Enum
 from functools import cache, cached_property, reduce
 from types import NoneType, UnionType
-from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
-from uuid import UUID
+from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints, is_typeddict
 from zoneinfo import ZoneInfo
 
 import msgspec
-from msgspec import Raw, Struct
-from msgspec.inspect import Field, type_info
+from msgspec.inspect import type_info
 from msgspec.msgpack import Decoder, decode, encode
 
-SCALARS = frozenset({int, str, bytes, bool, NoneType})
+from redpaxos.paxos.machines.plain import class_of, entries_of, items_of, load_plain, types_in
+from redpaxos.paxos.machines.records import Unknown, build_record, hook_of, runs_code, underived
+from redpaxos.paxos.machines.unreadable import Unreadable, stored_bytes
+from redpaxos.paxos.machines.values import (
+    COLLECTIONS,
+    MAPPINGS,
+    SCALARS,
+    SIMPLE,
+    STORABLE,
+    attributes_of,
+    declared_fields,
+    describe,
+    holds_data,
+    is_named_tuple,
+    is_record,
+    is_same,
+    pairs_of,
+    parts_of,
+    transient_attributes,
+)
 
 # No MessagePack begins with this byte.
 _TAGGED = b"\xc1"
-_COLLECTIONS = (list, tuple, set, frozenset, deque)
-_MAPPINGS = (dict, defaultdict, OrderedDict, Counter)
-_SIMPLE = (str, bytes, bool, NoneType, float, bytearray, date, timedelta, Decimal, UUID)
-_BUILT_IN: dict[str, type] = {
-    kind.__name__: kind for kind in (*_COLLECTIONS, *_MAPPINGS, *_SIMPLE, int, datetime, time)
-}
+_BUILT_IN: dict[str, type] = {kind.__name__: kind for kind in STORABLE}
+# Among a record's added attributes: the `absent` of build_record(), unless it is empty. Release 5 ignores it.
+_ABSENT = "__absent__"
+_NIL = encode(None)
 
-Unknown = dict[int, tuple[object, dict[str, bytes]]]
-"""By the id of a record: the record, and its encoded attributes that this version of the class does not declare."""
+EXTRA_COLLECTIONS = (defaultdict, deque, Counter, OrderedDict)
+"""The collections that a field may have in its annotation, although msgspec does not know them."""
 
 
 class ValueCodec:
@@ -48,37 +61,108 @@ class ValueCodec:
     def __init__(self, hint: Any) -> None:
         self._decode = Decoder(hint).decode
         self._options = list(_options_of(hint))
+        self._info = type_info(hint)
+        self._kinds = [get_origin(option) or option for option in self._options]
+        self._records = [kind for kind in self._kinds if isinstance(kind, type) and is_record(kind)]
+        self._extra = next((kind for kind in self._kinds if kind in EXTRA_COLLECTIONS), None)
+        inner = list(map(class_of, types_in(self._info)))
+        self.has_records = any(map(is_record, inner))
+        self._has_typed_dict = any(map(is_typeddict, inner))
+        self._runs_code = any(map(runs_code, inner))
+        # The types whose values always come back from their plain encoding.
+        exact = (str, bytes, bool, int, float, NoneType)
+        self._exact = {kind for kind in exact if hint in (kind, Any)}
+        self._tags: dict[object, str] = {}
 
-    def dump(self, value: object, unknown: Unknown) -> bytes:
-        """Return the value's encoding, or raise if no encoding would bring the same value back."""
-        # Only a tagged encoding has room for the attributes that this version does not declare.
-        has_unknown = bool(unknown) and any(id(part) in unknown for part in parts_of(value))
-        if not has_unknown:
-            with suppress(Exception):
+    def dump(self, value: Any, unknown: Unknown, parts: list[Any] | None = None) -> bytes:
+        """Return the value's encoding, or raise if no encoding would bring the same value back.
+
+        A caller that has the value's `parts` passes them.
+        """
+        if type(value) is Unreadable:
+            return stored_bytes(value, self)
+        transient = _transient_in(parts_of(value) if parts is None else parts)
+        if not transient:
+            return self.dump_part(value, unknown)
+        # Release 5 derives attributes only from a plain encoding, so that is the first choice.
+        encoded = self._plain_by_parts(value, unknown) or self.dump_part(value, unknown, has_transient=True)
+        _require_derived(transient, _transient_in(parts_of(self.load(encoded, {}))))
+        return encoded
+
+    def dump_part(self, value: Any, unknown: Unknown, has_transient: bool = False) -> bytes:
+        """Encode a part of a value. `has_transient` if that value has transient attributes, which dump() checks."""
+        kind = value.__class__
+        if kind in self._exact and (kind is not int or value.bit_length() < 64):
+            return encode(value)
+        may_run_code = self._runs_code and kind not in SCALARS and not (kind in (list, dict, set) and not value)
+        if not may_run_code and not (unknown and _has_undeclared(value, unknown)):
+            try:
                 plain = encode(value)
                 if is_same(value, self._decode(plain)):
                     return plain
-        tagged = _TAGGED + encode((_name_of(value.__class__), self._content(value, unknown)))
-        if not is_same(value, self.load(tagged, {})):
-            raise TypeError(f"a value of the type {value.__class__.__name__} would come back as another")
+            except Exception:
+                plain = b""
+        # In a plain encoding, the keys of a TypedDict keep the types that another version declares.
+        plain = self._plain_by_parts(value, unknown) if self._has_typed_dict and not self._records else b""
+        if plain:
+            return plain
+        try:
+            return self._tagged(value, unknown, has_transient)
+        except TypeError:
+            # The class of a record may have no name by which it is found.
+            if plain := self._plain_by_parts(value, unknown):
+                return plain
+            raise
+
+    def _plain_by_parts(self, value: object, unknown: Unknown) -> bytes:
+        """Return the plain encoding if load_plain() brings the value back from it, and else nothing."""
+        with suppress(Exception):
+            plain = encode(value)
+            if not _has_undeclared(value, unknown) and is_same(value, load_plain(self._info, plain, {})):
+                return plain
+        return b""
+
+    def _tagged(self, value: Any, unknown: Unknown, has_transient: bool) -> bytes:
+        kind = value.__class__
+        content = self._content(value, unknown, has_transient)
+        tagged = _TAGGED + encode((self._tag_of(kind), content))
+        # The parts were checked one by one, and these types are no more than their parts.
+        is_checked = is_record(kind) or kind in (list, tuple, deque)
+        if not is_checked and not is_same(value, self.load(tagged, {})):
+            raise TypeError(f"a value of the type {kind.__name__} would come back as another")
         return tagged
 
+    def _tag_of(self, kind: type) -> str:
+        """Return the name under which a type is stored. The annotation's only record has no module in its name."""
+        if kind not in self._tags:
+            name = f":{kind.__qualname__}" if self._records == [kind] else _name_of(kind)
+            if self.type_named(name) is not kind:
+                raise TypeError(f"a value of the type {kind.__name__} would come back as another")
+            self._tags[kind] = name
+        return self._tags[kind]
+
     def load(self, encoded: bytes, unknown: Unknown) -> Any:
-        """Return a new value, and add to `unknown` what its records do not declare."""
+        """Return a new value, and add the mismatches of its records to `unknown`."""
         if encoded.startswith(_TAGGED):
             name, content = decode(encoded[1:])
             return self._build(self.type_named(name), content, unknown)
-        value = self._decode(encoded)
-        # msgspec drops undeclared attributes in silence. If it has, the value encodes to other bytes.
-        if type(value) not in SCALARS and encode(value) != encoded:
-            _note_unknown(value, encoded, unknown)
-        return value
+        if self._extra and encoded != _NIL:
+            # An earlier version has annotated a list or a dict here.
+            split = items_of if self._extra is deque else entries_of
+            return self._build(self._extra, (None, split(encoded)), unknown)
+        if not self._runs_code:
+            with suppress(msgspec.ValidationError):
+                value = self._decode(encoded)
+                # If msgspec has dropped or added an attribute, the value encodes to other bytes.
+                if not (self.has_records or self._has_typed_dict) or encode(value) == encoded:
+                    return value
+        return load_plain(self._info, encoded, unknown)
 
     @cached_property
     def keys(self) -> "ValueCodec":
         """The codec for the keys of a mapping."""
         arguments = self._arguments(is_mapping=True)
-        return _codec_of(arguments[0] if len(arguments) == 2 else Any)
+        return _codec_of(arguments[0] if len(arguments) == 2 or (arguments and self._extra) else Any)
 
     @cached_property
     def values(self) -> "ValueCodec":
@@ -101,17 +185,23 @@ class ValueCodec:
                 return get_args(option)
         return ()
 
-    def _content(self, value: Any, unknown: Unknown) -> object:
+    def _content(self, value: Any, unknown: Unknown, has_transient: bool) -> object:
         """Return what _build() needs besides the type to make this value again."""
         kind = value.__class__
         if is_record(kind):
-            return _dump_attributes(value, unknown)
-        if kind in _MAPPINGS:
+            return _dump_attributes(value, unknown, has_transient)
+        if kind in MAPPINGS:
+            self._require_known_keys(value)
             factory = getattr(value, "default_factory", None)
-            pairs = [(self.keys.dump(key, unknown), self.values.dump(one, unknown)) for key, one in pairs_of(value)]
+            pairs = [
+                (self.keys.dump_part(key, unknown, has_transient), self.values.dump_part(one, unknown, has_transient))
+                for key, one in pairs_of(value)
+            ]
             return _name_of(factory) if factory else "", pairs
-        if kind in _COLLECTIONS or _is_named_tuple(kind):
-            return getattr(value, "maxlen", None), [self.items.dump(item, unknown) for item in value]
+        if kind in COLLECTIONS or is_named_tuple(kind):
+            return getattr(value, "maxlen", None), [
+                self.items.dump_part(item, unknown, has_transient) for item in value
+            ]
         if kind in (datetime, time):
             # `fold` tells apart the two moments that have the same time of day when clocks are set back.
             return value.replace(tzinfo=None).isoformat(), value.fold, _describe_zone(value.tzinfo)
@@ -120,19 +210,27 @@ class ValueCodec:
             return hex(value)
         if issubclass(kind, Enum):
             return _codec_of(Any).dump(value.value, unknown)
-        if kind in _SIMPLE:
+        if kind in SIMPLE:
             return encode(value)
         raise TypeError(f"a value of the type {kind.__name__} cannot be stored")
+
+    def _require_known_keys(self, mapping: dict[object, object]) -> None:
+        """Raise TypeError if a tagged encoding could change the type of a key that only another version declares."""
+        for kind in filter(is_typeddict, self._kinds):
+            for key in mapping.keys() - kind.__annotations__.keys():
+                # To that version, this text may be a date, and this list a set.
+                if isinstance(mapping[key], str | list | dict):
+                    raise TypeError(f"{kind.__name__} does not declare the key {key!r}, so its type is not known")
 
     def _build(self, kind: Any, content: Any, unknown: Unknown) -> object:
         """Return the value of this type that has this content."""
         if is_record(kind):
             return _build_record(kind, content, unknown)
-        if kind in _MAPPINGS:
+        if kind in MAPPINGS:
             factory, pairs = content
             entries = {self.keys.load(key, unknown): self.values.load(one, unknown) for key, one in pairs}
             return defaultdict(self.values.type_named(factory), entries) if factory else _mapping(kind, entries)
-        if kind in _COLLECTIONS or _is_named_tuple(kind):
+        if kind in COLLECTIONS or is_named_tuple(kind):
             maxlen, encoded = content
             return _collection(kind, [self.items.load(item, unknown) for item in encoded], maxlen)
         if kind in (datetime, time):
@@ -147,21 +245,25 @@ class ValueCodec:
     def type_named(self, name: str) -> Any:
         """Return the type of this name in the annotation or in its module. Imports nothing.
 
-        If neither has the name, the annotation's only record counts, since a later version may have renamed it.
+        A later version may have moved the type to another module, or renamed the annotation's only record.
         """
         if name in _BUILT_IN:
             return _BUILT_IN[name]
         module, _, path = name.partition(":")
-        annotated = [get_origin(option) or option for option in self._options]
-        for kind in annotated:
-            if _name_of(kind) == name:
+        for kind in self._kinds:
+            if name in (_name_of(kind), f":{getattr(kind, '__qualname__', '')}"):
                 return kind
         with suppress(KeyError, AttributeError):
             return reduce(getattr, path.split("."), sys.modules[module])
-        records = [kind for kind in annotated if isinstance(kind, type) and is_record(kind)]
-        if len(records) != 1:
-            raise TypeError(f"{path} is not found by its name in the module {module}")
-        return records[0]
+        family = list(self._records)
+        for kind in family:
+            family += kind.__subclasses__()
+        found = {kind for kind in (*self._kinds, *family) if getattr(kind, "__qualname__", "") == path}
+        if not found and not module:
+            found = set(self._records)
+        if len(found) != 1:
+            raise TypeError(f"the class {name.lstrip(':')} is not found by its name")
+        return found.pop()
 
 
 def _codec_of(hint: Any) -> ValueCodec:
@@ -194,10 +296,6 @@ def _name_of(kind: Any) -> str:
     return name if _BUILT_IN.get(name) is kind else f"{getattr(kind, '__module__', '')}:{name}"
 
 
-def _is_named_tuple(kind: type) -> bool:
-    return issubclass(kind, tuple) and hasattr(kind, "_fields")
-
-
 def _mapping(kind: Any, entries: dict[object, object]) -> object:
     return defaultdict(None, entries) if kind is defaultdict else kind(entries)
 
@@ -205,7 +303,7 @@ def _mapping(kind: Any, entries: dict[object, object]) -> object:
 def _collection(kind: Any, items: list[object], maxlen: int | None) -> object:
     if kind is deque:
         return deque(items, maxlen)
-    return kind(*items) if _is_named_tuple(kind) else kind(items)
+    return kind(*items) if is_named_tuple(kind) else kind(items)
 
 
 def _describe_zone(zone: object) -> object:
@@ -233,163 +331,75 @@ def _zone_from(described: Any) -> ZoneInfo | timezone | None:
 
 
 @cache
-def is_record(kind: type) -> bool:
-    """Return whether this is a dataclass, a Struct or a class of attrs."""
-    return issubclass(kind, Struct) or is_dataclass(kind) or hasattr(kind, "__attrs_attrs__")
-
-
-@cache
-def declared_fields(record: type) -> dict[str, Field]:
-    """Return the fields of a record by name."""
-    fields: Iterable[Field] = type_info(record).fields  # type: ignore[attr-defined]
-    return {field.name: field for field in fields}
-
-
-@cache
 def _codecs(record: type) -> dict[str, ValueCodec]:
     hints = get_type_hints(record, include_extras=True)
     return {name: _codec_of(hints.get(name, Any)) for name in declared_fields(record)}
 
 
-def _attributes(record: Any) -> dict[str, object]:
-    """Return the attributes that are a record's state: all but cached properties and undeclared private ones."""
-    kind = record.__class__
-    own: dict[str, object] | None = getattr(record, "__dict__", None)
-    if own is not None and own.keys() == declared_fields(kind).keys():
-        # Nearly every record has exactly its declared attributes.
-        return own
-    attributes = {name: getattr(record, name) for name in declared_fields(kind)}
-    for name in getattr(record, "__dict__", attributes).keys() - attributes.keys():
-        is_cache = name.startswith("_") or isinstance(getattr(kind, name, None), cached_property)
-        if not is_cache:
-            attributes[name] = getattr(record, name)
-    return attributes
+def _has_undeclared(value: object, unknown: Unknown) -> bool:
+    return any(id(part) in unknown and unknown[id(part)].undeclared for part in parts_of(value))
 
 
-def _dump_attributes(record: Any, unknown: Unknown) -> tuple[dict[str, bytes], dict[str, bytes]]:
+def _transient_in(parts: list[Any]) -> list[tuple[type, str, object]]:
+    """Return the transient attributes of the records among these objects, each with its record's class."""
+    found = []
+    for part in parts:
+        kind = part.__class__
+        if is_record(kind):
+            for name, value in transient_attributes(part).items():
+                found.append((kind, name, value))
+    return found
+
+
+def _require_derived(transient: list[tuple[type, str, object]], derived: list[tuple[type, str, object]]) -> None:
+    """Raise TypeError unless the transient attributes of a value are those that loading it has derived."""
+    loaded: dict[tuple[type, str], list[object]] = {}
+    for kind, name, value in derived:
+        loaded.setdefault((kind, name), []).append(describe(value, kind))
+    for kind, name, value in transient:
+        if (kind, name) not in loaded and not holds_data(value, kind):
+            # A method has cached something like a compiled pattern.
+            continue
+        try:
+            loaded[kind, name].remove(describe(value, kind))
+        except (KeyError, ValueError):
+            raise TypeError(
+                f"the attribute {name!r} of {kind.__name__} has an unsupported type or shares an object, and is not "
+                "what __post_init__ derives; use functools.cached_property for a cache"
+            ) from None
+
+
+def _dump_attributes(record: Any, unknown: Unknown, has_transient: bool) -> tuple[dict[str, bytes], dict[str, bytes]]:
     """Return the encoded attributes that some version declares, and those that a method has added."""
     kind = record.__class__
-    _, kept = unknown.get(id(record), (record, {}))
-    declared = dict(kept)
+    declared = dict(unknown[id(record)].undeclared) if id(record) in unknown else {}
     added = {}
-    for name, value in sorted(_attributes(record).items()):
-        if name in declared_fields(kind):
-            declared[declared_fields(kind)[name].encode_name] = _codecs(kind)[name].dump(value, unknown)
+    fields = declared_fields(kind)
+    codecs = _codecs(kind)
+    for name, value in sorted(attributes_of(record).items()):
+        if name in fields:
+            declared[fields[name].encode_name] = codecs[name].dump_part(value, unknown, has_transient)
         else:
-            added[name] = _codec_of(Any).dump(value, unknown)
+            added[name] = _shared_codec(Any).dump_part(value, unknown, has_transient)
+            # This value is newer than one that another version has stored under the same name.
+            declared.pop(name, None)
+    if hook_of(kind):
+        absent = None if has_transient and _transient_in(parts_of(record)) else underived(record)
+        if absent != []:
+            added[_ABSENT] = encode(absent)
     return declared, added
 
 
 def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
-    """Make a record without its constructor, whose `__post_init__` has run on these values before."""
     declared, added = content
-    attributes = {name: _codec_of(Any).load(encoded, unknown) for name, encoded in added.items()}
+    absent = decode(added.pop(_ABSENT)) if _ABSENT in added else []
+    stored = {name: (_shared_codec(Any), encoded) for name, encoded in added.items()}
     for name, field in declared_fields(kind).items():
         if field.encode_name in declared:
-            attributes[name] = _codecs(kind)[name].load(declared.pop(field.encode_name), unknown)
-        elif name not in attributes:
-            attributes[name] = _default_of(field)
-    # A Struct cannot be made without its constructor, so its attributes are set again below, in case `__post_init__`
-    # has changed them. They are set by force, because a record may be frozen.
-    is_struct = issubclass(kind, Struct)
-    record = kind(**{name: attributes[name] for name in declared_fields(kind)}) if is_struct else object.__new__(kind)
-    for name, value in attributes.items():
-        if is_struct and name in declared_fields(kind):
-            msgspec.structs.force_setattr(record, name, value)
-        elif is_struct:
-            vars(record)[name] = value
-        else:
-            object.__setattr__(record, name, value)
+            stored[name] = (_codecs(kind)[name], declared.pop(field.encode_name))
+
+    def load(unknown: Unknown) -> dict[str, object]:
+        return {name: codec.load(encoded, unknown) for name, (codec, encoded) in stored.items()}
+
     # What is left of the stored attributes is not declared by this version.
-    if declared:
-        unknown[id(record)] = (record, declared)
-    return record
-
-
-def _default_of(field: Field) -> object:
-    if field.required:
-        raise TypeError(f"the stored record lacks the attribute {field.name!r}, which has no default")
-    return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
-
-
-def _note_unknown(value: Any, plain: bytes | Raw, unknown: Unknown) -> None:
-    """Add to `unknown` the attributes that a plain encoding has, and that the records in its value lack."""
-    parts: Iterable[tuple[object, Raw]] = ()
-    kind = value.__class__
-    config = getattr(kind, "__struct_config__", None)
-    # A Struct that is encoded as an array has no names for its attributes, so none can be kept.
-    if is_record(kind) and not getattr(config, "array_like", False):
-        stored = decode(plain, type=dict[str, Raw])
-        # The key that names a Struct's class in a union is no attribute.
-        stored.pop(getattr(config, "tag_field", ""), None)
-        fields = [field for field in declared_fields(kind).values() if field.encode_name in stored]
-        parts = [(getattr(value, field.name), stored.pop(field.encode_name)) for field in fields]
-        if stored:
-            unknown[id(value)] = (value, {name: bytes(raw) for name, raw in stored.items()})
-    elif kind in (list, tuple):
-        parts = zip(value, decode(plain, type=list[Raw]), strict=False)
-    elif kind is dict:
-        # Keys that are records cannot be decoded without their type.
-        with suppress(TypeError, msgspec.MsgspecError):
-            stored = decode(plain, type=dict[Any, Raw])
-            parts = zip(value.values(), stored.values(), strict=True) if len(stored) == len(value) else ()
-    for part, raw in parts:
-        _note_unknown(part, raw, unknown)
-
-
-# ---- comparing values ------------------------------------------------------------------------------------------------
-
-
-def pairs_of(mapping: dict[Any, Any]) -> Iterable[tuple[Any, Any]]:
-    """Return the entries of a mapping in its order. A dict that notes what is used does not notice this."""
-    return mapping.items() if isinstance(mapping, OrderedDict) else dict.items(mapping)
-
-
-def parts_of(value: object) -> list[object]:
-    """Return the value and all that it holds, without scalars. An object that is there twice is listed twice."""
-    parts: list[object] = []
-    seen: set[int] = set()
-    waiting = [value]
-    while waiting:
-        part: Any = waiting.pop()
-        if type(part) in SCALARS:
-            continue
-        parts.append(part)
-        if id(part) in seen:
-            continue
-        seen.add(id(part))
-        if is_record(part.__class__):
-            waiting += _attributes(part).values()
-        elif isinstance(part, dict):
-            waiting += dict.keys(part)
-            waiting += dict.values(part)
-        elif isinstance(part, _COLLECTIONS):
-            waiting += part
-    return parts
-
-
-def is_same(one: Any, other: Any) -> bool:
-    """Return whether no method could tell two values apart, except by the order of a set."""
-    kind = one.__class__
-    if kind is not other.__class__:
-        return False
-    if kind in SCALARS:
-        return bool(one == other)
-    if is_record(kind):
-        mine = _attributes(one)
-        theirs = _attributes(other)
-        if SCALARS.issuperset(map(type, mine.values())):
-            # Nearly every record has only scalars. Among them `True` is equal to 1.
-            return list(map(type, mine.values())) == list(map(type, map(theirs.get, mine))) and mine == theirs
-        return mine.keys() == theirs.keys() and all(map(is_same, mine.values(), map(theirs.get, mine)))
-    if isinstance(one, dict):
-        has_same_factory = getattr(one, "default_factory", None) is getattr(other, "default_factory", None)
-        return has_same_factory and is_same(list(pairs_of(one)), list(pairs_of(other)))
-    if isinstance(one, set | frozenset):
-        # This finds each item's equal in the other set, which may be of another type, as 1.0 is for 1.
-        equals = {item: item for item in other}
-        return one == other and all(is_same(item, equals[item]) for item in one)
-    if isinstance(one, _COLLECTIONS):
-        return len(one) == len(other) and all(map(is_same, one, other))
-    # Equal values may differ in their zone or their digits, and NaN is not equal to itself.
-    return repr(one) == repr(other)
+    return build_record(kind, load, declared, absent, unknown)

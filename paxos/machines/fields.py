@@ -5,18 +5,24 @@ processes.
 """
 
 import zlib
+from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from copy import copy, deepcopy
 from dataclasses import is_dataclass
 from datetime import datetime
 from functools import cache, cached_property
-from typing import Any, ClassVar, get_origin, get_type_hints
+from typing import Any, get_args, get_origin, get_type_hints
 
 import msgspec
 from msgspec import Struct
-from msgspec.inspect import Field, type_info
+from msgspec.inspect import CustomType, Field, type_info
 from msgspec.msgpack import encode
+
+from redpaxos.paxos.machines.body import field_hints
+from redpaxos.paxos.machines.exact import EXTRA_COLLECTIONS, ValueCodec
+from redpaxos.paxos.machines.plain import types_in
+from redpaxos.paxos.machines.values import parts_of
 
 _SCALARS = frozenset({int, str, bytes, bool, type(None)})
 _BUILT_IN = _SCALARS | {float, list, dict, set, tuple}
@@ -57,6 +63,37 @@ class Annotation:
             raise TypeError(f"{self._what} is invalid: {error}") from None
 
 
+class _ExactAnnotation(Annotation):
+    """The annotation of a field with a collection that msgspec does not know. Release 4 refused such a field."""
+
+    def __init__(self, what: str, hint: Any) -> None:
+        self._what = what
+        self._codec = ValueCodec(hint)
+
+    def decode(self, encoded: bytes) -> Any:
+        return self._checked(lambda: self._codec.load(encoded, {}))
+
+    def copy(self, value: object) -> Any:
+        return self.decode(self._checked(lambda: self.encode(value)))
+
+    def encode(self, value: object) -> bytes:
+        return self._codec.dump(value, {})
+
+
+def _annotation_of(name: str, hint: Any, first: object) -> Annotation:
+    custom = _custom_types(hint)
+    needs_exact = custom or any(type(part) is deque for part in parts_of(first))
+    kind = _ExactAnnotation if needs_exact and custom.issubset(EXTRA_COLLECTIONS) else Annotation
+    return kind(f"field {name!r}", hint)
+
+
+def _custom_types(hint: Any) -> set[type]:
+    """Return the classes in an annotation that msgspec does not know."""
+    custom = {info.cls for info in types_in(type_info(hint)) if isinstance(info, CustomType)}
+    arguments = get_args(hint) if get_origin(hint) in EXTRA_COLLECTIONS else ()
+    return custom.union(*map(_custom_types, arguments))
+
+
 class Fields:
     """The annotated attributes of one object, which are all of its state.
 
@@ -68,9 +105,7 @@ class Fields:
         kind = type(owner)
         hints = get_type_hints(kind, include_extras=True)
         self._annotations = {
-            name: Annotation(f"field {name!r}", hint)
-            for name, hint in hints.items()
-            if ClassVar not in (hint, get_origin(hint))
+            name: _annotation_of(name, hint, getattr(owner, name, None)) for name, hint in field_hints(kind).items()
         }
         # Data in the body of the class is state too, so it needs an annotation like the object's own attributes.
         shared = [name for base in kind.__mro__ for name, value in vars(base).items() if _looks_like_field(name, value)]
@@ -99,7 +134,8 @@ class Fields:
 
         A node goes on with such a field, but cannot use its snapshots.
         """
-        return {name: _encoded(value) for name, value in self._values().items()}
+        exact = {name: one.encode for name, one in self._annotations.items() if isinstance(one, _ExactAnnotation)}
+        return {name: _encoded(value, exact.get(name, encode)) for name, value in self._values().items()}
 
     def load(self, saved: dict[str, bytes | None]) -> None:
         """Set the saved fields, and keep the others. Raises TypeError if one does not fit the class."""
@@ -137,9 +173,9 @@ def _looks_like_field(name: str, value: object) -> bool:
     return type(value) in _BUILT_IN and not (name.isupper() or name.startswith(("__", "_is_")))
 
 
-def _encoded(value: object) -> bytes | None:
+def _encoded(value: object, dump: Callable[[object], bytes] = encode) -> bytes | None:
     try:
-        return encode(value)
+        return dump(value)
     except (TypeError, ValueError, OverflowError, RecursionError):
         return None
 

@@ -16,7 +16,14 @@ from sys import getrefcount
 from typing import Any
 from weakref import getweakrefcount
 
-from redpaxos.paxos.machines.exact import declared_fields, is_record, parts_of
+from redpaxos.paxos.machines.values import (
+    declared_fields,
+    describe,
+    is_mutable,
+    is_record,
+    parts_of,
+    transient_attributes,
+)
 
 Note = Callable[[Any], None]
 """Is told a key before its entry is handed out, written or removed."""
@@ -143,10 +150,10 @@ class NotingDict(dict[Any, Any]):
         return self.copy()
 
     def __reduce_ex__(self, protocol: Any) -> Any:
-        return dict, (), None, None, iter(dict.items(self))
+        return dict, (), None, None, iter(self.items())
 
     def __repr__(self) -> str:
-        return repr(self._plain())
+        return repr(self.copy())
 
     def get(self, key: Any, default: Any = None, /) -> Any:
         """As for any dict."""
@@ -208,7 +215,7 @@ class NotingDefaultDict(NotingDict, defaultdict[Any, Any]):  # type: ignore[misc
         return defaultdict(self.default_factory, dict.items(self))
 
     def __reduce_ex__(self, protocol: Any) -> Any:
-        return defaultdict, (self.default_factory,), None, None, iter(dict.items(self))
+        return defaultdict, (self.default_factory,), None, None, iter(self.items())
 
 
 def noting(mapping: dict[Any, Any]) -> NotingDict:
@@ -221,16 +228,33 @@ def noting(mapping: dict[Any, Any]) -> NotingDict:
 class Fingerprint:
     """The objects that each part of a value holds. A part that holds an equal object in place of one has changed."""
 
-    __slots__ = ("_contents", "_parts")
+    __slots__ = ("_contents", "_parts", "_transient")
 
     def __init__(self, parts: list[Any]) -> None:
         self._parts = [(part, read) for part in parts if (read := _reader_of(part.__class__))]
         self._contents = self._read()
+        # Transient attributes are no parts, so a change inside one shows only in its description.
+        self._transient = []
+        for part in parts:
+            kind = part.__class__
+            if is_record(kind):
+                for value in transient_attributes(part).values():
+                    self._transient.append((value, kind, describe(value, kind)))
 
     def matches(self) -> bool:
         """Return whether every part holds the same objects as before."""
         contents = self._read()
-        return len(contents) == len(self._contents) and all(map(is_, contents, self._contents))
+        if len(contents) != len(self._contents) or not all(map(is_, contents, self._contents)):
+            return False
+        return not self._transient or all(describe(one, kind) == former for one, kind, former in self._transient)
+
+    def parts(self) -> list[object]:
+        """Return the records and collections that the value had."""
+        return [part for part, _ in self._parts]
+
+    def invalidate(self) -> None:
+        """Match no more, so that the value is encoded again."""
+        self._contents = []
 
     def _read(self) -> list[object]:
         contents: list[object] = []
@@ -247,14 +271,16 @@ def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
     # An OrderedDict has its own order, which the methods of `dict` do not see.
     if issubclass(kind, OrderedDict):
         return lambda mapping: [*mapping, *mapping.values()]
+    if issubclass(kind, defaultdict):
+        return lambda mapping: [mapping.default_factory, *dict.keys(mapping), *dict.values(mapping)]
     if issubclass(kind, dict):
         # The methods of `dict` itself do not make a NotingDict note its keys.
         return lambda mapping: [*dict.keys(mapping), *dict.values(mapping)]
     if not is_record(kind):
         return iter if issubclass(kind, list | tuple | set | frozenset | deque | bytearray) else None
     # Without slots, a record has all attributes in its `__dict__`, which is the quickest to read.
-    if not any(getattr(base, "__slots__", ()) for base in kind.__mro__):
-        return lambda record: getattr(record, "__dict__", {}).values()
+    if kind.__dictoffset__ and not any(getattr(base, "__slots__", ()) for base in kind.__mro__):
+        return lambda record: [*vars(record), *vars(record).values()]
     names = list(declared_fields(kind))
     return lambda record: [*(getattr(record, name) for name in names), *getattr(record, "__dict__", {}).values()]
 
@@ -270,7 +296,7 @@ class Places:
 
     def add(self, field: str, parts: list[Any]) -> list[object]:
         """Count the mutable ones of these objects, and return them. The caller keeps them until it removes them."""
-        mutable = [part for part in parts if _is_mutable(part.__class__) or _holds_mutable(part)]
+        mutable = [part for part in parts if is_mutable(part.__class__) or _holds_mutable(part)]
         for part in mutable:
             count = self._counts.get(id(part), 0) + 1
             self._counts[id(part)] = count
@@ -299,11 +325,4 @@ def _holds_mutable(value: Any) -> bool:
     """Return whether a value that is not mutable itself, such as a tuple, leads to one that is."""
     has_parts = _reader_of(value.__class__) is not None
     parts: list[Any] = parts_of(value) if has_parts else []
-    return any(_is_mutable(part.__class__) for part in parts)
-
-
-@cache
-def _is_mutable(kind: Any) -> bool:
-    """Return whether objects of this type may change. A dataclass may, though it has a hash, unless it is frozen."""
-    options = getattr(kind, "__dataclass_params__", None)
-    return not options.frozen if options else kind.__hash__ in (None, object.__hash__)
+    return any(is_mutable(part.__class__) for part in parts)

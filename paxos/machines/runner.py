@@ -5,12 +5,13 @@ and returns bytes. So a node can run it on another thread, where a slow method d
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from copy import copy
-from typing import ClassVar, get_origin, get_type_hints
 
 from msgspec import Struct
 from msgspec.msgpack import encode
 
+from redpaxos.paxos.machines.body import BodyWatch, Constants, field_hints
 from redpaxos.paxos.machines.changes import (
     CHANGE_BYTES,
     FIRST_VERSION,
@@ -20,11 +21,13 @@ from redpaxos.paxos.machines.changes import (
     decode_edits,
     next_version,
 )
-from redpaxos.paxos.machines.exact import Unknown, ValueCodec, is_same
+from redpaxos.paxos.machines.exact import ValueCodec
 from redpaxos.paxos.machines.exceptions import details_of
-from redpaxos.paxos.machines.live import LiveField
+from redpaxos.paxos.machines.live import LiveField, Shared
+from redpaxos.paxos.machines.mismatches import hiding_unstored, why_ambiguous, why_unstored
 from redpaxos.paxos.machines.noting import FieldWatch, Places
 from redpaxos.paxos.machines.raised import Raised
+from redpaxos.paxos.machines.records import Mismatch
 from redpaxos.paxos.machines.replicated import (
     NO_SUCH_METHOD,
     Answer,
@@ -35,9 +38,12 @@ from redpaxos.paxos.machines.replicated import (
     result_of_exception,
     why_missing,
 )
+from redpaxos.paxos.machines.unreadable import Unreadable
+from redpaxos.paxos.machines.values import is_same
 
 # After so many bytes of answers, the other reads wait for the next job.
 _ANSWER_BYTES = 512 * 1024
+_UNFIT = "this node's version of the class does not fit the stored state: "
 
 
 class FieldError(Exception):
@@ -63,23 +69,26 @@ class Blueprint:
     """The fields of a replicated class, and their first values."""
 
     def __init__(self, instance: object) -> None:
-        hints = get_type_hints(type(instance), include_extras=True)
-        self.codecs = {
-            name: ValueCodec(hint) for name, hint in hints.items() if ClassVar not in (hint, get_origin(hint))
-        }
+        self.codecs = {name: ValueCodec(hint) for name, hint in field_hints(type(instance)).items()}
+        self.constants = Constants(instance)
+        self.body = BodyWatch(type(instance))
         self.instance = copy(instance)
         # Why this node has no code of the class; empty if it has.
         self.why_missing = why_missing(type(instance))
-        self.first_tables = {edit.field: edit.written for edit in self.whole_state(instance)}
+        self.first_tables = {edit.field: edit.written for edit in self._all_fields(instance)}
 
     def whole_state(self, instance: object) -> list[Edit]:
-        """Return edits that write all fields of an object, which stays as it is. Raises FieldError."""
-        places = Places()
-        fields = [LiveField(name, codec, places, {}) for name, codec in self.codecs.items()]
+        """Return edits that write the state of an object, which stays as it is. Raises FieldError."""
+        constants = {name: self.first_tables[name] for name in self.constants.presumed}
+        return [edit for edit in self._all_fields(instance) if edit.written != constants.get(edit.field)]
+
+    def _all_fields(self, instance: object) -> list[Edit]:
+        shared = Shared()
+        fields = [LiveField(name, codec, shared) for name, codec in self.codecs.items()]
         for field in fields:
             # No value of the user's is this one, so the whole field differs.
             field.value = object()
-        return _edits(instance, fields, places, lambda _: True)
+        return _edits(instance, fields, shared.places, lambda _: True)
 
 
 def _edits(instance: object, fields: list[LiveField], places: Places, is_reached: Callable[[str], bool]) -> list[Edit]:
@@ -100,6 +109,11 @@ def _edits(instance: object, fields: list[LiveField], places: Places, is_reached
     return edits
 
 
+def _used_parts(fields: list[LiveField]) -> dict[int, object]:
+    """Return the records and collections in the places that the last method may have used, by id."""
+    return {id(part): part for field in fields for one in field.used_fingerprints() for part in one.parts()}
+
+
 class _LiveObject:
     """The user's object, made from tables. A field without a table has its first value."""
 
@@ -110,13 +124,12 @@ class _LiveObject:
             raise FieldError("", f"its object cannot be copied ({Raised.of(error)})") from None
         self._watch = FieldWatch(self.instance)
         self._tables = tables
-        self._places = Places()
-        # The attributes of stored records that this version of the class does not declare. The fields share this dict,
-        # because a method may move a record from one field to another.
-        unknown: Unknown = {}
-        self._fields = {name: LiveField(name, codec, self._places, unknown) for name, codec in blueprint.codecs.items()}
+        self._constants = blueprint.constants
+        self.shared = Shared()
+        self._fields = {name: LiveField(name, codec, self.shared) for name, codec in blueprint.codecs.items()}
         for name, first in blueprint.first_tables.items():
-            table = tables.get(name) or dict(first)
+            is_stored = tables.get(name) and name not in self._constants.certain
+            table = tables[name] if is_stored else dict(first)
             try:
                 self._fields[name].load(table)
             except BaseException as error:
@@ -125,7 +138,7 @@ class _LiveObject:
 
     def follow(self, edit: Edit) -> bool:
         """Apply another node's edit to its table and the object. Return False if the object must be made again."""
-        field = self._fields.get(edit.field)
+        field = None if edit.field in self._constants.certain else self._fields.get(edit.field)
         # A field that this version of the class lacks only needs its table. One that had no table holds its first
         # value, which the edit does not build on, so the object is made again.
         if field is None or edit.field not in self._tables:
@@ -149,11 +162,59 @@ class _LiveObject:
         for field in self._fields.values():
             field.find_aliases()
 
+    @property
+    def problem(self) -> str:
+        """Why a whole field could not be loaded; empty if all could."""
+        for field in self._fields.values():
+            if field.problem:
+                return field.problem
+        return ""
+
     def edits(self) -> list[Edit]:
         """Return what the last method has changed. Unless these edits are kept, the object must be made again."""
-        edits = _edits(self.instance, list(self._fields.values()), self._places, self._watch.may_have_reached)
+        edits = _edits(self.instance, list(self._fields.values()), self.shared.places, self._watch.may_have_reached)
+        for edit in edits:
+            if edit.field in self._constants.certain:
+                raise FieldError(edit.field, "is Final, so it cannot be changed")
         self._set_fields()
         return edits
+
+    def edits_of_call(self, method: str) -> list[Edit]:
+        """Return edits() and the unstored attributes of the records in use. Raises FieldError in place of a guess."""
+        unknown = self.shared.unknown
+        if not unknown:
+            return self.edits()
+        fields = self._used_fields()
+        before = _used_parts(fields)
+        used = [unknown[number] for number in before if number in unknown]
+        unstored = {id(mismatch.record) for mismatch in used if mismatch.unstored}
+        for field in fields if unstored else ():
+            for fingerprint in field.used_fingerprints():
+                if not unstored.isdisjoint(map(id, fingerprint.parts())):
+                    fingerprint.invalidate()
+        for mismatch in used:
+            mismatch.unstored = []
+            if not mismatch.undeclared:
+                del unknown[id(mismatch.record)]
+        edits = self.edits()
+        if not edits:
+            return edits
+        if why := why_ambiguous(used, before, _used_parts(fields), type(self.instance), method):
+            raise FieldError(edits[0].field, f"cannot be stored: {why}")
+        return edits
+
+    def used_unstored(self) -> list[Mismatch]:
+        """Return the records with unstored attributes that the last method may have used."""
+        unknown = self.shared.unknown
+        used = _used_parts(self._used_fields()) if unknown else ()
+        return [unknown[number] for number in used if number in unknown and unknown[number].unstored]
+
+    def _used_fields(self) -> list[LiveField]:
+        return [
+            field
+            for name, field in self._fields.items()
+            if field.is_used(getattr(self.instance, name, None), is_reached=self._watch.may_have_reached(name))
+        ]
 
     def with_first_values(self, edits: list[Edit]) -> list[Edit]:
         """Return the edits, after ones that write the fields that have no table yet.
@@ -161,6 +222,10 @@ class _LiveObject:
         So a first value stays what callers have seen, though another node or version may have another one.
         """
         lacking = [field for field in self._fields.values() if field.name not in self._tables]
+        if not lacking:
+            return edits
+        constants = self._constants.presumed.difference(edit.field for edit in edits)
+        lacking = [field for field in lacking if field.name not in constants]
         return [Edit(field.name, [], dict(field.table), is_replaced=True) for field in lacking] + edits
 
     def keep(self, edits: list[Edit]) -> None:
@@ -173,7 +238,8 @@ class _LiveObject:
         """Give the object its fields. Raises FieldError if the class refuses one, as a validator may."""
         for name, field in self._fields.items():
             try:
-                setattr(self.instance, name, field.value)
+                assign = object.__setattr__ if field.problem else setattr
+                assign(self.instance, name, field.value)
             except BaseException as error:
                 raise FieldError(name, f"cannot be set ({Raised.of(error)})") from None
 
@@ -189,6 +255,8 @@ class Runner:
         # None if the object has to be made from the tables before the next method.
         self._live: _LiveObject | None = None
         # Why the class is missing, or the object could not be made in the last job that tried; empty if it could.
+        self._why_unloaded = blueprint.why_missing
+        # That, or else why a whole field could not be loaded, as of the last job. Other threads may read this.
         self.problem = blueprint.why_missing
         # The method that is running, if any. Other threads may read this.
         self.method = ""
@@ -200,8 +268,9 @@ class Runner:
         """
         self._catch_up(job)
         # Each job tries to load the object anew, because the state may fit the class by now.
-        self.problem = self._blueprint.why_missing
-        self._load()
+        self._why_unloaded = self._blueprint.why_missing
+        live = self._load()
+        self.problem = _UNFIT + live.problem if live and live.problem else self._why_unloaded
         answers: list[bytes] = []
         size = 0
         for question in job.reads:
@@ -221,6 +290,15 @@ class Runner:
                 break
         return answers, outcomes
 
+    @property
+    def instance(self) -> object | None:
+        """The user's object; None if it is not loaded."""
+        return self._live.instance if self._live else None
+
+    def unload(self) -> None:
+        """Drop the object, so that the next method gets one that is made from the tables."""
+        self._live = None
+
     def field_that_differs(self) -> str:
         """Return a field of the object that is not what the tables have; empty if none is.
 
@@ -228,9 +306,12 @@ class Runner:
         """
         if self._live is None:
             return ""
+        return self._field_that_differs(self._live, with_private=not self._live.shared.has_read_caches)
+
+    def _field_that_differs(self, live: _LiveObject, *, with_private: bool) -> str:
         stored = _LiveObject(self._blueprint, self._tables).instance
         for name in self._blueprint.codecs:
-            if not is_same(getattr(self._live.instance, name), getattr(stored, name)):
+            if not is_same(getattr(live.instance, name), getattr(stored, name), with_private):
                 return name
         return ""
 
@@ -248,54 +329,84 @@ class Runner:
 
     def _load(self) -> _LiveObject | None:
         """Return the object, or None if this version of the class cannot load the state."""
-        if self._live is None and not self.problem:
+        if self._live is None and not self._why_unloaded:
             try:
                 self._live = _LiveObject(self._blueprint, self._tables)
             except FieldError as error:
-                self.problem = f"this node's version of the class does not fit the stored state: {error}"
+                self._why_unloaded = f"{_UNFIT}{error}"
         return self._live
 
     def _read(self, question: bytes) -> Answer:
         """Call a read, and undo what it has changed. For any other method, only answer that it exists."""
         live = self._load()
         if live is None:
-            return NoResult(self.problem)
+            return NoResult(self._why_unloaded)
         bound = _bound(live.instance, question)
         if isinstance(bound, NoResult):
             return bound
         method, call = bound
         if not method.is_read:
             return b""
+        result = self._read_result(live, question, method, call)
+        if live.shared.unreadable_uses:
+            self._live = None
+            return result
+        unstored = live.used_unstored()
+        if changed := self._changed_by_read(live):
+            return NoResult(f"it is marked as a read, but changed field {changed!r}; the change was undone")
+        if unstored:
+            # A read cannot store these attributes, so its answer counts only if it is the same without them.
+            with hiding_unstored(unstored, live.shared.unreadable_uses):
+                is_independent = self._read_result(live, question, method, call) == result
+            if not is_independent:
+                self._live = None
+                reasons = [*live.shared.unreadable_uses, why_unstored(unstored[0], unstored[0].unstored[0])]
+                return NoResult(reasons[0])
+            self._changed_by_read(live)
+        return result
+
+    def _read_result(self, live: _LiveObject, question: bytes, method: Method, call: Callable[[], object]) -> Answer:
+        live.shared.is_read = True
         result = self._result(live, question, method, call)
         if isinstance(result, BaseException):
-            result = NoResult(f"it raised {Raised.of(result)}", Raised.of(result), details_of(result))
+            return NoResult(f"it raised {Raised.of(result)}", Raised.of(result), details_of(result))
+        return result
+
+    def _changed_by_read(self, live: _LiveObject) -> str:
+        """Undo what a read has changed, and return the field; empty if it has at most filled caches."""
         try:
             changed = [edit.field for edit in live.edits()]
         except FieldError as error:
             changed = [error.field]
-        if changed:
-            # Dropping the object undoes the change, because the next method gets one that is made from the tables.
-            self._live = None
-            return NoResult(f"it is marked as a read, but changed field {changed[0]!r}; the change was undone")
-        return result
+        if not changed:
+            return ""
+        # Dropping the object undoes the change, because the next method gets one that is made from the tables.
+        self._live = None
+        with suppress(BaseException):
+            # A cache in a private attribute may be one that cannot be stored.
+            if changed[0] in self._blueprint.codecs:
+                return self._field_that_differs(live, with_private=False)
+        return changed[0]
 
     def _call(self, command: bytes) -> CallOutcome:
         """Call a method, and keep what it has changed if that can be stored."""
         live = self._load()
         if live is None:
-            return self._rejection(NoResult(self.problem))
+            return self._rejection(NoResult(self._why_unloaded))
         bound = _bound(live.instance, command)
         if isinstance(bound, NoResult):
             return self._rejection(bound)
-        ending = self._result(live, command, *bound)
+        method, call = bound
+        live.shared.is_read = False
+        ending = self._watched_result(live, command, method, call)
         if isinstance(ending, NoResult):
-            # The result cannot be sent. Dropping the object undoes the call, since the tables are as before.
+            # Dropping the object undoes the call, since the tables are as before.
             self._live = None
             return self._rejection(ending)
         # An exception is a result like any other: what the method has changed until then stays.
         result = result_of_exception(command, ending) if isinstance(ending, BaseException) else encode(ending)
         try:
-            edits = live.with_first_values(live.edits())
+            edits = live.with_first_values(live.edits_of_call(method.name))
             encoded = encode(edits) if edits else b""
             _check_size(edits, len(encoded), len(result))
         except FieldError as error:
@@ -311,18 +422,41 @@ class Runner:
         """Return the outcome of a call that has changed nothing. The log carries it too, so that it stays true."""
         return CallOutcome(self.version, b"", encode(reason))
 
+    def _watched_result(
+        self, live: _LiveObject, command: bytes, method: Method, call: Callable[[], object]
+    ) -> Answer | BaseException:
+        """Return the same as _result(), or a rejection if the method has changed an attribute of its class."""
+        try:
+            undoers = self._blueprint.body.before(method.name)
+            ending = self._result(live, command, method, call)
+            changed = list(filter(None, [undo() for undo in undoers])) if undoers else []
+        except BaseException as error:
+            return NoResult(f"the attributes of its class cannot be compared ({Raised.of(error)}); the call was undone")
+        if not changed:
+            return ending
+        advice = "its type to replicate it, or ClassVar to keep it in one process"
+        return NoResult(
+            f"field {changed[0]!r} needs an annotation in the body of the class: {advice}; the call was undone"
+        )
+
     def _result(
         self, live: _LiveObject, body: bytes, method: Method, call: Callable[[], object]
     ) -> Answer | BaseException:
         """Return a method's encoded result, why that cannot be sent, or whatever the method raises."""
         self.method = method.name
+        uses = live.shared.unreadable_uses
+        ending: Answer | BaseException
         try:
-            return _encoded(body, method, live.run(call))
+            ending = _encoded(body, method, live.run(call))
         except BaseException as error:
             # The frames of the traceback would look like aliases of what the method has used.
-            return error.with_traceback(None)
+            ending = error.with_traceback(None)
+            # A function such as `str.join` refuses a placeholder by its type, without using it.
+            if type(error) is TypeError and Unreadable.__name__ in Raised.of(error).text:
+                uses.append(live.problem or "the method has used an item that cannot be loaded")
         finally:
             self.method = ""
+        return NoResult(_UNFIT + uses[0]) if uses else ending
 
     def _find_aliases(self) -> None:
         """Prepare for the next method. The last one's arguments must be gone, or they look like aliases."""
@@ -356,4 +490,5 @@ def _check_size(edits: list[Edit], edit_bytes: int, result_bytes: int) -> None:
     if result_bytes > edit_bytes:
         raise FieldError("", f"its result is too large: {limit}")
     largest = max(edits, key=lambda edit: len(encode(edit)))
-    raise FieldError(largest.field, f"has changed too much: {limit}")
+    advice = "a nested container is logged whole, so keep many rows in one flat dict with tuple keys"
+    raise FieldError(largest.field, f"has changed too much: {limit}; {advice}")

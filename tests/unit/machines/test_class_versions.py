@@ -71,12 +71,11 @@ def test_a_field_that_a_version_lacks_is_kept_and_a_first_value_stays():
     [
         ("self.rows[1].count = 2", "self.rows[1]"),
         ("self.rows[1].count = 2**70", "self.rows[1]"),
-        ("self.rows[1] = replace(self.rows[1], count=2)", "self.rows[1]"),
         ("self.rows[2] = self.rows.pop(1)", "self.rows[2]"),
         ("self.rows = {key + 1: row for key, row in self.rows.items()}", "self.rows[2]"),
         ("self.queue.reverse()", "self.queue[1]"),
         ("self.groups['a']['b'].insert(0, Row(0))", "self.groups['a']['b'][1]"),
-        ("self.last = replace(self.last, count=2)", "self.last"),
+        ("self.last.count = 2", "self.last"),
     ],
 )
 def test_attributes_that_a_version_lacks_stay_with_their_record(note, step, place):
@@ -149,7 +148,7 @@ def test_a_version_that_cannot_load_the_state_rejects_calls_and_harms_nothing(un
         broken.read("show", "0")
     digest = old.machine.digest()
     assert "field 'rows' cannot be loaded" in broken.call("do", "self.rows.clear()").reason
-    assert broken.read("show", "0").reason == broken.runner.problem
+    assert "field 'rows' cannot be loaded" in broken.read("show", "self.rows").reason
     assert old.machine.digest() == digest
     old.call("do", "self.rows.clear()")
     assert Host(with_rows(("needed", int)), old.machine).read("show", "self.rows") == "{}"
@@ -159,7 +158,7 @@ def test_a_runner_that_could_not_load_goes_on_when_the_state_fits_again():
     old = Host(OLD)
     strict = Host(with_rows(("needed", int)), old.machine)
     old.call("do", "self.rows[1] = Row(1)")
-    assert strict.read("show", "0").reason
+    assert strict.read("show", "self.rows").reason
     old.call("do", "self.rows.clear()")
     assert (strict.read("show", "self.rows"), strict.runner.problem) == ("{}", "")
 

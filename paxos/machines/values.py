@@ -1,0 +1,248 @@
+"""Lists and compares the parts of the values in a replicated class's state.
+
+A *record* is a dataclass, a Struct or a class of attrs. A *private* attribute is one that the record does not declare,
+and whose name begins with an underscore. It is *transient* if bytes cannot bring it back: a lock, a table of the
+module, or an index of the record's own items. A transient attribute is not stored, but derived again (records.py).
+"""
+
+import gc
+import sys
+from array import array
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Iterable, Iterator
+from dataclasses import is_dataclass
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from fractions import Fraction
+from functools import cache, cached_property
+from io import IOBase
+from itertools import count
+from operator import length_hint
+from re import Pattern
+from types import NoneType, SimpleNamespace
+from typing import Any
+from uuid import UUID
+
+from msgspec import Struct
+from msgspec.inspect import Field, type_info
+
+from redpaxos.paxos.machines.unreadable import Unreadable
+
+SCALARS = frozenset({int, str, bytes, bool, NoneType})
+COLLECTIONS = (list, tuple, set, frozenset, deque)
+MAPPINGS = (dict, defaultdict, OrderedDict, Counter)
+SIMPLE = (str, bytes, bool, NoneType, float, bytearray, date, timedelta, Decimal, UUID)
+STORABLE = frozenset({*COLLECTIONS, *MAPPINGS, *SIMPLE, int, datetime, time})
+WITHOUT_PARTS = SCALARS | {Unreadable}
+_ATOMS = SCALARS | {float, date, datetime, time, timedelta, Decimal, UUID}
+
+
+@cache
+def is_record(kind: type) -> bool:
+    """Return whether this is a dataclass, a Struct or a class of attrs."""
+    return issubclass(kind, Struct) or is_dataclass(kind) or hasattr(kind, "__attrs_attrs__")
+
+
+def is_named_tuple(kind: type) -> bool:
+    """Return whether this is a NamedTuple."""
+    return issubclass(kind, tuple) and hasattr(kind, "_fields")
+
+
+@cache
+def is_mutable(kind: Any) -> bool:
+    """Return whether objects of this type may change. A record may, though it has a hash, unless it is frozen."""
+    options = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
+    if options:
+        return not options.frozen
+    if is_record(kind):
+        return "frozen" not in kind.__setattr__.__name__
+    return kind.__hash__ in (None, object.__hash__)
+
+
+@cache
+def declared_fields(record: type) -> dict[str, Field]:
+    """Return the fields of a record by name."""
+    fields: Iterable[Field] = type_info(record).fields  # type: ignore[attr-defined]
+    return {field.name: field for field in fields}
+
+
+@cache
+def _is_cache(kind: type, name: str) -> bool:
+    return name.startswith("__") or isinstance(getattr(kind, name, None), cached_property)
+
+
+def _all_attributes(record: Any) -> dict[str, object]:
+    kind = record.__class__
+    attributes = {name: getattr(record, name) for name in declared_fields(kind)}
+    for name, value in getattr(record, "__dict__", {}).items():
+        if name not in attributes and not _is_cache(kind, name):
+            attributes[name] = value
+    return attributes
+
+
+def attributes_of(record: Any, *, with_private: bool = True) -> dict[str, object]:
+    """Return the attributes of a record that are stored: all but cached properties and transient ones."""
+    declared = declared_fields(record.__class__)
+    own: dict[str, object] | None = getattr(record, "__dict__", None)
+    if own is not None and own.keys() == declared.keys():
+        # Nearly every record has exactly its declared attributes.
+        return own
+    attributes = _all_attributes(record)
+    for name in attributes.keys() - declared.keys():
+        if name.startswith("_") and (not with_private or _is_transient(record, name, attributes[name])):
+            del attributes[name]
+    return attributes
+
+
+def transient_attributes(record: Any) -> dict[str, object]:
+    """Return the private attributes of a record that cannot be stored."""
+    kind = record.__class__
+    found = {}
+    for name, value in getattr(record, "__dict__", {}).items():
+        is_private = type(value) not in _ATOMS and name.startswith("_") and name not in declared_fields(kind)
+        if is_private and not _is_cache(kind, name) and _is_transient(record, name, value):
+            found[name] = value
+    return found
+
+
+def _is_transient(record: Any, name: str, value: object) -> bool:
+    if type(value) in _ATOMS:
+        return False
+    parts = _reachable([value])
+    if id(record) in parts or not all(map(_is_storable, parts.values())):
+        return True
+    mutable = {number for number, part in parts.items() if is_mutable(part.__class__)}
+    kind = record.__class__
+    shared = [*getattr(sys.modules.get(kind.__module__), "__dict__", {}).values(), *vars(kind).values()]
+    others = [one for other, one in _all_attributes(record).items() if other != name]
+    return not mutable.isdisjoint([*map(id, shared), *_reachable(others, without=record)])
+
+
+def _is_storable(part: Any) -> bool:
+    kind = part.__class__
+    if kind is defaultdict:
+        # A lambda or a local function cannot be found by its name.
+        return "<" not in getattr(part.default_factory, "__qualname__", "")
+    return kind in STORABLE or is_record(kind) or is_named_tuple(kind) or issubclass(kind, Enum)
+
+
+def _reachable(waiting: list[Any], without: object = None) -> dict[int, Any]:
+    """Return by id what these values hold, also in transient attributes."""
+    parts: dict[int, Any] = {}
+    while waiting:
+        part = waiting.pop()
+        if type(part) not in _ATOMS and id(part) not in parts and part is not without:
+            parts[id(part)] = part
+            waiting += _all_attributes(part).values() if is_record(part.__class__) else _members(part)
+    return parts
+
+
+def _members(part: object) -> Iterable[object]:
+    if isinstance(part, dict):
+        return [*dict.keys(part), *dict.values(part)]
+    return part if isinstance(part, COLLECTIONS) else ()
+
+
+def pairs_of(mapping: dict[Any, Any]) -> Iterable[tuple[Any, Any]]:
+    """Return the entries of a mapping in its order. A dict that notes what is used does not notice this."""
+    return mapping.items() if isinstance(mapping, OrderedDict) else dict.items(mapping)
+
+
+def parts_of(value: object) -> list[Any]:
+    """Return the value and all that it holds, without scalars. An object that is there twice is listed twice."""
+    parts: list[object] = []
+    seen: set[int] = set()
+    waiting = [value]
+    while waiting:
+        part: Any = waiting.pop()
+        if type(part) in WITHOUT_PARTS:
+            continue
+        parts.append(part)
+        if type(part) in _ATOMS or id(part) in seen:
+            continue
+        seen.add(id(part))
+        waiting += attributes_of(part).values() if is_record(part.__class__) else _members(part)
+    return parts
+
+
+def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
+    """Return whether no method could tell two values apart, except by the order of a set or a transient attribute."""
+    if type(one) is Unreadable or type(other) is Unreadable:
+        return type(one) is type(other)
+    kind = one.__class__
+    if kind is not other.__class__:
+        return False
+    if kind in SCALARS:
+        return bool(one == other)
+    pairs: Iterable[tuple[object, object]]
+    if is_record(kind):
+        mine = attributes_of(one, with_private=with_private)
+        theirs = attributes_of(other, with_private=with_private)
+        if mine.keys() != theirs.keys():
+            return False
+        pairs = zip(mine.values(), map(theirs.get, mine), strict=False)
+    elif isinstance(one, dict):
+        has_same_factory = getattr(one, "default_factory", None) is getattr(other, "default_factory", None)
+        return has_same_factory and is_same(list(pairs_of(one)), list(pairs_of(other)), with_private)
+    elif isinstance(one, set | frozenset):
+        # This finds each item's equal in the other set, which may be of another type, as 1.0 is for 1.
+        equals = {item: item for item in other}
+        pairs = [(item, equals.get(item, ...)) for item in one if type(item) is not Unreadable]
+    elif isinstance(one, COLLECTIONS):
+        pairs = zip(one, other, strict=False)
+    else:
+        # Equal values may differ in their zone or their digits, and NaN is not equal to itself.
+        return repr(one) == repr(other)
+    if isinstance(one, COLLECTIONS) and len(one) != len(other):
+        return False
+    if kind is deque and one.maxlen != other.maxlen:
+        return False
+    return all(left is right or is_same(left, right, with_private) for left, right in pairs)
+
+
+def holds_data(value: Any, owner: type) -> bool:
+    """Return whether an object is data of the `owner`'s program, and no logger, lock or client of a library."""
+    kind: Any = type(value)
+    if issubclass(kind, IOBase | type | Enum):
+        return False
+    is_own = kind.__module__.partition(".")[0] in (owner.__module__.partition(".")[0], "collections")
+    is_data = issubclass(kind, (*COLLECTIONS, dict, bytearray, array, Iterator, SimpleNamespace, Fraction, complex))
+    return is_data or is_record(kind) or (is_own and not callable(value))
+
+
+def describe(value: object, owner: type) -> list[object]:
+    """Return a description of any object, also one that cannot be stored, which differs once its data has changed."""
+    described: list[object] = []
+    # Keeps the objects alive, so that no id is used twice.
+    seen: dict[int, tuple[int, object]] = {}
+    waiting = [value]
+    while waiting:
+        part: Any = waiting.pop()
+        kind: type = type(part)
+        if kind in _ATOMS or issubclass(kind, Enum | Pattern):
+            described.append(part)
+        elif id(part) in seen:
+            described.append((seen[id(part)][0],))
+        elif holds_data(part, owner):
+            seen[id(part)] = (len(described), part)
+            held = _held_by(part)
+            described.append((kind, len(held)))
+            waiting += held
+        else:
+            described.append(kind)
+    return described
+
+
+def _held_by(part: Any) -> list[object]:
+    if isinstance(part, dict):
+        return [one for pair in pairs_of(part) for one in pair]
+    if isinstance(part, set | frozenset):
+        return sorted(part, key=hash)
+    if isinstance(part, (*COLLECTIONS, bytearray, array)):
+        return list(part)
+    if isinstance(part, count | complex):
+        return [repr(part)]
+    if hasattr(part, "__dict__"):
+        return [one for pair in sorted(vars(part).items()) if not _is_cache(part.__class__, pair[0]) for one in pair]
+    return [length_hint(part), *gc.get_referents(part)]
