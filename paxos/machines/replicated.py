@@ -69,6 +69,8 @@ class _DetailedCall(_Call, frozen=True, array_like=True):
     asks_for_details: bool = False
     # The arguments that have time zones, once more with them.
     zoned_arguments: dict[str, bytes] = {}
+    # For each argument, the attributes that have their defaults (undeclared.py).
+    default_paths: dict[str, list[str]] = {}
 
 
 _decode_call = msgspec.msgpack.Decoder(_Call).decode
@@ -150,11 +152,12 @@ class Method:
             given = self._signature.bind(*args, **kwargs).arguments
         arguments = {name: self._arguments[name].encode(value) for name, value in given.items()}
         zoned = {name: encoded for name, encoded in arguments.items() if is_zoned(encoded)}
-        if not zoned:
+        defaults = {name: paths for name in given if (paths := self._arguments[name].default_paths(arguments[name]))}
+        if not zoned and not defaults:
             return encode(_Call(self.name, arguments))
         # Nodes of release 4 read only the plain arguments, so those with zones travel twice.
         plain = {name: without_zones(encoded) for name, encoded in arguments.items()}
-        return encode(_DetailedCall(self.name, plain, zoned_arguments=zoned))
+        return encode(_DetailedCall(self.name, plain, zoned_arguments=zoned, default_paths=defaults))
 
     def with_defaults(self, command: bytes) -> bytes:
         """Return a command with all its defaults, for replicas that run it again after the defaults have changed."""
@@ -177,6 +180,11 @@ class Method:
         bound = self._signature.bind(*given.args, **given.kwargs)
         return bound.args, bound.kwargs
 
+    def require_declared(self, call: _DetailedCall) -> None:
+        """Raise ValueError if an argument, which can be decoded, would lose an attribute."""
+        for name, encoded in call.arguments.items():
+            self._arguments[name].require_declared(encoded, call.default_paths.get(name, ()))
+
 
 def _hint(parameter: inspect.Parameter, hint: Any) -> Any:
     """Return the type of what is bound to a parameter: a tuple for `*args`, a dict for `**kwargs`."""
@@ -198,19 +206,24 @@ def methods_of(kind: type) -> dict[str, Method]:
     return methods
 
 
-def bind_call(instance: object, body: bytes, *, has_zones: bool) -> tuple[Method, Callable[[], object]] | None:
+def bind_call(
+    instance: object, body: bytes, *, has_zones: bool, is_checked: bool = True
+) -> tuple[Method, Callable[[], object]] | None:
     """Return the method that a command or question names, and a function that calls it. None if nothing fits.
 
-    Without `has_zones` each `datetime` arrives in UTC, as in the replicas of release 4.
+    Without `has_zones` each `datetime` arrives in UTC, as in the replicas of release 4. Those also drop the
+    attributes that an argument's class lacks, for which this raises ValueError if `is_checked`.
     """
     kind: type = type(instance)
     try:
-        call = _decode_detailed_call(body) if has_zones else _decode_call(body)
+        call = _decode_detailed_call(body) if is_checked else _decode_call(body)
         method = methods_of(kind)[call.method]
-        zoned = call.zoned_arguments if isinstance(call, _DetailedCall) else {}
+        zoned = call.zoned_arguments if has_zones and isinstance(call, _DetailedCall) else {}
         args, kwargs = method.decode(call.arguments | zoned)
     except (msgspec.MsgspecError, UnicodeDecodeError, KeyError, TypeError):
         return None
+    if isinstance(call, _DetailedCall):
+        method.require_declared(call)
     return method, partial(getattr(instance, method.name), *args, **kwargs)
 
 
@@ -250,7 +263,7 @@ class ReplicatedClass:
 
     def _answer(self, body: bytes, run: Callable[[Method, Callable[[], object]], Answer]) -> bytes:
         """Decode a call, have `run` make it, and return the encoded answer."""
-        bound = bind_call(self.instance, body, has_zones=False)
+        bound = bind_call(self.instance, body, has_zones=False, is_checked=False)
         if bound is None:
             # A NoResult with only the fields of release 4, whose replicas compare these bytes too.
             return encode((NO_SUCH_METHOD.reason, None))
@@ -275,7 +288,7 @@ class ReplicatedClass:
         before = self._saved()
         answer: Answer
         try:
-            answer = without_zones(method.result.encode(call()))
+            answer = method.result.encode_unchecked(call())
         except Exception as error:
             answer = NoResult(f"it raised {Raised.of(error)}", Raised.of(error), details_of(error))
         finally:

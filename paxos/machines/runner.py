@@ -40,6 +40,7 @@ from redpaxos.paxos.machines.replicated import (
 )
 from redpaxos.paxos.machines.unreadable import Unreadable
 from redpaxos.paxos.machines.values import is_same
+from redpaxos.paxos.machines.zones import has_zones
 
 # After so many bytes of answers, the other reads wait for the next job.
 _ANSWER_BYTES = 512 * 1024
@@ -341,7 +342,7 @@ class Runner:
         live = self._load()
         if live is None:
             return NoResult(self._why_unloaded)
-        bound = _bound(live.instance, question)
+        bound = _bound(live.instance, question, self._tables)
         if isinstance(bound, NoResult):
             return bound
         method, call = bound
@@ -393,7 +394,7 @@ class Runner:
         live = self._load()
         if live is None:
             return self._rejection(NoResult(self._why_unloaded))
-        bound = _bound(live.instance, command)
+        bound = _bound(live.instance, command, self._tables)
         if isinstance(bound, NoResult):
             return self._rejection(bound)
         method, call = bound
@@ -447,7 +448,7 @@ class Runner:
         uses = live.shared.unreadable_uses
         ending: Answer | BaseException
         try:
-            ending = _encoded(body, method, live.run(call))
+            ending = _encoded(body, method, live.run(call), is_of_release_4=not has_zones(live.instance, self._tables))
         except BaseException as error:
             # The frames of the traceback would look like aliases of what the method has used.
             ending = error.with_traceback(None)
@@ -464,18 +465,20 @@ class Runner:
             self._live.find_aliases()
 
 
-def _encoded(body: bytes, method: Method, result: object) -> Answer:
+def _encoded(body: bytes, method: Method, result: object, *, is_of_release_4: bool) -> Answer:
     """Return a method's encoded result, or why it would not arrive as it is."""
     try:
+        if is_of_release_4:
+            return method.result.encode_unchecked(result)
         return result_for_caller(body, method.result.encode(result))
     except TypeError as error:
         return NoResult(f"{Raised.of(error).text}; the call was undone", Raised.of(error))
 
 
-def _bound(instance: object, body: bytes) -> tuple[Method, Callable[[], object]] | NoResult:
+def _bound(instance: object, body: bytes, tables: Tables) -> tuple[Method, Callable[[], object]] | NoResult:
     """Return a call's method and a function that calls it, or why there is none."""
     try:
-        return bind_call(instance, body, has_zones=True) or NO_SUCH_METHOD
+        return bind_call(instance, body, has_zones=has_zones(instance, tables)) or NO_SUCH_METHOD
     except BaseException as error:
         # Decoding an argument may run the user's code.
         return NoResult(f"its arguments cannot be decoded ({Raised.of(error)})")

@@ -27,5 +27,7 @@ class Hotel:
 class ClosedHotel(Hotel):
     """A later version, which would refuse every call that the hotel has had."""
 
+    __redpaxos_time_zones__ = True
+
     def check_in(self, room: int, guest: str) -> None:
         raise ValueError("the hotel is closed")

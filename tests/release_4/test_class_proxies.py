@@ -104,11 +104,14 @@ def test_proxies_of_both_releases_work_while_nodes_are_upgraded_and_one_is_set_b
         load.require_nothing_lost(cluster)
         answers = [hotel.wake_call(MORNING) for hotel in hotels]
         zones = [(zone, str(moment.tzinfo)) for zone, moment in answers]
-        assert zones == [("Europe/Berlin", "Asia/Tokyo"), ("UTC", "UTC")]
+        assert zones == [("UTC", "UTC"), ("UTC", "UTC")]
         assert [hotel.guest_list() for hotel in hotels] == [guests, guests]
 
         # No node runs a former call again, not even one from before the turn, so the rules may change now.
         cluster.kill(*MEMBERS)
         cluster.start(options=("--machines", "hotel=tests.release_4.hotel:ClosedHotel"))
         assert [hotel.guest_list() for hotel in hotels] == [guests, guests]
+        answers = [hotel.wake_call(MORNING) for hotel in hotels]
+        zones = [(zone, str(moment.tzinfo)) for zone, moment in answers]
+        assert zones == [("Europe/Berlin", "Asia/Tokyo"), ("UTC", "UTC")]
         assert cluster.ended() == {}
