@@ -2,13 +2,14 @@
 
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from copy import copy
 from functools import partial
 from inspect import getattr_static
 from typing import Any, ClassVar, Final, get_origin, get_type_hints
 
 from redpaxos.paxos.machines.bytecode import assigned_names, mentioned_names
-from redpaxos.paxos.machines.values import STORABLE, describe, holds_data, is_mutable, parts_of
+from redpaxos.paxos.machines.values import SCALARS, STORABLE, describe, holds_data, is_mutable, parts_of
 
 # A larger table with an upper-case name is trusted to be constant, because comparing it would slow down each call.
 _CONSTANT_ITEM_COUNT = 100
@@ -31,7 +32,9 @@ class Constants:
         kind: type = type(instance)
         hints = field_hints(kind)
         final = {name for name, hint in hints.items() if get_origin(hint) is Final}
-        named = {name for name in hints if (name in final or name.isupper()) and hasattr(kind, name)}
+        named = {name for name in hints if name in final or name.isupper()}
+        # A value that `__init__` has set is state.
+        named = {name for name in named if getattr(kind, name, ...) == getattr(instance, name)}
         assigned = (assigned_names(kind, method) for method in dir(kind) if named and not method.startswith("_"))
         # These follow the code until a call changes them: `rows: Final[dict] = {}` is state after all.
         self.presumed = named.difference(*assigned)
@@ -71,8 +74,13 @@ class BodyWatch:
 
     def _undoer(self, name: str) -> Callable[[], str]:
         value = getattr(self._kind, name)
+        if type(value) in SCALARS:
+            return partial(self._undo, name, value, [value], [])
         holders = [vars(value)] if hasattr(value, "__dict__") else []
-        containers = [part for part in parts_of([value, holders]) if isinstance(part, dict | set | list | deque)]
+        containers = []
+        # msgspec may not understand the annotations of a record that is no field.
+        with suppress(NameError, TypeError):
+            containers = [part for part in parts_of([value, holders]) if isinstance(part, dict | set | list | deque)]
         return partial(self._undo, name, value, describe(value, self._kind), [(one, copy(one)) for one in containers])
 
     def _undo(self, name: str, value: object, described: list[object], copies: list[tuple[Any, Any]]) -> str:

@@ -81,6 +81,8 @@ class ValueCodec:
         """
         if type(value) is Unreadable:
             return stored_bytes(value, self)
+        if type(value) in SCALARS:
+            return self.dump_part(value, unknown)
         transient = _transient_in(parts_of(value) if parts is None else parts)
         if not transient:
             return self.dump_part(value, unknown)

@@ -35,10 +35,19 @@ from redpaxos.paxos.machines.noting import Fingerprint, Places, has_alias, has_a
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.records import Unknown
 from redpaxos.paxos.machines.unreadable import Unreadable, reject_use
-from redpaxos.paxos.machines.values import WITHOUT_PARTS, is_mutable, is_same, pairs_of, parts_of
+from redpaxos.paxos.machines.values import (
+    WITHOUT_PARTS,
+    is_mutable,
+    is_record,
+    is_same,
+    pairs_of,
+    parts_of,
+    transient_attributes,
+)
 
 _HEAD = b""
 _ABSENT = object()
+_INDISTINCT = "two of its keys or items cannot be told apart"
 # A *place* is a key of the field's dict, a position in its list, or this, which stands for the whole field.
 _WHOLE = object()
 # A mutable object without an alias has one reference from its holder, one from `_mutable`, and three from its
@@ -387,15 +396,16 @@ class LiveField:
         used = self._used
         self._used = {}
         self._compared = list(used)
-        removed = []
+        removed: dict[bytes, None] = {}
         written = {}
         new_count = 0
         for key, former in used.items():
             # A key that was removed and set again has moved to the end of the dict. So it is removed from the table
             # too, and counts as new below.
             if key in self._removed and former is not _ABSENT:
-                removed.append(self._stored_keys.pop(key))
-                self._key_fingerprints.pop(removed[-1], None)
+                stored_key = self._stored_keys.pop(key)
+                removed[stored_key] = None
+                self._key_fingerprints.pop(stored_key, None)
                 self._forget(key)
             if key not in mapping:
                 continue
@@ -412,13 +422,11 @@ class LiveField:
         for key in reversed(list(islice(reversed(mapping), new_count))) if new_count else ():
             value = dict.get(mapping, key)
             stored_key = self._dump_key(self._codec.keys, key)
+            if stored_key in written or (stored_key in self.table and stored_key not in removed):
+                raise TypeError(_INDISTINCT)
             self._stored_keys[key] = stored_key
             written[stored_key] = self._codec.values.dump(value, self._unknown, self._remember(key, value))
-        if new_count:
-            # The table also has the head.
-            added_count = len([key for key in written if key not in self.table]) + len(written.keys() & removed)
-            _require_distinct(len(self.table) - 1 - len(removed) + added_count, len(mapping))
-        return Edit(self.name, removed, written) if removed or written else None
+        return Edit(self.name, list(removed), written) if removed or written else None
 
     def _edit_set(self) -> Edit | None:
         """Return the items that the set has lost and gained; None if there are none."""
@@ -509,8 +517,10 @@ class LiveField:
         key = next(islice(self.table, 1, None), None)
         return 0 if key is None else decode(key, type=int)
 
-    def _dump(self, codec: ValueCodec, value: object, stored: bytes | None, parts: list[object] | None = None) -> bytes:
+    def _dump(self, codec: ValueCodec, value: Any, stored: bytes | None, parts: list[object] | None = None) -> bytes:
         """Return the value's encoding. It is the stored one if that has the same value, whoever wrote it."""
+        if self._shared.is_read and stored and is_record(value.__class__) and transient_attributes(value):
+            _drop_transient_caches(value, codec.load(stored, {}))
         encoded = codec.dump(value, self._unknown, parts)
         if not stored or encoded == stored:
             return encoded
@@ -531,9 +541,17 @@ class LiveField:
         return encoded
 
 
+def _drop_transient_caches(record: object, loaded: object) -> None:
+    """Set back the attributes in which a read has cached what cannot be stored, which saves loading the whole state."""
+    for name in transient_attributes(record).keys() - transient_attributes(loaded).keys():
+        del vars(record)[name]
+        if name in vars(loaded):
+            vars(record)[name] = vars(loaded)[name]
+
+
 def _require_distinct(distinct_count: int, key_count: int) -> None:
     if distinct_count != key_count:
-        raise TypeError("two of its keys or items cannot be told apart")
+        raise TypeError(_INDISTINCT)
 
 
 def _is_collection(value: object) -> bool:

@@ -239,8 +239,11 @@ class _LiveObject:
         """Give the object its fields. Raises FieldError if the class refuses one, as a validator may."""
         for name, field in self._fields.items():
             try:
-                assign = object.__setattr__ if field.problem else setattr
-                assign(self.instance, name, field.value)
+                if field.problem:
+                    # A validator would use the placeholder.
+                    object.__setattr__(self.instance, name, field.value)
+                elif getattr(self.instance, name, ...) is not field.value:
+                    setattr(self.instance, name, field.value)
             except BaseException as error:
                 raise FieldError(name, f"cannot be set ({Raised.of(error)})") from None
 

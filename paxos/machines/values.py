@@ -15,7 +15,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from fractions import Fraction
-from functools import cache, cached_property
+from functools import cache, cached_property, lru_cache
 from io import IOBase
 from itertools import count
 from operator import length_hint
@@ -72,6 +72,11 @@ def _is_cache(kind: type, name: str) -> bool:
     return name.startswith("__") or isinstance(getattr(kind, name, None), cached_property)
 
 
+@lru_cache(maxsize=1024)
+def _are_all_stored(kind: type, *names: str) -> bool:
+    return declared_fields(kind).keys() <= set(names) and not any(_is_cache(kind, name) for name in names)
+
+
 def _all_attributes(record: Any) -> dict[str, object]:
     kind = record.__class__
     attributes = {name: getattr(record, name) for name in declared_fields(kind)}
@@ -87,6 +92,8 @@ def attributes_of(record: Any, *, with_private: bool = True) -> dict[str, object
     own: dict[str, object] | None = getattr(record, "__dict__", None)
     if own is not None and own.keys() == declared.keys():
         # Nearly every record has exactly its declared attributes.
+        return own
+    if own and with_private and _ATOMS.issuperset(map(type, own.values())) and _are_all_stored(record.__class__, *own):
         return own
     attributes = _all_attributes(record)
     for name in attributes.keys() - declared.keys():
@@ -179,6 +186,9 @@ def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
     if is_record(kind):
         mine = attributes_of(one, with_private=with_private)
         theirs = attributes_of(other, with_private=with_private)
+        if SCALARS.issuperset(map(type, mine.values())):
+            # Nearly every record has only scalars. Among them `True` is equal to 1.
+            return list(map(type, mine.values())) == list(map(type, map(theirs.get, mine))) and mine == theirs
         if mine.keys() != theirs.keys():
             return False
         pairs = zip(mine.values(), map(theirs.get, mine), strict=False)

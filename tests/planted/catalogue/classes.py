@@ -39,4 +39,12 @@ MISTAKES = (
         "the log has all that a call has changed",
         "tests/unit/machines/test_runner.py::test_a_change_reaches_every_host",
     ),
+    Mistake(
+        "a runner overlooks a change inside an item of a set",
+        "LiveField._edit_set",
+        "self._altered_keys()",
+        "set()",
+        "the log has all that a call has changed",
+        "tests/unit/machines/test_stored_or_rejected.py::test_a_change_that_equality_does_not_show_is_stored",
+    ),
 )
