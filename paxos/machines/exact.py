@@ -378,7 +378,7 @@ def _dump_attributes(record: Any, unknown: Unknown, has_transient: bool) -> tupl
     added = {}
     fields = declared_fields(kind)
     codecs = _codecs(kind)
-    for name, value in sorted(attributes_of(record).items()):
+    for name, value in attributes_of(record).items():
         if name in fields:
             declared[fields[name].encode_name] = codecs[name].dump_part(value, unknown, has_transient)
         else:

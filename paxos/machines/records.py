@@ -47,8 +47,8 @@ def runs_code(kind: type) -> bool:
 def underived(record: Any) -> list[str]:
     """Return the attributes that the record's hook may assign, and that the record lacks."""
     kind = record.__class__
-    own = getattr(record, "__dict__", ())
-    return sorted(assigned_names(kind, hook_of(kind)).difference(own, declared_fields(kind)))
+    assigned = assigned_names(kind, hook_of(kind))
+    return sorted(assigned.difference(vars(record), declared_fields(kind))) if hasattr(record, "__dict__") else []
 
 
 def build_record(

@@ -27,7 +27,7 @@ from redpaxos.paxos.machines.live import LiveField, Shared
 from redpaxos.paxos.machines.mismatches import hiding_unstored, why_ambiguous, why_unstored
 from redpaxos.paxos.machines.noting import FieldWatch, Places
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.records import Mismatch
+from redpaxos.paxos.machines.records import Mismatch, set_attribute
 from redpaxos.paxos.machines.replicated import (
     NO_SUCH_METHOD,
     Answer,
@@ -237,15 +237,19 @@ class _LiveObject:
 
     def _set_fields(self) -> None:
         """Give the object its fields. Raises FieldError if the class refuses one, as a validator may."""
-        for name, field in self._fields.items():
-            try:
-                if field.problem:
-                    # A validator would use the placeholder.
-                    object.__setattr__(self.instance, name, field.value)
-                elif getattr(self.instance, name, ...) is not field.value:
-                    setattr(self.instance, name, field.value)
-            except BaseException as error:
-                raise FieldError(name, f"cannot be set ({Raised.of(error)})") from None
+        has_changed = False
+        try:
+            for name, field in self._fields.items():
+                if getattr(self.instance, name, ...) is not field.value:
+                    has_changed = True
+                    # A validator would use a placeholder.
+                    assign = set_attribute if field.problem else setattr
+                    assign(self.instance, name, field.value)
+            # A `__setattr__` may refuse a stored value, but must not change one.
+            for name, field in self._fields.items() if has_changed else ():
+                set_attribute(self.instance, name, field.value)
+        except BaseException as error:
+            raise FieldError(name, f"cannot be set ({Raised.of(error)})") from None
 
 
 class Runner:

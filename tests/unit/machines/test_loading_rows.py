@@ -197,3 +197,8 @@ def test_an_unreadable_value_is_kept_while_other_calls_go_on(rolled_back):
 )
 def test_a_call_that_uses_an_unreadable_value_is_rejected(rolled_back, step):
     assert "cannot be loaded" in rolled_back.rejection(f"del self.rows[1]\n{step}")
+
+
+def test_a_setattr_of_the_class_does_not_change_a_loaded_value():
+    body = "total: int = 0\ndef __setattr__(self, name, value): vars(self)[name] = 2 * value"
+    assert Deploy(body).do("self.total = 1").show("self.total") == "2"
