@@ -369,6 +369,8 @@ class LiveField:
         if len(self._mutable[_WHOLE]) > 1:
             # The dict that the stand-in has replaced would look like an alias of each entry.
             self._count_collection([self.value])
+        if not self._compared:
+            return
         # An alias of the dict may be a view, which hands out the values unnoticed.
         has_dict_alias = has_alias(self._mutable[_WHOLE], _COLLECTION_REFERENCE_COUNT)
         while self._compared:

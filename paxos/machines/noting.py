@@ -92,7 +92,7 @@ def _noting_subclass(kind: type, note: Callable[[str], None]) -> type:
 def has_alias(objects: list[Any], own_count: int) -> bool:
     """Return whether one of these objects has a weak reference, or more references than the caller knows of."""
     # `getrefcount` also counts its own argument.
-    return max(map(getrefcount, objects), default=0) > own_count + 1 or any(map(getweakrefcount, objects))
+    return max([0, *map(getrefcount, objects)]) > own_count + 1 or any(map(getweakrefcount, objects))
 
 
 def has_alias_of_vars(objects: list[Any]) -> bool:

@@ -207,7 +207,9 @@ class _LiveObject:
     def used_unstored(self) -> list[Mismatch]:
         """Return the records with unstored attributes that the last method may have used."""
         unknown = self.shared.unknown
-        used = _used_parts(self._used_fields()) if unknown else ()
+        if not unknown:
+            return []
+        used = _used_parts(self._used_fields())
         return [unknown[number] for number in used if number in unknown and unknown[number].unstored]
 
     def _used_fields(self) -> list[LiveField]:

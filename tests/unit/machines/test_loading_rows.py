@@ -202,3 +202,16 @@ def test_a_call_that_uses_an_unreadable_value_is_rejected(rolled_back, step):
 def test_a_setattr_of_the_class_does_not_change_a_loaded_value():
     body = "total: int = 0\ndef __setattr__(self, name, value): vars(self)[name] = 2 * value"
     assert Deploy(body).do("self.total = 1").show("self.total") == "2"
+
+
+def test_an_unreadable_item_cannot_move_to_a_list_of_another_type():
+    body = "queue: list[S] = []; other: list[int] = []"
+    old = Deploy(body, "S = Literal['a']", Deploy(body, NEWER).do("self.queue.append('b')"))
+    assert "cannot be loaded" in old.rejection("self.other.append(self.queue.pop())")
+    assert Deploy(body, NEWER, old.do("self.queue.insert(0, 'a')")).show("self.queue") == "['a', 'b']"
+
+
+def test_a_hook_that_exits_rejects_calls():
+    host = Deploy(ONE, row(hook="raise SystemExit")).store_plain("row", {"size": 1})
+    assert "field 'row' cannot be loaded" in host.rejection("pass")
+    assert "field 'row' cannot be loaded" in host.read("show", "0").reason

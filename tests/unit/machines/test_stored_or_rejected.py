@@ -4,6 +4,7 @@ import pytest
 
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.machines.changes import CHANGE_BYTES
+from redpaxos.paxos.machines.values import is_mutable
 from tests.unit.machines.deploys import Deploy
 
 ROWS = "rows: dict[int, Row] = {}"
@@ -166,3 +167,16 @@ def test_an_unloaded_runner_makes_its_object_again():
     host.runner.unload()
     assert host.runner.instance is None
     assert host.do("self.total += 1").runner.instance.total == 2
+
+
+def test_a_dict_whose_factory_would_come_back_as_another_is_rejected():
+    host = Deploy("all: Any = None", "def zero(): return 0\nformer = zero\ndef zero(): return 1")
+    assert "would come back as another" in host.rejection("self.all = defaultdict(former)")
+
+
+def test_a_class_of_attrs_that_is_not_frozen_is_mutable_though_it_has_a_hash():
+    assert is_mutable(type("Row", (), {"__attrs_attrs__": (), "__hash__": lambda _: 1}))
+
+
+def test_an_open_file_in_the_body_is_not_state():
+    assert Deploy("out = io.StringIO()", "import io").do("self.out.write('a')").show("self.out.tell()") == "1"
