@@ -34,7 +34,7 @@ from redpaxos.paxos.machines.exact import ValueCodec
 from redpaxos.paxos.machines.noting import Fingerprint, Places, has_alias, has_alias_of_vars, ignore, noting
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.records import Unknown
-from redpaxos.paxos.machines.unreadable import Unreadable, reject_use
+from redpaxos.paxos.machines.unreadable import Unreadable, reason_of, reject_use
 from redpaxos.paxos.machines.values import (
     WITHOUT_PARTS,
     is_mutable,
@@ -81,6 +81,8 @@ class LiveField:
         self._shared = shared
         # Why the whole field could not be loaded; empty if it could.
         self.problem = ""
+        # Whether a row was ever unreadable.
+        self._has_placeholders = False
         # By stored key: the fingerprint of each key of a dict, or item of a set, that may change in place.
         self._key_fingerprints: dict[bytes, Fingerprint] = {}
         # The keys of a dict that could not be loaded. Loading one again would give another placeholder.
@@ -123,11 +125,21 @@ class LiveField:
             self._begin_with(Unreadable(problem, self._shared.unreadable_uses), first_position=0)
             self.problem = problem
 
+    def why_unusable(self) -> str:
+        """Return why the field, or every one of its rows, cannot be loaded; empty if anything can."""
+        reason = self.problem
+        for row in dict.values(self.value) if self._has_placeholders and self._is_dict else self._items:
+            if type(row) is not Unreadable:
+                return ""
+            reason = reason or reason_of(row)
+        return reason
+
     def _load_part(self, codec: ValueCodec, encoded: bytes, key: object = _ABSENT) -> object:
         """Return a key, an item or the entry of a key, or a placeholder if it cannot be loaded."""
         try:
             return codec.load(encoded, self._unknown)
         except Exception as error:
+            self._has_placeholders = True
             place = "one item" if key is _ABSENT or type(key) is Unreadable else f"the key {key!r}"
             reason = f"field {self.name!r} cannot be loaded at {place} ({Raised.of(error)})"
             return Unreadable(reason, self._shared.unreadable_uses, codec, encoded)

@@ -167,8 +167,8 @@ class _LiveObject:
     def problem(self) -> str:
         """Why a whole field could not be loaded; empty if all could."""
         for field in self._fields.values():
-            if field.problem:
-                return field.problem
+            if reason := field.why_unusable():
+                return reason
         return ""
 
     def edits(self) -> list[Edit]:

@@ -28,6 +28,11 @@ def reject_use(placeholder: Unreadable, *_: object) -> NoReturn:
     raise UnreadableError(state["reason"])
 
 
+def reason_of(placeholder: Unreadable) -> str:
+    """Return why the value cannot be loaded."""
+    return str(_state(placeholder)["reason"])
+
+
 def stored_bytes(placeholder: Unreadable, codec: object) -> bytes:
     """Return the value's encoding. It may move to another place only if that has the same codec."""
     state = _state(placeholder)

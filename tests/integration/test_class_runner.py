@@ -38,7 +38,12 @@ class Lottery:
 class Unfit:
     draws: dict[int, str] = {}  # noqa: RUF012
 
-    def draw(self, ticket: int) -> float: ...
+    def draw(self, ticket: int) -> float:
+        return sum(map(float, self.draws.values()))
+
+    @read
+    def all(self) -> dict[int, str]:
+        return dict(self.draws)
 
 
 @pytest.fixture

@@ -148,7 +148,7 @@ def test_a_version_that_cannot_load_the_state_rejects_calls_and_harms_nothing(un
         broken.read("show", "0")
     digest = old.machine.digest()
     assert "field 'rows' cannot be loaded" in broken.call("do", "self.rows.clear()").reason
-    assert "field 'rows' cannot be loaded" in broken.read("show", "self.rows").reason
+    assert broken.read("show", "self.rows").reason == broken.runner.problem
     assert old.machine.digest() == digest
     old.call("do", "self.rows.clear()")
     assert Host(with_rows(("needed", int)), old.machine).read("show", "self.rows") == "{}"
