@@ -69,7 +69,7 @@ CLOSED_SECONDS = 0.25
 # ---- the embedded Redis ----------------------------------------------------------------------------------------------
 
 SCRIPT_SECONDS = 0.5
-CALCULATOR_BYTES = 256 * _MIB
+EMBEDDED_REDIS_BYTES = 256 * _MIB
 """The embedded Redis's memory. Only Linux enforces it."""
 RESULT_BYTES = 8 * _MIB
 """What the embedded Redis returns: the reply, the keys' new contents, and the messages."""

@@ -135,7 +135,7 @@ class ThreadGateway(_Reachable):
             self._up.set_exception(error)  # After the start this raises, and pytest reports that.
 
     def calculator_pid(self):
-        (pid,) = children_of(self.port.parts.calculator._process._guard.pid)  # noqa: SLF001
+        (pid,) = children_of(self.port.parts.embedded_redis._process._guard.pid)  # noqa: SLF001
         return pid
 
     def stop(self):

@@ -7,10 +7,10 @@ import pytest
 
 from redpaxos.gateway import resp
 from redpaxos.gateway.counts import GatewayCounts
-from redpaxos.gateway.embedded_redis.batches import Calculator
+from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.gateway.embedded_redis.computation import Computation, Instruction, Loaded
 from redpaxos.gateway.embedded_redis.framing import Exchange, single_reply
-from redpaxos.gateway.embedded_redis.process import CalculatorProcess
+from redpaxos.gateway.embedded_redis.process import EmbeddedRedisProcess
 from redpaxos.gateway.refusals import RefusalError
 from tests.gateway.gateways import DEADLINE_SECONDS, encoded
 from tests.servers import find_server
@@ -96,13 +96,13 @@ def test_a_held_lock_stays_held_in_a_batch_with_failing_scripts(protocol):
         computations.append(Computation([Instruction([b"SETNX", b"lock", b"other"], [b"lock"])], held, protocol))
 
     async def main():
-        calculator = Calculator(find_server(), counts)
-        await calculator.start()
+        embedded_redis = EmbeddedRedis(find_server(), counts)
+        await embedded_redis.start()
         deadline = time.monotonic() + DEADLINE_SECONDS
-        try:  # All but the first are queued while the calculator is busy, so they share a batch.
-            return await asyncio.gather(*(calculator.compute(each, deadline) for each in computations))
+        try:  # All but the first are queued while the embedded Redis is busy, so they share a batch.
+            return await asyncio.gather(*(embedded_redis.compute(each, deadline) for each in computations))
         finally:
-            calculator.close()
+            embedded_redis.close()
 
     results = asyncio.run(main())
     for failed, locked in zip(results[::2], results[1::2], strict=True):
@@ -148,8 +148,10 @@ def test_exec_has_one_element_for_each_command(gateway, protocol):
 @pytest.mark.parametrize("nested", [b"-a\r\n:1\r\n", b"-a\r\n$9999\r\n", b"-a\n:1\r\n", b""])
 def test_a_malformed_array_fails_its_whole_transaction_and_nothing_else(gateway, monkeypatch, nested):
     """The servers under test sanitize nested errors, so this alters their output on its way to the gateway."""
-    receive = CalculatorProcess._receive  # noqa: SLF001
-    monkeypatch.setattr(CalculatorProcess, "_receive", lambda *args: receive(*args).replace(b"-NESTED x\r\n", nested))
+    receive = EmbeddedRedisProcess._receive  # noqa: SLF001
+    monkeypatch.setattr(
+        EmbeddedRedisProcess, "_receive", lambda *args: receive(*args).replace(b"-NESTED x\r\n", nested)
+    )
     client, restarts = gateway.raw(), gateway.counts.calculator_restarts
     client("MULTI"), client("SET", "key", 1), client("EVAL", "return {{err = 'NESTED x'}, 2}", 0)
     reply = client("EXEC")

@@ -14,7 +14,7 @@ import redis
 from redpaxos.gateway import limits
 from redpaxos.gateway.commands import ARITIES, KEY_FINDERS
 from redpaxos.gateway.counts import GatewayCounts
-from redpaxos.gateway.embedded_redis.batches import Calculator
+from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.gateway.embedded_redis.computation import Computation, Instruction
 from tests.integration.cluster import eventually
 from tests.servers import find_server
@@ -145,7 +145,7 @@ def test_a_script_beyond_a_limit_changes_nothing(gateway, python, script):
     assert list(python.kv.items()) == []
 
 
-def test_a_calculator_that_is_killed_is_replaced_and_none_outlives_its_gateway(start_gateway):
+def test_an_embedded_redis_that_is_killed_is_replaced_and_none_outlives_its_gateway(start_gateway):
     gateway = start_gateway()
     client = gateway.raw()
     assert client("INCR", "killed") == b":1\r\n"
@@ -173,12 +173,12 @@ def test_a_pause_of_the_gateway_does_not_count_against_a_script():
 
     async def main():
         loop, counts = asyncio.get_running_loop(), GatewayCounts()
-        calculator = Calculator(find_server(), counts)
-        await calculator.start()
+        embedded_redis = EmbeddedRedis(find_server(), counts)
+        await embedded_redis.start()
 
         def compute():
             computation = Computation([Instruction([b"EVAL", b"return 1", b"0"], [])], {}, protocol=2)
-            return calculator.compute(computation, time.monotonic() + 60)
+            return embedded_redis.compute(computation, time.monotonic() + 60)
 
         try:
             await compute()
@@ -187,7 +187,7 @@ def test_a_pause_of_the_gateway_does_not_count_against_a_script():
             threading.Event().wait(0.05)  # Makes the look due.
             assert (await second).replies == [b":1\r\n"]
         finally:
-            calculator.close()
+            embedded_redis.close()
         assert counts.calculator_restarts == 0
 
     asyncio.run(main())

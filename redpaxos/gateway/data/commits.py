@@ -24,7 +24,7 @@ from redpaxos.gateway.data.drafts import Draft, Drafting, Order, WatchedKey, aft
 from redpaxos.gateway.data.guesses import ABSENT, Guesses, KeyGuess, guess_from
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.data.turns import Turn, TurnQueues
-from redpaxos.gateway.embedded_redis.batches import Calculator
+from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.kv import Condition, GetTtl, Subject, TimeLeft, Transaction
 from redpaxos.rpc.kv_messages import expect
 
@@ -41,9 +41,9 @@ class _SharedRead(NamedTuple):
 class Commits:
     """Runs the computed commands of all connections."""
 
-    def __init__(self, store: LoopStore, calculator: Calculator, counts: GatewayCounts) -> None:
+    def __init__(self, store: LoopStore, embedded_redis: EmbeddedRedis, counts: GatewayCounts) -> None:
         self._store = store
-        self._calculator = calculator
+        self._embedded_redis = embedded_redis
         self._counts = counts
         self._guesses = Guesses()
         self._turns: TurnQueues = {}
@@ -95,7 +95,7 @@ class Commits:
                 is_confirmed = True
             # The group halves with each further miss, so that a busy key does not fail the commands for other keys.
             tried = orders if miss_count < 2 else orders[: (len(orders) + 1) // 2]
-            drafts = await Drafting(self._calculator, asker, guesses, only_releases=only_releases).run(tried)
+            drafts = await Drafting(self._embedded_redis, asker, guesses, only_releases=only_releases).run(tried)
             if len(drafts) < len(orders):
                 orders = orders[: len(drafts)]
                 keys = _keys_of(orders)

@@ -18,7 +18,7 @@ from redpaxos.gateway.contents import from_value
 from redpaxos.gateway.data.asker import Asker
 from redpaxos.gateway.data.guesses import ABSENT, KeyGuess
 from redpaxos.gateway.data.names import MESSAGES
-from redpaxos.gateway.embedded_redis.batches import Calculator
+from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.gateway.embedded_redis.computation import Computation, Computed, Instruction, KeyWrite, Loaded
 from redpaxos.gateway.refusals import RefusalError
 from redpaxos.kv import Delete, Expiring, KeepTtl, Operation, Put
@@ -78,9 +78,9 @@ class Drafting:
     """One pass over a group, from one set of guesses."""
 
     def __init__(
-        self, calculator: Calculator, asker: Asker, guesses: dict[str, KeyGuess], *, only_releases: bool
+        self, embedded_redis: EmbeddedRedis, asker: Asker, guesses: dict[str, KeyGuess], *, only_releases: bool
     ) -> None:
-        self._calculator = calculator
+        self._embedded_redis = embedded_redis
         self._asker = asker
         self._only_releases = only_releases
         self._view = dict(guesses)  # The keys after the drafts so far.
@@ -93,7 +93,7 @@ class Drafting:
         self._asker.seconds_left()
         if len(orders) == 1:  # The fast path of a lone command.
             job = self._submit(orders[0], is_grouped=False)
-            self._calculator.flush()
+            self._embedded_redis.flush()
             draft = await self._draft(orders[0], job)
             assert draft is not None
             return [draft]
@@ -102,7 +102,7 @@ class Drafting:
         while True:
             batch = self._next_batch(orders, least_count)
             jobs = [self._submit(order, is_grouped=True) for order in batch]
-            self._calculator.flush()
+            self._embedded_redis.flush()
             written: set[str] = set()
             try:
                 for order, job in zip(batch, jobs, strict=True):
@@ -151,7 +151,7 @@ class Drafting:
             refused = asyncio.get_running_loop().create_future()
             refused.set_exception(refusal)
             return refused
-        return self._calculator.submit(computation, self._asker.deadline, is_grouped=is_grouped)
+        return self._embedded_redis.submit(computation, self._asker.deadline, is_grouped=is_grouped)
 
     async def _draft(self, order: Order, job: asyncio.Future[Computed] | None) -> Draft | None:
         """Return an order's draft, or None if the orders before it have to be committed first."""

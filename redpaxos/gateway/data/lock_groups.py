@@ -12,7 +12,7 @@ from typing import NamedTuple
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.data.asker import Asker
-from redpaxos.gateway.data.locks import FairLocks, _seconds_in
+from redpaxos.gateway.data.locks import FairLocks, seconds_in
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.kv import (
     Append,
@@ -84,9 +84,9 @@ class LockGroups:
             if len(words) > 5 or len(commands) == _COMMAND_COUNT:
                 break
             try:
-                prefix = self._locks._prefix(asker, words)  # noqa: SLF001
-                seconds = _seconds_in(words[3], least=1) if words[3:] else 0.0
-                would_wait = bool(words[4:] and _seconds_in(words[4], least=0))
+                prefix = self._locks.checked_prefix(asker, words)
+                seconds = seconds_in(words[3], least=1) if words[3:] else 0.0
+                would_wait = bool(words[4:] and seconds_in(words[4], least=0))
             except RejectedError:
                 break
             commands.append(_LockCommand(words[0], prefix, words[2], seconds, would_wait))
@@ -133,10 +133,7 @@ class LockGroups:
             is_repeated = first.value == command.owner
             results.append(NotDoneError("the owner has sent LOCK twice") if is_repeated else _denial(asker, command))
             claim = Item(key, command.owner, branch.revision, created=branch.revision, version=1)
-            removal = asyncio.create_task(self._locks._remove(claim))  # noqa: SLF001
-            self._locks.removals.add(removal)
-            removal.add_done_callback(self._locks.removals.discard)
-            removals.append(removal)
+            removals.append(self._locks.start_removal(claim))
         if removals:
             await asyncio.wait(removals, timeout=asker.deadline - time.monotonic())
         return results

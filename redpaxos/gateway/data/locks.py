@@ -56,38 +56,43 @@ class FairLocks:
         """LOCK name owner ms [wait-ms]"""
         if len(words) > 5:
             raise RefusalError("syntax error: write LOCK name owner ms [wait-ms]")
-        prefix = self._prefix(asker, words)
-        seconds = _seconds_in(words[3], least=1)
-        wait_seconds = _seconds_in(words[4], least=0) if words[4:] else 0.0
+        prefix = self.checked_prefix(asker, words)
+        seconds = seconds_in(words[3], least=1)
+        wait_seconds = seconds_in(words[4], least=0) if words[4:] else 0.0
         waiter = _Waiter(self._store, self._owners, asker, prefix, owner=words[2])
         try:
             token = await waiter.acquire(seconds, wait_until=asker.began_at + wait_seconds)
         finally:
             if waiter.written is not None:
-                removal = asyncio.create_task(self._remove(waiter.written))
-                self.removals.add(removal)
-                removal.add_done_callback(self.removals.discard)
+                removal = self.start_removal(waiter.written)
                 await asyncio.wait([removal], timeout=waiter.asker.deadline - time.monotonic())
         return resp.nil(asker.protocol) if token is None else resp.integer(token)
 
     async def renew(self, asker: Asker, words: list[bytes]) -> bytes:
         """RENEW name owner ms"""
-        seconds = _seconds_in(words[3], least=1)
+        seconds = seconds_in(words[3], least=1)
         return await self._if_held(asker, words, lambda claim: Expiring(Put(claim.key, claim.value), seconds))
 
     async def unlock(self, asker: Asker, words: list[bytes]) -> bytes:
         """UNLOCK name owner"""
         return await self._if_held(asker, words, lambda claim: Delete(claim.key))
 
-    def _prefix(self, asker: Asker, words: list[bytes]) -> str:
+    def checked_prefix(self, asker: Asker, words: list[bytes]) -> str:
         """Check a command's name and owner, and return what the lock's claims begin with."""
         if not 0 < len(words[2]) <= limits.OWNER_BYTES:
             raise RefusalError(f"the owner of a lock has 1 to {limits.OWNER_BYTES} bytes, found {len(words[2])}")
         return self._store.claims_prefix(asker.user.lock(words[1]))
 
+    def start_removal(self, claim: Item) -> asyncio.Task[None]:
+        """Remove a claim that was not granted, in a task that outlasts the command."""
+        removal = asyncio.create_task(self._remove(claim))
+        self.removals.add(removal)
+        removal.add_done_callback(self.removals.discard)
+        return removal
+
     async def _if_held(self, asker: Asker, words: list[bytes], change: Callable[[Item], Operation]) -> bytes:
         """Change the first claim and reply 1 if it is the owner's, and otherwise reply 0."""
-        first = Range(self._prefix(asker, words), limit=1)
+        first = Range(self.checked_prefix(asker, words), limit=1)
         while claim := _claim_of(words[2], await self._store.page(asker, first)):
             branch = await self._store.transact(asker, _unless_changed(claim, change(claim)))
             if branch.succeeded:
@@ -249,7 +254,8 @@ def _claim_of(owner: bytes, queue: Found) -> Item | None:
     return next((claim for claim in queue.items if claim.value == owner and not claim.session), None)
 
 
-def _seconds_in(word: bytes, *, least: int) -> float:
+def seconds_in(word: bytes, *, least: int) -> float:
+    """Convert an argument in milliseconds to seconds. Raises RefusalError if it is out of range."""
     milliseconds = resp.integer_in(word)
     if not least <= milliseconds <= limits.TIME_SECONDS * 1000:
         raise RefusalError(

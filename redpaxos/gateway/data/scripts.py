@@ -11,7 +11,7 @@ from redpaxos.gateway import limits
 from redpaxos.gateway.data.asker import Asker
 from redpaxos.gateway.data.names import SCRIPTS
 from redpaxos.gateway.data.store import LoopStore
-from redpaxos.gateway.embedded_redis.batches import Calculator
+from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.gateway.embedded_redis.computation import Computation, Instruction
 from redpaxos.gateway.refusals import is_over_quota
 from redpaxos.kv import Expiring, Put
@@ -33,9 +33,9 @@ class _Script:
 class Scripts:
     """The scripts of one gateway."""
 
-    def __init__(self, store: LoopStore, calculator: Calculator) -> None:
+    def __init__(self, store: LoopStore, embedded_redis: EmbeddedRedis) -> None:
         self._store = store
-        self._calculator = calculator
+        self._embedded_redis = embedded_redis
         self._by_sha: OrderedDict[bytes, _Script] = OrderedDict()  # The script that was used last comes last.
         self._size_bytes = 0
         self._renewals: set[asyncio.Task[None]] = set()
@@ -48,7 +48,7 @@ class Scripts:
     async def load(self, asker: Asker, script: bytes) -> bytes:
         """Keep a script for all gateways if it compiles, and return the reply to SCRIPT LOAD."""
         computation = Computation([Instruction([b"SCRIPT", b"LOAD", script], [])], {}, asker.protocol)
-        (reply,) = (await self._calculator.compute(computation, asker.deadline)).replies
+        (reply,) = (await self._embedded_redis.compute(computation, asker.deadline)).replies
         if reply.startswith(b"-"):
             return reply
         sha = self.remember(script)

@@ -15,7 +15,7 @@ from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.embedded_redis.computation import SECTION_COUNT, Computation, Computed, IrregularError
-from redpaxos.gateway.embedded_redis.process import CalculatorProcess, Section
+from redpaxos.gateway.embedded_redis.process import EmbeddedRedisProcess, Section
 from redpaxos.gateway.refusals import RefusalError
 
 _log = logging.getLogger("redpaxos.gateway")
@@ -41,7 +41,7 @@ class _Job:
     outputs: slice | None = None  # Its place among the outputs of its batch.
 
 
-class Calculator:
+class EmbeddedRedis:
     """The embedded Redis of one gateway, through all its replacements."""
 
     def __init__(self, program: str, counts: GatewayCounts) -> None:
@@ -53,7 +53,7 @@ class Calculator:
         self._sent_at = 0.0  # Of the batch.
         self._watchdog: asyncio.TimerHandle | None = None  # None if the last look has found no work.
         self._replacing: asyncio.Task[None] | None = None
-        self._process: CalculatorProcess | None = None  # None while it is being replaced.
+        self._process: EmbeddedRedisProcess | None = None  # None while it is being replaced.
         # What the present process has been told:
         self._protocol = 2
         self._compiled: set[bytes] = set()
@@ -66,7 +66,7 @@ class Calculator:
 
     async def start(self) -> None:
         """Start a server. Raises NotDoneError if that fails."""
-        process = CalculatorProcess(self._take_answer, self._replace)
+        process = EmbeddedRedisProcess(self._take_answer, self._replace)
         await process.start(self._program)
         self._process = process
         self._protocol = 2
@@ -113,7 +113,7 @@ class Calculator:
         jobs = [job for job in (*self._batch, *self._waiting) if not job.result.done()]
         for job in jobs:
             if job.deadline < now + _LOOK_SECONDS:
-                _fail(job, NotDoneError("the gateway's calculator has not come to the command in time"))
+                _fail(job, NotDoneError("the gateway's embedded Redis has not run the command in time"))
         has_work = self._batch or jobs
         self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, now) if has_work else None
 
@@ -180,7 +180,7 @@ class Calculator:
 
     def _replace(self, reason: str) -> None:
         """Kill a server that has failed, and start another."""
-        _log.warning("the calculator is replaced: %s", reason, extra={"event": "calculator_replaced"})
+        _log.warning("the embedded Redis is replaced: %s", reason, extra={"event": "calculator_replaced"})
         self._counts.calculator_restarts += 1
         self._end_process()
         for job in self._batch:

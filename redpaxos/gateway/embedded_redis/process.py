@@ -34,7 +34,7 @@ SCRIPT_USER = b"script"
 # the last line kills all that is left of the shell's own process group.
 _GUARD = f"""
 ulimit -c 0
-ulimit -d {limits.CALCULATOR_BYTES // 1024} 2>/dev/null
+ulimit -d {limits.EMBEDDED_REDIS_BYTES // 1024} 2>/dev/null
 "$@" &
 read -r _
 kill -9 $!
@@ -60,7 +60,7 @@ _CHUNK_BYTES = 64 * 1024
 _LONGEST_DIRECTORY_BYTES = 103 - 30
 
 
-class CalculatorProcess:
+class EmbeddedRedisProcess:
     """One run of the server. It answers one request at a time, by calling one of its owner's two functions."""
 
     def __init__(
@@ -219,7 +219,9 @@ class CalculatorProcess:
     def _receive(self, connection: socket.socket) -> bytes:
         data = connection.recv(_CHUNK_BYTES)
         if not data:
-            raise OSError(f"the embedded Redis has ended, as it does beyond {limits.CALCULATOR_BYTES} bytes of memory")
+            raise OSError(
+                f"the embedded Redis has ended, as it does beyond {limits.EMBEDDED_REDIS_BYTES} bytes of memory"
+            )
         self._received_bytes += len(data)
         if self._received_bytes > limits.RESULT_BYTES:
             raise OSError(f"the result has more than {limits.RESULT_BYTES} bytes")

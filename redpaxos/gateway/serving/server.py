@@ -82,8 +82,8 @@ class Gateway:
             self.parts = GatewayParts(client, options.calculator, self._users.value if self._users else {})
             held.callback(self.parts.logins.close)
             held.callback(self.parts.scripts.close)
-            held.callback(self.parts.calculator.close)
-            await self.parts.calculator.start()
+            held.callback(self.parts.embedded_redis.close)
+            await self.parts.embedded_redis.start()
             if http is not None:
                 held.callback((await self._serve_http(http)).close)
             held.push_async_callback(self._cancel_tasks)
@@ -104,7 +104,7 @@ class Gateway:
         """Say why a command would fail now; empty if it would not."""
         if self._stopping.is_set():
             return "it is stopping"
-        if not self.parts.calculator.is_up:
+        if not self.parts.embedded_redis.is_up:
             return "its embedded Redis is being replaced"
         try:
             async with asyncio.timeout(_PROBE_SECONDS):

@@ -8,20 +8,20 @@ from redpaxos.gateway.data.locks import FairLocks
 from redpaxos.gateway.data.messages import MessageWatch
 from redpaxos.gateway.data.ordering import OrderedStore
 from redpaxos.gateway.data.scripts import Scripts
-from redpaxos.gateway.embedded_redis.batches import Calculator
+from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.gateway.users import Logins, User
 
 
 class GatewayParts:
     """The parts of one gateway, wired together. Only its event loop uses them."""
 
-    def __init__(self, client: Client, calculator_program: str, users: dict[bytes, User]) -> None:
+    def __init__(self, client: Client, redis_program: str, users: dict[bytes, User]) -> None:
         self.counts = GatewayCounts()
         self.logins = Logins(users)
         self.store = OrderedStore(client)
-        self.calculator = Calculator(calculator_program, self.counts)
-        self.commits = Commits(self.store, self.calculator, self.counts)
-        self.scripts = Scripts(self.store, self.calculator)
+        self.embedded_redis = EmbeddedRedis(redis_program, self.counts)
+        self.commits = Commits(self.store, self.embedded_redis, self.counts)
+        self.scripts = Scripts(self.store, self.embedded_redis)
         self.messages = MessageWatch(self.store)
         self.locks = FairLocks(self.store)
         self.lock_groups = LockGroups(self.store, self.locks)

@@ -31,7 +31,7 @@ def test_the_history_of_clients_at_two_gateways_is_linearizable(gateway, other_g
 
 @pytest.mark.slow
 @pytest.mark.server
-def test_the_history_is_linearizable_while_leader_gateway_calculator_and_redis_are_killed(tmp_path):
+def test_the_history_is_linearizable_while_leader_gateway_embedded_redis_and_redis_are_killed(tmp_path):
     """Takes seconds, because processes start, and Redis stays away until a gateway gives up."""
     crowd = run_under_kills(tmp_path, seed=0, kill_count=len(TROUBLES))
     assert crowd.contradictions() == []
