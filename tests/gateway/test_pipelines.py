@@ -3,12 +3,17 @@
 import asyncio
 import socket
 import time
+from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
-from redpaxos.errors import OutcomeUnknownError, RejectedError
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.gateway import limits
+from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.commits import Commits
+from redpaxos.gateway.data.drafts import Order
 from redpaxos.gateway.data.ordering import OrderedStore
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.data.turns import Turn
@@ -201,3 +206,31 @@ def test_the_losers_of_a_race_leave_the_queue_at_once():
         assert queues == {}
 
     asyncio.run(run())
+
+
+def test_a_shared_read_that_times_out_fails_no_command_with_time_left(monkeypatch):
+    monkeypatch.setattr(limits, "ANSWER_SECONDS", 600)
+
+    async def run():
+        old, new = (replace(Asker.of_gateway(), began_at=time.monotonic() - age) for age in (2, 1))
+
+        async def read(asker, _keys):
+            if asker.deadline == old.deadline:
+                raise NotDoneError("timed out")
+            return [SimpleNamespace(items=(), more=False)]
+
+        commits = Commits(SimpleNamespace(read=read), SimpleNamespace(flush=lambda: None), GatewayCounts())
+        runs = [commits.run(asker, [Order.of_fence(asker, b"k", b"me")]) for asker in (old, new)]
+        return await asyncio.gather(*runs, return_exceptions=True)
+
+    failed, answered = asyncio.run(run())
+    assert (type(failed), answered) == (NotDoneError, [[NIL]])
+
+
+@pytest.mark.parametrize("cycle", ["LOCK k {0} 600000,UNLOCK k {0}", "SET k {0} NX,FENCE k {0},DEL k"])
+def test_successive_holders_in_one_pipeline_get_rising_tokens(gateway, cycle):
+    client, length = gateway.raw(), len(cycle.split(","))
+    replies = ask(client, *(request for owner in "abcd" for request in cycle.format(owner).split(",")))
+    tokens = [int(reply[1:]) for reply in replies[length - 2 :: length]]
+    assert tokens == sorted(set(tokens))
+    assert replies[length - 1 :: length] == [ONE] * 4

@@ -162,6 +162,10 @@ class Commits:
             self._reads[keys] = shared
         try:
             return await shared.task
+        except NotDoneError:
+            if shared.deadline == asker.deadline:
+                raise
+            return await self._read_anew(asker, keys)  # An older command has timed out, but this one has time left.
         finally:
             if self._reads.get(keys) is shared:
                 del self._reads[keys]
