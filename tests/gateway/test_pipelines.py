@@ -234,3 +234,11 @@ def test_successive_holders_in_one_pipeline_get_rising_tokens(gateway, cycle):
     tokens = [int(reply[1:]) for reply in replies[length - 2 :: length]]
     assert tokens == sorted(set(tokens))
     assert replies[length - 1 :: length] == [ONE] * 4
+
+
+def test_a_denied_script_is_not_blamed_on_the_scripts_after_it(gateway):
+    good, bad = "return redis.call('incr', KEYS[1])", "redis.call('incr', KEYS[1]) redis.pcall('get', ARGV[1])"
+    client = gateway.raw()
+    replies = ask(client, ("EVAL", bad, 1, "a", "x"), ("EVAL", good, 1, "b"), ("EVAL", bad, 1, "c", "y"))
+    assert [reply.split()[-1] for reply in replies] == [b"'x'", b":1", b"'y'"]
+    assert client("EVAL", good, 1, "a") == ONE

@@ -137,7 +137,7 @@ class Drafting:
     def _submit(self, order: Order, *, is_grouped: bool) -> asyncio.Future[Computed] | None:
         """Begin an order's computation. FENCE has none, and neither has an order whose watched key has changed."""
         view = self._view
-        has_changed = any(view[key].revision != seen.revision for key, seen in order.watched.items())
+        has_changed = order.watched and any(view[key].revision != seen.revision for key, seen in order.watched.items())
         if has_changed or order.fence_owner is not None:
             return None
         loaded = {
@@ -225,7 +225,9 @@ def _operations(asker: Asker, order: Order, writes: list[KeyWrite], computed: Co
         steps = "a changed key takes one, and a message two"
         raise RefusalError(f"a transaction has at most {limits.STEP_COUNT} steps, so nothing was changed: {steps}")
     changes = [_operation(order.store_keys[write.name], write) for write in writes]
-    return (*changes, *_publishing(asker, computed))
+    if computed.messages:
+        changes += _publishing(asker, computed)
+    return tuple(changes)
 
 
 def _operation(key: str, write: KeyWrite) -> Operation:

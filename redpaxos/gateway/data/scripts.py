@@ -67,7 +67,8 @@ class Scripts:
         """Return the script with this SHA-1, or None if neither this gateway nor the store has it."""
         sha = sha.lower()
         if sha not in self._by_sha and len(sha) == _SHA_LENGTH and sha.isalnum():
-            (found,) = await self._store.read(asker, [SCRIPTS + sha.decode()])
+            # The script may be a release, which runs even after its connection has closed.
+            (found,) = await self._store.read(asker.detached(), [SCRIPTS + sha.decode()])
             for item in found.items:
                 self.remember(item.value)  # Under its own SHA-1, so a key with other text is never run in its place.
         if sha not in self._by_sha:

@@ -28,9 +28,10 @@ for _, key in ipairs(KEYS) do
     elseif kind == 'hash' then words = redis.call('HGETALL', key)
     elseif kind == 'set' then words = redis.call('SMEMBERS', key)
     elseif kind == 'zset' then words = redis.call('ZRANGE', key, 0, -1, 'WITHSCORES') end
+    local left = kind == 'none' and -2 or redis.call('PTTL', key)
     found[#found + 1] = kind
-    found[#found + 1] = string.format('%.0f', redis.call('PTTL', key))
-    found[#found + 1] = string.format('%.0f', redis.call('PEXPIRETIME', key))
+    found[#found + 1] = string.format('%.0f', left)
+    found[#found + 1] = left < 0 and '0' or string.format('%.0f', redis.call('PEXPIRETIME', key))
     found[#found + 1] = tostring(#words)
     for _, word in ipairs(words) do found[#found + 1] = word end
 end
@@ -54,7 +55,8 @@ _CONTROL_BLANK = re.compile(rb"[\t-\r]")
 _SPACE = b"[^\x01-\x1f!-\x7f\x80-\xff]"
 """An ACL's pattern has no blanks. This matches a space, and the zero byte, which no key has."""
 # The ACL's log has every denial, even one that the script has caught.
-_TAKE_DENIAL = [resp.word_list([b"ACL", b"LOG", b"1"]), resp.word_list([b"ACL", b"LOG", b"RESET"])]
+_READ_DENIAL = resp.word_list([b"ACL", b"LOG", b"1"])
+_CLEAR_DENIALS = resp.word_list([b"ACL", b"LOG", b"RESET"])
 _NO_DENIAL = resp.array([])
 _DENIED_NAME = re.compile(rb"\r\nobject\r\n\$\d+\r\n([^\r]*)")
 _NO_MEMORY = re.compile(rb"-ERR (Error running script[^\r]*)?not enough memory")
@@ -138,7 +140,7 @@ class Computation:
         return self._loads + times + self._commands
 
     def result(self, outputs: list[bytes], loading: Section, running: Section) -> Computed | None:
-        """Return the result, or None if a key has ended in the embedded Redis, and the request has to be sent again.
+        """Return the result, or None if the request has to be sent again, for example because a loaded key expired.
 
         Raises RefusalError if the result must not be committed, and IrregularError.
         """
@@ -151,6 +153,10 @@ class Computation:
             return None
         for place in self._script_places:
             reply, _, denial = outputs[first + place : first + place + 3]
+            if denial != _NO_DENIAL and _CLEAR_DENIALS not in self._loads:
+                # It may be an earlier computation's. Denials are rare, so only a retry pays for clearing the log.
+                self._loads.append(_CLEAR_DENIALS)
+                return None
             _require_whole_script(reply, denial)
         events = [(channel, key) for channel, key in running if channel.startswith(_EVENT)]
         messages = [(channel, message) for channel, message in running if not channel.startswith(_EVENT)]
@@ -165,7 +171,7 @@ class Computation:
             rules = [b"ACL", b"SETUSER", SCRIPT_USER, b"resetkeys", *map(_rule_for, instruction.keys)]
             self._commands += [resp.word_list(rules), _AS_SCRIPT_USER]
             self._script_places.append(len(self._commands))
-            after = [_AS_GATEWAY, *_TAKE_DENIAL]
+            after = [_AS_GATEWAY, _READ_DENIAL]
         elif words[0] in _GROWING:
             self._commands.append(_LIMIT_STRINGS)
             after = [_RESTORE_STRING_LIMIT]

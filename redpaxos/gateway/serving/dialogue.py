@@ -96,15 +96,26 @@ class Dialogue:
             return
         first = requests.popleft()
         is_group = bool(requests) and self._is_grouped(first)
-        steps = deque([await self._begin(asker, first)])
+        step = await self._begin(asker, first)
         scripts = self._transactions.group_scripts
-        while is_group and requests and self._is_grouped(requests[0]):
+        if not is_group:  # The fast path of a lone command.
+            scripts.clear()
+            if isinstance(step, PreparedCommand):
+                try:
+                    (outcome,) = await self._parts.commits.run(asker, [step.order])
+                    step = outcome if isinstance(outcome, RedpaxosError) else step.reply_from(outcome)
+                except Exception as failure:
+                    step = _error_from(failure)
+            is_timed = isinstance(first, RefusalError) or first[0] != b"LOCK"  # LOCK may be asked to wait.
+            self._wire.send(self._counted_reply(asker, step, is_timed=is_timed))
+            return
+        steps = deque([step])
+        while requests and self._is_grouped(requests[0]):
             if sum(map(len, filter(None, scripts.values()))) > limits.GROUP_BYTES:
                 break
             steps.append(await self._begin(asker, requests.popleft()))
         scripts.clear()
-        # LOCK takes as long as it was asked to wait.
-        await self._finish(asker, steps, is_timed=isinstance(first, RefusalError) or first[0] != b"LOCK")
+        await self._finish(asker, steps)
 
     def end(self) -> None:
         """Give up what the connection has at the gateway."""
@@ -153,7 +164,7 @@ class Dialogue:
         self._transactions.has_refused = True
         return error
 
-    async def _finish(self, asker: Asker, steps: deque[_Step], *, is_timed: bool) -> None:
+    async def _finish(self, asker: Asker, steps: deque[_Step]) -> None:
         """Commit the prepared commands in as few transactions as possible, and send each reply as soon as it is due."""
         waiting = [step for step in steps if isinstance(step, PreparedCommand)]
         most_count = len(waiting)
@@ -171,7 +182,7 @@ class Dialogue:
             while steps and (results or not isinstance(steps[0], PreparedCommand)):
                 step = steps.popleft()
                 result = results.pop(0) if isinstance(step, PreparedCommand) else step
-                replies.append(self._counted_reply(asker, result, is_timed=is_timed))
+                replies.append(self._counted_reply(asker, result, is_timed=True))
             self._wire.send(b"".join(replies))
             if self._ending.done():
                 return

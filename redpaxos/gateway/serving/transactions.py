@@ -185,7 +185,7 @@ class Transactions:
             return Instruction(words, keys)
         sha = words[1].lower()
         if sha not in self.group_scripts:
-            self.group_scripts[sha] = await self._parts.scripts.find(asker.detached(), sha)  # It may be a release.
+            self.group_scripts[sha] = await self._parts.scripts.find(asker, sha)
         script = self.group_scripts[sha]
         return _NO_SCRIPT if script is None else Instruction([_BY_SHA[command], script, *words[2:]], keys)
 
