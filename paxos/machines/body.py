@@ -13,6 +13,7 @@ from redpaxos.paxos.machines.values import SCALARS, STORABLE, describe, holds_da
 
 # A larger table with an upper-case name is trusted to be constant, because comparing it would slow down each call.
 _CONSTANT_ITEM_COUNT = 100
+_REFILLABLE = (dict, set, list, deque, bytearray)
 
 
 def field_hints(kind: type) -> dict[str, Any]:
@@ -80,7 +81,7 @@ class BodyWatch:
         containers = []
         # msgspec may not understand the annotations of a record that is no field.
         with suppress(NameError, TypeError):
-            containers = [part for part in parts_of([value, holders]) if isinstance(part, dict | set | list | deque)]
+            containers = [part for part in parts_of([value, holders]) if isinstance(part, _REFILLABLE)]
         return partial(self._undo, name, value, describe(value, self._kind), [(one, copy(one)) for one in containers])
 
     def _undo(self, name: str, value: object, described: list[object], copies: list[tuple[Any, Any]]) -> str:

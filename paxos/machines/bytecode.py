@@ -4,6 +4,7 @@ import dis
 from collections.abc import Iterator
 from functools import cache
 from inspect import getattr_static
+from itertools import pairwise
 from types import CodeType, FunctionType
 
 
@@ -16,8 +17,13 @@ def mentioned_names(kind: type, method: str, others: frozenset[type] = frozenset
 @cache
 def assigned_names(kind: type, method: str) -> frozenset[str]:
     """Return the attributes that a method assigns, or what it calls of its class and its module."""
-    steps = (step for code in _reachable_code([kind], method) for step in dis.get_instructions(code))
-    return frozenset(step.argval for step in steps if step.opname == "STORE_ATTR")
+    steps = [step for code in _reachable_code([kind], method) for step in dis.get_instructions(code)]
+    assigned = [step.argval for step in steps if step.opname == "STORE_ATTR"]
+    if mentioned_names(kind, method) & {"setattr", "__setattr__"}:
+        # A frozen record assigns with `object.__setattr__(self, "name", value)`.
+        after_self = [step for former, step in pairwise(steps) if former.argrepr == "self"]
+        assigned += [step.argval for step in after_self if step.opname == "LOAD_CONST" and type(step.argval) is str]
+    return frozenset(assigned)
 
 
 def _reachable_code(kinds: list[type], method: str) -> Iterator[CodeType]:

@@ -85,6 +85,8 @@ class LiveField:
         self._has_placeholders = False
         # By stored key: the fingerprint of each key of a dict, or item of a set, that may change in place.
         self._key_fingerprints: dict[bytes, Fingerprint] = {}
+        # Whether another version has stored a key. Then frozen keys are watched too, since one may replace that key.
+        self._has_mismatched_key = False
         # The keys of a dict that could not be loaded. Loading one again would give another placeholder.
         self._unreadable_keys: dict[bytes, object] = {}
         # Whether the value is a NotingDict, and its factory if it stands in for a defaultdict.
@@ -156,7 +158,8 @@ class LiveField:
         if type(key) in WITHOUT_PARTS:
             return
         parts = parts_of(key)
-        if any(is_mutable(part.__class__) or id(part) in self._unknown for part in parts):
+        self._has_mismatched_key |= any(id(part) in self._unknown for part in parts)
+        if self._has_mismatched_key or any(is_mutable(part.__class__) for part in parts):
             self._key_fingerprints[stored_key] = Fingerprint(parts)
 
     def _load(self, table: Table) -> None:

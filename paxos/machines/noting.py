@@ -280,7 +280,7 @@ def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
         return iter if issubclass(kind, list | tuple | set | frozenset | deque | bytearray) else None
     # Without slots, a record has all attributes in its `__dict__`, which is the quickest to read.
     if kind.__dictoffset__ and not any(getattr(base, "__slots__", ()) for base in kind.__mro__):
-        return lambda record: [*vars(record), *vars(record).values()]
+        return lambda record: [type(record), *vars(record), *vars(record).values()]
     names = list(declared_fields(kind))
     return lambda record: [*(getattr(record, name) for name in names), *getattr(record, "__dict__", {}).values()]
 

@@ -69,6 +69,9 @@ def build_record(
     unstored = [name for name in lacking if not _is_repeatable(fields[name].default_factory)]
     if hook_of(kind) and (lacking or absent is None or set(underived(record)).difference(absent)):
         _derive(record, load, unknown)
+        # An attribute that a method has deleted stays deleted.
+        for name in set(absent or ()).difference(fields):
+            getattr(record, "__dict__", {}).pop(name, None)
         if derived := {name: value for name, value in attributes_of(record).items() if name not in stored}:
             twin = _with_defaults(kind, load({}))
             _derive(twin, load, {})

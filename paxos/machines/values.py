@@ -9,7 +9,7 @@ import gc
 import sys
 from array import array
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import is_dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -18,7 +18,7 @@ from fractions import Fraction
 from functools import cache, cached_property, lru_cache
 from io import IOBase
 from itertools import count
-from operator import length_hint
+from operator import attrgetter, length_hint, methodcaller
 from re import Pattern
 from types import NoneType, SimpleNamespace
 from typing import Any
@@ -36,6 +36,13 @@ SIMPLE = (str, bytes, bool, NoneType, float, bytearray, date, timedelta, Decimal
 STORABLE = frozenset({*COLLECTIONS, *MAPPINGS, *SIMPLE, int, datetime, time})
 WITHOUT_PARTS = SCALARS | {Unreadable}
 _ATOMS = SCALARS | {float, date, datetime, time, timedelta, Decimal, UUID}
+# By the name of a class or its module, because this package imports nothing that has files or threads.
+_STATE_READERS: dict[str, Callable[[Any], object]] = {
+    **dict.fromkeys(("pathlib", "pathlib._local", "ipaddress", "builtins.range", "builtins.BaseException"), repr),
+    **dict.fromkeys(("_io.StringIO", "_io.BytesIO"), methodcaller("getvalue")),
+    "queue.Queue": attrgetter("queue"),
+    "threading.Event": methodcaller("is_set"),
+}
 
 
 @cache
@@ -214,6 +221,8 @@ def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
 def holds_data(value: Any, owner: type) -> bool:
     """Return whether an object is data of the `owner`'s program, and no logger, lock or client of a library."""
     kind: Any = type(value)
+    if _state_reader(kind):
+        return True
     if issubclass(kind, IOBase | type | Enum):
         return False
     is_own = kind.__module__.partition(".")[0] in (owner.__module__.partition(".")[0], "collections")
@@ -244,7 +253,16 @@ def describe(value: object, owner: type) -> list[object]:
     return described
 
 
+@cache
+def _state_reader(kind: type) -> Callable[[Any], object] | None:
+    """Return what reads the state of a standard library type that cannot be stored; None for other types."""
+    keys = (key for base in kind.__mro__ for key in (f"{base.__module__}.{base.__name__}", base.__module__))
+    return next((_STATE_READERS[key] for key in keys if key in _STATE_READERS), None)
+
+
 def _held_by(part: Any) -> list[object]:
+    if read := _state_reader(part.__class__):
+        return [read(part)]
     if isinstance(part, dict):
         return [one for pair in pairs_of(part) for one in pair]
     if isinstance(part, set | frozenset):
