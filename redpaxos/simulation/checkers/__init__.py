@@ -4,6 +4,7 @@ invariants         all invariants, checked at every write and every message
 requests           compares the log and the answers with what clients have sent
 replicas           compares the state of all replicas
 runners            compares the object of a replicated class with its stored state
+objects            finds where two objects of a replicated class differ
 leases             checks that sessions and keys last as long as their clients were told
 facts              the votes on disk, and what they have chosen
 lives              which copy of a store is behind, and whether a quorum had a member that knew it

@@ -4,9 +4,14 @@ A runner compares only the entries that a method was seen to use. This checker c
 runner has missed would be in no slot, so it would be lost at the next change of leader.
 """
 
+from msgspec.msgpack import decode
+
+from redpaxos.paxos.machines.changes import decode_outcome
+from redpaxos.paxos.machines.replicated import Answer, NoResult
 from redpaxos.paxos.machines.runner import Runner, RunnerJob
 from redpaxos.paxos.messages.local import JobDone
 from redpaxos.simulation.checkers.facts import Fail, Group
+from redpaxos.simulation.checkers.objects import first_difference
 
 
 class RunnerChecker:
@@ -27,3 +32,25 @@ class RunnerChecker:
                 f"field {field!r} of {done.machine!r} on {node} is not what the log would bring back: "
                 "a method has changed it in a way that the node does not notice",
             )
+
+    def reloaded(self, runner: Runner, former: object, outcome: bytes) -> None:
+        """Compare the object that a call has left, or None if it was undone, with the one that was loaded since."""
+        if runner.problem:
+            self._fail("whole change", f"the object cannot be reloaded: {runner.problem}")
+        elif reason := _why_not_stored(outcome):
+            self._fail("whole change", f"a call was rejected: {reason}")
+        elif former is not None:
+            self._compare(former, runner.instance)
+
+    def _compare(self, former: object, reloaded: object) -> None:
+        if difference := first_difference(former, reloaded):
+            self._fail("whole change", f"a restart would change {difference}")
+
+
+def _why_not_stored(outcome: bytes) -> str:
+    """Return why a call's change could not be stored; empty if it was stored, or rejected for another reason."""
+    result = decode_outcome(outcome).result
+    answer = decode(result, type=Answer) if isinstance(result, bytes) else None
+    if not isinstance(answer, NoResult) or answer.has_run:
+        return ""
+    return answer.reason if answer.reason.endswith("the call was undone") else ""

@@ -113,6 +113,7 @@ class Simulation:
         self.cluster.round_seconds = plan.rounds.seconds if plan.rounds is not None else 0.0
         self.cluster.offers_frames = plan.offers_frames
         self.cluster.busy_chance = plan.busy_chance
+        self.cluster.reloads_classes = plan.reloads_classes
         self.cluster.on_unexplained_failure = self._fail_node
         self._watch()
         self.nodes = {node.name: SimulatedNode(node, self.cluster) for node in plan.nodes}
@@ -140,7 +141,9 @@ class Simulation:
         cluster.on_disk_copied = self.invariants.copied
         cluster.is_outlived = self.invariants.lives.is_outlived
         cluster.on_replica_progress = self.invariants.replicas.executed
-        cluster.on_job_done = RunnerChecker(self.invariants.group(LOG), self.invariants.fail).job_done
+        runners = RunnerChecker(self.invariants.group(LOG), self.invariants.fail)
+        cluster.on_job_done = runners.job_done
+        cluster.on_reloaded = runners.reloaded
         self._observer = MessageChecker(self.invariants, cluster.codec, CHANNELS)
         self.network.inspect = self._observer.inspect
         self.network.corrupt = self._observer.corrupt

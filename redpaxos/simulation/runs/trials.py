@@ -1,8 +1,10 @@
 """Test your own state machine: replicate it in simulated clusters under all faults, and check everything.
 
 paxos/machines/port.py has the requirements. A trial finds replicas with different results, snapshots that restore
-another state, and answers that no order of the commands explains. For a replicated class it also finds changes that the
-log never got. The error has the seed, and a drawing of the smallest failing run.
+another state, and answers that no order of the commands explains. A replicated class is reloaded from its stored form
+after each call, which finds changes that a restart would lose.
+
+The error has the seed, and a drawing of the smallest failing run.
 """
 
 from collections.abc import Callable, Iterable
@@ -118,7 +120,14 @@ class Simulate:
         clients = draw_machine_clients(chance, plan.chaos_seconds, plan.nodes, work)
         # `has_witnesses` promises that the members can recognise old copies of disks. That rested on the writes of the
         # plan's own clients, which are replaced here.
-        return replace(upgraded(plan), clients=clients, has_witnesses=False, is_admitted=True, is_founded=True)
+        return replace(
+            upgraded(plan),
+            clients=clients,
+            has_witnesses=False,
+            is_admitted=True,
+            is_founded=True,
+            reloads_classes=True,
+        )
 
     def _failure_report(self, failing: Result, machines: Machines) -> str:
         """Return the violation, a ladder of the smallest failing run, and the path of its page."""

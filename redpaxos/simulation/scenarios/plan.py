@@ -167,6 +167,8 @@ class Plan(Struct, frozen=True):
     offers_frames: bool = True
     # The chance that an actor is busy when a frame comes, so that the frame has to wait in the mailbox.
     busy_chance: float = 0.0
+    # Whether the object of a replicated class is reloaded from its stored form after each call.
+    reloads_classes: bool = False
 
 
 def shortest_second_of(plan: Plan) -> float:

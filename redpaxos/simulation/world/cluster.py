@@ -70,6 +70,8 @@ class SimulatedCluster:
         self.offers_frames = True
         # The chance that an actor is busy when a frame comes, so that the frame has to queue.
         self.busy_chance = 0.0
+        # Whether the object of a replicated class is reloaded from its stored form after each call.
+        self.reloads_classes = False
         # Is called for everything that a node writes.
         self.disk_observer: DiskObserver = NullObserver()
         # Makes the disk of a store on first use.
@@ -88,6 +90,8 @@ class SimulatedCluster:
         self.on_replica_progress: Callable[[str, Replica], None] = lambda node, replica: None
         # Called when the runner of a replicated class on a node has finished a job.
         self.on_job_done: Callable[[str, Runner, RunnerJob, JobDone], None] = lambda node, runner, job, done: None
+        # Called after such a reload, with the object that the call has left and the call's encoded outcome.
+        self.on_reloaded: Callable[[Runner, object, bytes], None] = lambda runner, former, outcome: None
         # Called when a node fails and no injected fault explains it.
         self.on_unexplained_failure: Callable[[str, BaseException], None] = lambda node, error: None
 

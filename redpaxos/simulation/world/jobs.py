@@ -4,14 +4,18 @@ A job runs at once, and the actor learns its outcome later. So leaders change, a
 under way. A runner shares nothing with the actor, so the moment at which its methods run makes no difference.
 """
 
+from collections.abc import Callable
 from functools import partial
 from typing import cast
+
+from msgspec.structs import replace
 
 from redpaxos.actors.class_threads import ClassThreads
 from redpaxos.actors.incoming.mailbox import LocalDelivery
 from redpaxos.actors.timers import TimerSource
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.changes import CHANGE_BYTES
 from redpaxos.paxos.machines.runner import Runner, RunnerJob
 from redpaxos.paxos.messages.local import JobDone, RunJob
 from redpaxos.simulation.world.cluster import SimulatedCluster
@@ -31,14 +35,38 @@ class VirtualJobs(ClassThreads):
 
     def run(self, job: RunJob) -> None:
         """Run the job, show it to the checkers, and put its outcome into the mailbox after a random time."""
-        done = job.work()
         # The work is a `partial`, and the checkers need two of its arguments: the runner, which holds the class's
         # object, and the runner's job.
-        match cast("partial[JobDone]", job.work).args:
-            case (_, Runner() as runner, RunnerJob() as runner_job):
-                self._cluster.on_job_done(self._node, runner, runner_job, done)
+        work = cast("partial[JobDone]", job.work)
+        match work.args:
+            case (name, Runner() as runner, RunnerJob() as runner_job):
+                run = self._run_with_reloads if self._cluster.reloads_classes else self._run_checked
+                done = run(partial(work.func, name, runner), runner, runner_job)
             case _:
                 # The conversion of an old state has no runner.
-                pass
+                done = work()
         seconds = self._chance.choice(_LONGEST_SECONDS) * self._chance.random()
         self._timers.after(seconds, partial(self._mailbox.put_local, LocalDelivery(LOG, done)))
+
+    def _run_checked(self, work: Callable[[RunnerJob], JobDone], runner: Runner, job: RunnerJob) -> JobDone:
+        done = work(job)
+        self._cluster.on_job_done(self._node, runner, job, done)
+        return done
+
+    def _run_with_reloads(self, work: Callable[[RunnerJob], JobDone], runner: Runner, job: RunnerJob) -> JobDone:
+        """Run the reads, and then each call on an object that was just loaded, as after a restart."""
+        done = self._run_checked(work, runner, replace(job, calls=[]))
+        runner.unload()
+        outcomes: list[bytes] = []
+        empty = replace(job, tables=None, missed=[], reads=[], calls=[])
+        for call in job.calls:
+            (outcome,) = work(replace(empty, version=runner.version, calls=[call])).outcomes
+            former = runner.instance
+            runner.unload()
+            work(replace(empty, version=runner.version))
+            self._cluster.on_reloaded(runner, former, outcome)
+            outcomes.append(outcome)
+            # The runner has the same limit for a whole job.
+            if sum(map(len, outcomes)) >= CHANGE_BYTES:
+                break
+        return replace(done, outcomes=outcomes)
