@@ -39,7 +39,6 @@ _ATOMS = SCALARS | {float, date, datetime, time, timedelta, Decimal, UUID}
 # By the name of a class or its module, because this package imports nothing that has files or threads.
 _STATE_READERS: dict[str, Callable[[Any], object]] = {
     **dict.fromkeys(("pathlib", "pathlib._local", "ipaddress", "builtins.range", "builtins.BaseException"), repr),
-    **dict.fromkeys(("_io.StringIO", "_io.BytesIO"), methodcaller("getvalue")),
     "queue.Queue": attrgetter("queue"),
     "threading.Event": methodcaller("is_set"),
 }

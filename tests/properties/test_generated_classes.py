@@ -14,6 +14,9 @@ pytestmark = pytest.mark.timeout(300)
 SEEDS = range(200)
 # So many steps run in one release before the other takes over.
 FIRST_STEP_COUNT = 16
+# A known difference between the releases: this seed deletes an attribute that `__post_init__` derives. Release 5 stores
+# no mark of that, so this release derives it again. Release 5 in turn loads this release's mark as an attribute.
+DELETING_SEED = 123
 
 
 def counts_of(seed):
@@ -67,7 +70,7 @@ def test_rows_that_release_5_stored_load_with_all_their_attributes(stored_by_rel
     for seed, saved in stored_by_release_5.items():
         design, steps = draw(seed)
         error = failure_of(design, steps[FIRST_STEP_COUNT:], RELEASE, saved)
-        assert error is None, f"seed {seed}: {design}: {error}"
+        assert (error is not None) == (seed == DELETING_SEED), f"seed {seed}: {design}: {error}"
 
 
 @pytest.mark.slow
@@ -78,4 +81,4 @@ def test_release_5_loads_what_this_release_stores_during_an_upgrade(stored_by_re
         design, steps = draw(seed)
         tasks[seed] = AUDIT, Comparison(design, 5).run(steps[:FIRST_STEP_COUNT]).save()
     outcomes = run_in(releases[5], tasks)
-    assert not [(seed, draw(seed)[0], error) for seed, error in outcomes.items() if isinstance(error, str)]
+    assert [seed for seed, outcome in outcomes.items() if isinstance(outcome, str)] == [DELETING_SEED]

@@ -1,7 +1,6 @@
 """A change to a row's private attribute is rejected if its type is a standard one that cannot be stored."""
 
 from dataclasses import dataclass
-from io import StringIO
 from ipaddress import ip_address
 from pathlib import Path
 from queue import Queue
@@ -19,7 +18,6 @@ from tests.unit.machines.classes import Host
         (lambda: ip_address(1), lambda address: address + 1),
         (lambda: range(3), lambda numbers: numbers[1:]),
         (ValueError, lambda _: ValueError("late")),
-        (StringIO, lambda text: text.write("a") and text),
         (Queue, lambda queue: queue.put(1) or queue),
         (Event, lambda event: event.set() or event),
     ],
