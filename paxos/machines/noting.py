@@ -91,8 +91,10 @@ def _noting_subclass(kind: type, note: Callable[[str], None]) -> type:
 
 def has_alias(objects: list[Any], own_count: int) -> bool:
     """Return whether one of these objects has a weak reference, or more references than the caller knows of."""
+    if not objects:
+        return False
     # `getrefcount` also counts its own argument.
-    return max([0, *map(getrefcount, objects)]) > own_count + 1 or any(map(getweakrefcount, objects))
+    return max(map(getrefcount, objects)) > own_count + 1 or any(map(getweakrefcount, objects))
 
 
 def has_alias_of_vars(objects: list[Any]) -> bool:

@@ -82,7 +82,11 @@ def _conversion(old: ReplicatedClass, blueprint: Blueprint) -> bytes:
 
 def _counted_bytes(entries: Iterable[tuple[bytes, bytes]]) -> int:
     """Return what entries of a table count against the quota."""
-    return sum(len(key) + len(value) + _OVERHEAD_BYTES for key, value in entries)
+    # Most edits have one entry, for which a loop is faster than sum().
+    size_bytes = 0
+    for key, value in entries:
+        size_bytes += len(key) + len(value) + _OVERHEAD_BYTES
+    return size_bytes
 
 
 def _lost_entries(edit: Edit, table: Table) -> Iterable[tuple[bytes, bytes]]:
