@@ -1,19 +1,22 @@
 """What the body of a replicated class holds besides its state: constants, and objects without an annotation."""
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from copy import copy
-from functools import partial
+from enum import Enum
 from inspect import getattr_static
-from typing import Any, ClassVar, Final, get_origin, get_type_hints
+from itertools import starmap
+from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
-from redpaxos.paxos.machines.bytecode import assigned_names, mentioned_names
-from redpaxos.paxos.machines.values import SCALARS, STORABLE, describe, holds_data, is_mutable, parts_of
+from redpaxos.paxos.machines.bytecode import assigned_names, class_attribute_names, code_of_call, written_names
+from redpaxos.paxos.machines.values import SCALARS, STORABLE, describe, holds_data, is_mutable, is_record, parts_of
 
-# A larger table with an upper-case name is trusted to be constant, because comparing it would slow down each call.
+# A larger table with an upper-case name is compared only if a method visibly writes to it, because that is slow.
 _CONSTANT_ITEM_COUNT = 100
 _REFILLABLE = (dict, set, list, deque, bytearray)
+_ADVICE = "its type to replicate it, or ClassVar to keep it in one process"
+_CLASS_ADVICE = "change a field of the instance to replicate it, or annotate it as ClassVar to keep it in one process"
 
 
 def field_hints(kind: type) -> dict[str, Any]:
@@ -48,48 +51,95 @@ class Constants:
 
 
 class BodyWatch:
-    """Finds a change to an attribute of the class that has no annotation. Only this process would have that change."""
+    """Finds a change to an attribute of the class or of a row's class. Only this process would have that change."""
 
     def __init__(self, kind: type) -> None:
         self._kind = kind
         hints = get_type_hints(kind)
-        self._names = [name for name in dir(kind) if name not in hints and self._may_be_state(name)]
-        self._by_method: dict[str, list[str]] = {}
-
-    def _may_be_state(self, name: str) -> bool:
-        if name.startswith(("__", "_is_")) or {"cache", "cached", "memo"}.intersection(name.lower().split("_")):
-            return False
-        value = getattr_static(self._kind, name, None)
-        is_data = type(value) in STORABLE or holds_data(value, self._kind)
-        if not is_data or hasattr(value, "__get__"):
-            return False
-        # An entry of a dict is described by its key and its value.
-        return not name.isupper() or len(describe(value, self._kind)) <= 2 * _CONSTANT_ITEM_COUNT + 1
+        self._names = [name for name in dir(kind) if name not in hints and _may_be_state(kind, name)]
+        self._large = {name for name in self._names if name.isupper() and _is_large(kind, name)}
+        self._by_method: dict[str, list[tuple[type, str, str]]] = {}
 
     def before(self, method: str) -> list[Callable[[], str]]:
-        """Return functions to call after a method. Each sets back one attribute and returns its name, if it changed."""
+        """Return functions to call after a method. Each restores one attribute and returns why, if it has changed."""
         if method not in self._by_method:
-            mentioned = mentioned_names(self._kind, method) if self._names else ()
-            self._by_method[method] = [name for name in self._names if name in mentioned or not name.isupper()]
-        return list(map(self._undoer, self._by_method[method]))
+            self._by_method[method] = list(self._watched(method))
+        return list(starmap(_undoer, self._by_method[method]))
 
-    def _undoer(self, name: str) -> Callable[[], str]:
-        value = getattr(self._kind, name)
-        if type(value) in SCALARS:
-            return partial(self._undo, name, value, [value], [])
-        holders = [vars(value)] if hasattr(value, "__dict__") else []
-        containers = []
+    def _watched(self, method: str) -> Iterator[tuple[type, str, str]]:
+        """Yield the class and name of each attribute that a method may change, with the reason to reject that."""
+        classes = _with_row_classes(self._kind)
+        codes = code_of_call(list(classes), method)
+        mentioned = {name for code in codes for name in code.co_names}
+        written = {name for code in codes for name in written_names(code)}
+        for name in self._names:
+            if not name.isupper() or name in (written if name in self._large else mentioned):
+                yield self._kind, name, f"field {name!r} needs an annotation in the body of the class: {_ADVICE}"
+        for kind, hints in classes.items():
+            through_class = {name for code in codes for name in class_attribute_names(code, kind)}
+            names = through_class.intersection(field_hints(kind))
+            if kind is not self._kind:
+                names |= mentioned.difference(hints)
+            for name in sorted(names.intersection(dir(kind))):
+                if _may_be_state(kind, name) and (name in written or isinstance(getattr(kind, name), Iterator)):
+                    yield kind, name, f"the class attribute {kind.__name__}.{name} is not stored: {_CLASS_ADVICE}"
+
+
+def _with_row_classes(kind: type) -> dict[type, dict[str, Any]]:
+    """Return the annotations of a class, of the records that they lead to, and of those records' subclasses."""
+    classes = {kind: get_type_hints(kind)}
+    waiting = list(field_hints(kind).values())
+    for hint in waiting:
+        waiting += get_args(hint)
+        row = get_origin(hint) or hint
+        if isinstance(row, type) and is_record(row) and row not in classes:
+            # A subclass that is never stored may have annotations that cannot be resolved.
+            with suppress(Exception):
+                classes[row] = get_type_hints(row)
+                waiting += [*classes[row].values(), *row.__subclasses__()]
+    return classes
+
+
+def _may_be_state(kind: type, name: str) -> bool:
+    if name.startswith(("__", "_is_")) or {"cache", "cached", "memo"}.intersection(name.lower().split("_")):
+        return False
+    value = getattr_static(kind, name, None)
+    return _is_data(value, kind) and not hasattr(type(value), "__get__")
+
+
+def _is_data(value: object, kind: type) -> bool:
+    return type(value) in STORABLE or isinstance(value, Enum) or holds_data(value, kind)
+
+
+def _is_large(kind: type, name: str) -> bool:
+    # An entry of a dict is described by its key and its value.
+    return len(describe(getattr(kind, name), kind)) > 2 * _CONSTANT_ITEM_COUNT + 1
+
+
+def _undoer(kind: type, name: str, reason: str) -> Callable[[], str]:
+    """Return a function that restores a class attribute and returns the reason, if the attribute has changed."""
+    value = getattr(kind, name)
+    described = [value]
+    copies: list[tuple[Any, Any]] = []
+    if type(value) not in SCALARS:
+        described = describe(value, kind)
+        holders = [vars(value)] if hasattr(value, "__dict__") and not isinstance(value, Enum) else []
         # msgspec may not understand the annotations of a record that is no field.
         with suppress(NameError, TypeError):
-            containers = [part for part in parts_of([value, holders]) if isinstance(part, _REFILLABLE)]
-        return partial(self._undo, name, value, describe(value, self._kind), [(one, copy(one)) for one in containers])
+            copies = [(part, copy(part)) for part in parts_of([value, holders]) if isinstance(part, _REFILLABLE)]
 
-    def _undo(self, name: str, value: object, described: list[object], copies: list[tuple[Any, Any]]) -> str:
-        if describe(getattr(self._kind, name, None), self._kind) == described:
+    def undo() -> str:
+        current = getattr(kind, name, None)
+        if describe(current, kind) == described:
             return ""
-        setattr(self._kind, name, value)
+        if value is None and not _is_data(current, kind) and not callable(current):
+            # A logger, client or compiled pattern was created on first use.
+            return ""
+        setattr(kind, name, value)
         for container, former in copies:
             container.clear()
             refill = container.update if isinstance(container, dict | set) else container.extend
             refill(former)
-        return name
+        return reason
+
+    return undo

@@ -1,11 +1,19 @@
 """Finds the names that the user's functions mention and assign, without running them."""
 
 import dis
+from collections import defaultdict
 from collections.abc import Iterator
 from functools import cache
 from inspect import getattr_static
 from itertools import pairwise
 from types import CodeType, FunctionType
+
+_WRITING_OPERATIONS = {"STORE_ATTR", "STORE_SUBSCR", "STORE_SLICE", "DELETE_ATTR", "DELETE_SUBSCR"}
+_WRITING_METHODS = {
+    *("add", "append", "appendleft", "extend", "extendleft", "insert", "put", "setdefault", "update"),
+    *("clear", "difference_update", "discard", "intersection_update", "pop", "popitem", "popleft", "remove"),
+    *("move_to_end", "reverse", "rotate", "sort", "subtract", "symmetric_difference_update"),
+}
 
 
 @cache
@@ -24,6 +32,56 @@ def assigned_names(kind: type, method: str) -> frozenset[str]:
         after_self = [step for former, step in pairwise(steps) if former.argrepr == "self"]
         assigned += [step.argval for step in after_self if step.opname == "LOAD_CONST" and type(step.argval) is str]
     return frozenset(assigned)
+
+
+def code_of_call(kinds: list[type], method: str) -> list[CodeType]:
+    """Return the code that a method of the first class may run, with the constructors of the others that it names."""
+    codes = list(_reachable_code(kinds, method))
+    for kind in kinds[1:]:
+        if any(kind.__name__ in code.co_names + code.co_freevars for code in codes):
+            for constructor in ("__init__", "__post_init__", "__attrs_post_init__"):
+                codes += _reachable_code([kind, *kinds], constructor)
+    return codes
+
+
+def written_names(code: CodeType) -> frozenset[str]:
+    """Return the names that code visibly writes to, as in `self.A[0] += 1` or `row = self.A[0]; row.clear()`."""
+    steps = _with_expressions(code)
+    written: set[str] = set()
+    for (_, source), (step, names) in reversed(list(pairwise(steps))):
+        if step.opname in _WRITING_OPERATIONS or _WRITING_METHODS.intersection(_names_in(step)):
+            written.update(names)
+        elif step.opname.startswith("STORE_") and written.intersection(_names_in(step)):
+            written.update(source)
+    return frozenset(written)
+
+
+def class_attribute_names(code: CodeType, kind: type) -> set[str]:
+    """Return the attributes that code accesses through a class, as in `Account.cents` or `cls.cents`."""
+    aliases = {"cls", "type", "__class__", *(base.__name__ for base in kind.__mro__)}
+    return {name for _, names in _with_expressions(code) for owner, name in pairwise(names) if owner in aliases}
+
+
+def _with_expressions(code: CodeType) -> list[tuple[dis.Instruction, list[str]]]:
+    """Return each instruction with the names in its expression. All steps of `a.b[0].c` start at the same column."""
+    expressions: dict[object, list[str]] = defaultdict(list)
+    steps = []
+    fused: list[str] = []
+    for step in dis.get_instructions(code):
+        start = step.positions or dis.Positions()
+        names = expressions[start.lineno, start.col_offset]
+        steps.append((step, names))
+        # Python 3.13 fuses two accesses to variables. The second belongs to the next instruction's expression.
+        own = _names_in(step)
+        names += [*fused, *own[:1]]
+        fused = list(own[1:])
+    return steps
+
+
+def _names_in(step: dis.Instruction) -> tuple[str, ...]:
+    if step.opcode not in (*dis.hasname, *dis.haslocal, *dis.hasfree):
+        return ()
+    return step.argval if type(step.argval) is tuple else (step.argval,)
 
 
 def _reachable_code(kinds: list[type], method: str) -> Iterator[CodeType]:

@@ -33,13 +33,14 @@ from redpaxos.paxos.machines.changes import Edit, Table, edit_between
 from redpaxos.paxos.machines.exact import ValueCodec
 from redpaxos.paxos.machines.noting import Fingerprint, Places, has_alias, has_alias_of_vars, ignore, noting
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.records import Unknown
+from redpaxos.paxos.machines.records import Unknown, remove_attribute, set_attribute
 from redpaxos.paxos.machines.unreadable import Unreadable, reason_of, reject_use
 from redpaxos.paxos.machines.values import (
     WITHOUT_PARTS,
     is_mutable,
     is_record,
     is_same,
+    own_attributes,
     pairs_of,
     parts_of,
     transient_attributes,
@@ -561,9 +562,9 @@ class LiveField:
 def _drop_transient_caches(record: object, loaded: object) -> None:
     """Set back the attributes in which a read has cached what cannot be stored, which saves loading the whole state."""
     for name in transient_attributes(record).keys() - transient_attributes(loaded).keys():
-        del vars(record)[name]
-        if name in vars(loaded):
-            vars(record)[name] = vars(loaded)[name]
+        remove_attribute(record, name)
+        if name in own_attributes(loaded):
+            set_attribute(record, name, getattr(loaded, name))
 
 
 def _require_distinct(distinct_count: int, key_count: int) -> None:

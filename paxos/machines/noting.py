@@ -23,6 +23,7 @@ from redpaxos.paxos.machines.values import (
     is_record,
     parts_of,
     transient_attributes,
+    undeclared_slots,
 )
 
 Note = Callable[[Any], None]
@@ -42,6 +43,7 @@ class FieldWatch:
         # The names of the attributes that the last method has got from the object.
         self._names: set[str] = set()
         self._subclass = _noting_subclass(self._kind, self._names.add) if _allows_subclass(self._kind) else None
+        self._subclass_names = set(vars(self._subclass)) if self._subclass else set()
         # Whether the last method had no way to a field but by its name.
         self._is_complete = False
 
@@ -60,6 +62,12 @@ class FieldWatch:
             # The subclass ends the watch if the method gets all fields at once, and the object then has its own class.
             self._is_complete = type(self._instance) is self._subclass and not has_kept_attributes
             object.__setattr__(self._instance, "__class__", self._kind)
+            if len(vars(self._subclass)) != len(self._subclass_names):
+                # An assignment through `cls` or `type(self)` was meant for the user's class, where BodyWatch sees it.
+                for name in vars(self._subclass).keys() - self._subclass_names:
+                    if not name.startswith("__"):
+                        setattr(self._kind, name, vars(self._subclass)[name])
+                    delattr(self._subclass, name)
 
     def may_have_reached(self, field: str) -> bool:
         """Return whether the last method may have got this field's value from the object."""
@@ -278,13 +286,19 @@ def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
     if issubclass(kind, dict):
         # The methods of `dict` itself do not make a NotingDict note its keys.
         return lambda mapping: [*dict.keys(mapping), *dict.values(mapping)]
+    if issubclass(kind, tuple) and kind.__dictoffset__:
+        return lambda items: [*items, *vars(items), *vars(items).values()]
     if not is_record(kind):
         return iter if issubclass(kind, list | tuple | set | frozenset | deque | bytearray) else None
     # Without slots, a record has all attributes in its `__dict__`, which is the quickest to read.
     if kind.__dictoffset__ and not any(getattr(base, "__slots__", ()) for base in kind.__mro__):
         return lambda record: [type(record), *vars(record), *vars(record).values()]
-    names = list(declared_fields(kind))
-    return lambda record: [*(getattr(record, name) for name in names), *getattr(record, "__dict__", {}).values()]
+    names = [*declared_fields(kind), *undeclared_slots(kind)]
+    return lambda record: [
+        type(record),
+        *(getattr(record, name, ...) for name in names),
+        *getattr(record, "__dict__", {}).values(),
+    ]
 
 
 class Places:

@@ -14,7 +14,15 @@ from msgspec import NODEFAULT, Struct
 from msgspec.structs import force_setattr
 
 from redpaxos.paxos.machines.bytecode import assigned_names
-from redpaxos.paxos.machines.values import STORABLE, attributes_of, declared_fields, is_record, is_same
+from redpaxos.paxos.machines.values import (
+    STORABLE,
+    attributes_of,
+    declared_fields,
+    is_record,
+    is_same,
+    own_attributes,
+    undeclared_slots,
+)
 
 
 class Mismatch(Struct):
@@ -48,7 +56,9 @@ def underived(record: Any) -> list[str]:
     """Return the attributes that the record's hook may assign, and that the record lacks."""
     kind = record.__class__
     assigned = assigned_names(kind, hook_of(kind))
-    return sorted(assigned.difference(vars(record), declared_fields(kind))) if hasattr(record, "__dict__") else []
+    if not hasattr(record, "__dict__"):
+        assigned = assigned.intersection(undeclared_slots(kind))
+    return sorted(assigned.difference(own_attributes(record), declared_fields(kind)))
 
 
 def build_record(
@@ -71,7 +81,7 @@ def build_record(
         _derive(record, load, unknown)
         # An attribute that a method has deleted stays deleted.
         for name in set(absent or ()).difference(fields):
-            getattr(record, "__dict__", {}).pop(name, None)
+            remove_attribute(record, name)
         if derived := {name: value for name, value in attributes_of(record).items() if name not in stored}:
             twin = _with_defaults(kind, load({}))
             _derive(twin, load, {})
@@ -92,6 +102,13 @@ def set_attribute(record: Any, name: str, value: object) -> None:
         force_setattr(record, name, value)
     else:
         vars(record)[name] = value
+
+
+def remove_attribute(record: Any, name: str) -> None:
+    """Remove an undeclared attribute by force, if the record has it."""
+    getattr(record, "__dict__", {}).pop(name, None)
+    if name in own_attributes(record):
+        object.__delattr__(record, name)
 
 
 def _with_defaults(kind: Any, stored: dict[str, object]) -> object:

@@ -439,15 +439,10 @@ class Runner:
         try:
             undoers = self._blueprint.body.before(method.name)
             ending = self._result(live, command, method, call)
-            changed = list(filter(None, [undo() for undo in undoers])) if undoers else []
+            reasons = list(filter(None, [undo() for undo in undoers])) if undoers else []
         except BaseException as error:
             return NoResult(f"the attributes of its class cannot be compared ({Raised.of(error)}); the call was undone")
-        if not changed:
-            return ending
-        advice = "its type to replicate it, or ClassVar to keep it in one process"
-        return NoResult(
-            f"field {changed[0]!r} needs an annotation in the body of the class: {advice}; the call was undone"
-        )
+        return NoResult(f"{reasons[0]}; the call was undone") if reasons else ending
 
     def _result(
         self, live: _LiveObject, body: bytes, method: Method, call: Callable[[], object]

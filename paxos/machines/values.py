@@ -20,7 +20,7 @@ from io import IOBase
 from itertools import count
 from operator import attrgetter, length_hint, methodcaller
 from re import Pattern
-from types import NoneType, SimpleNamespace
+from types import MemberDescriptorType, NoneType, SimpleNamespace
 from typing import Any
 from uuid import UUID
 
@@ -74,6 +74,22 @@ def declared_fields(record: type) -> dict[str, Field]:
 
 
 @cache
+def undeclared_slots(kind: type) -> tuple[str, ...]:
+    """Return the slots of a record that are no fields. Those that attrs adds are caches."""
+    bodies = [vars(base) for base in kind.__mro__ if "__slots__" in vars(base) and "__attrs_attrs__" not in vars(base)]
+    slots = [name for body in bodies for name, value in body.items() if type(value) is MemberDescriptorType]
+    return tuple(name for name in slots if name not in declared_fields(kind))
+
+
+def own_attributes(record: Any) -> dict[str, object]:
+    """Return what a record has in its `__dict__` and its undeclared slots."""
+    own: dict[str, object] = getattr(record, "__dict__", {})
+    if slots := undeclared_slots(record.__class__):
+        return own | {name: getattr(record, name) for name in slots if hasattr(record, name)}
+    return own
+
+
+@cache
 def _is_cache(kind: type, name: str) -> bool:
     return name.startswith("__") or isinstance(getattr(kind, name, None), cached_property)
 
@@ -86,7 +102,7 @@ def _are_all_stored(kind: type, *names: str) -> bool:
 def _all_attributes(record: Any) -> dict[str, object]:
     kind = record.__class__
     attributes = {name: getattr(record, name) for name in declared_fields(kind)}
-    for name, value in getattr(record, "__dict__", {}).items():
+    for name, value in own_attributes(record).items():
         if name not in attributes and not _is_cache(kind, name):
             attributes[name] = value
     return attributes
@@ -95,8 +111,8 @@ def _all_attributes(record: Any) -> dict[str, object]:
 def attributes_of(record: Any, *, with_private: bool = True) -> dict[str, object]:
     """Return the attributes of a record that are stored: all but cached properties and transient ones."""
     declared = declared_fields(record.__class__)
-    own: dict[str, object] | None = getattr(record, "__dict__", None)
-    if own is not None and own.keys() == declared.keys():
+    own = own_attributes(record)
+    if own.keys() == declared.keys():
         # Nearly every record has exactly its declared attributes.
         return own
     if own and with_private and _ATOMS.issuperset(map(type, own.values())) and _are_all_stored(record.__class__, *own):
@@ -112,7 +128,7 @@ def transient_attributes(record: Any) -> dict[str, object]:
     """Return the private attributes of a record that cannot be stored."""
     kind = record.__class__
     found = {}
-    for name, value in getattr(record, "__dict__", {}).items():
+    for name, value in own_attributes(record).items():
         is_private = type(value) not in _ATOMS and name.startswith("_") and name not in declared_fields(kind)
         if is_private and not _is_cache(kind, name) and _is_transient(record, name, value):
             found[name] = value
@@ -212,9 +228,22 @@ def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
         return repr(one) == repr(other)
     if isinstance(one, COLLECTIONS) and len(one) != len(other):
         return False
-    if kind is deque and one.maxlen != other.maxlen:
+    if kind not in (list, tuple) and not _has_same_extras(one, other, with_private):
         return False
     return all(left is right or is_same(left, right, with_private) for left, right in pairs)
+
+
+def _has_same_extras(one: Any, other: Any, with_private: bool) -> bool:
+    """Compare what two collections of one type have besides their items."""
+    if with_private and isinstance(one, tuple) and hasattr(one, "__dict__"):
+        kind: type = type(one)
+        return describe(_uncached(one), kind) == describe(_uncached(other), kind)
+    return type(one) is not deque or one.maxlen == other.maxlen
+
+
+def _uncached(part: Any) -> list[object]:
+    """Return the names and values in an object's `__dict__`, without cached properties."""
+    return [one for pair in sorted(vars(part).items()) if not _is_cache(part.__class__, pair[0]) for one in pair]
 
 
 def holds_data(value: Any, owner: type) -> bool:
@@ -271,5 +300,5 @@ def _held_by(part: Any) -> list[object]:
     if isinstance(part, count | complex):
         return [repr(part)]
     if hasattr(part, "__dict__"):
-        return [one for pair in sorted(vars(part).items()) if not _is_cache(part.__class__, pair[0]) for one in pair]
+        return _uncached(part)
     return [length_hint(part), *gc.get_referents(part)]
