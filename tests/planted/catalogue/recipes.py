@@ -145,7 +145,7 @@ MISTAKES = (
         "a counter takes a failed comparison for an addition",
         "Counter._add_by_comparing",
         "swap.succeeded",
-        "swap",
+        "True",
         "no addition is lost",
         BEFORE_THE_TURN + "[counter]",
         BROKEN,

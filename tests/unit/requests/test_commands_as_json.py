@@ -85,8 +85,9 @@ def test_a_follower_releases_the_memory_of_executed_proposals() -> None:
     handler = following()
     value = json.dumps("x" * 1000).encode()
     held = sys.getrefcount(value)
-    for number in range(3):
-        command = Command(f"id-{number}", value)
+    # Proposals with an id and those without wait in different places.
+    for number, command_id in enumerate(("first", "", "third")):
+        command = Command(command_id, value)
         handler.handle("p1", json_request(command))
         handler.handle("p1", Executed(number, FIRST, (Entry(number + 1, number, FIRST, command.id, value),)))
         del command
