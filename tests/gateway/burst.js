@@ -4,13 +4,13 @@ const Redis = require("ioredis");
 const { Mutex } = require("redis-semaphore");
 
 const LOCK_COUNT = 1000;
-const TTL_MS = 4000;
+const TTL_MS = 10_000; // The library's default.
 
 async function main(port) {
   const [shared, other] = [new Redis(port, "127.0.0.1"), new Redis(port, "127.0.0.1")];
   const result = { acquired: 0, bursts: 0, isLost: false, isStolen: false };
   const onLockLost = () => (result.isLost = true);
-  const held = new Mutex(shared, "held", { lockTimeout: TTL_MS, refreshInterval: TTL_MS / 4, onLockLost });
+  const held = new Mutex(shared, "held", { lockTimeout: TTL_MS, refreshInterval: 1000, onLockLost });
   await held.acquire();
   const rival = new Mutex(other, "held", { acquireTimeout: 600_000, retryInterval: 50 });
   rival.acquire().then(() => (result.isStolen = true));
