@@ -54,11 +54,16 @@ _BEFORE_WILDCARD = re.compile(rb"(?=[*?\[\]\\])")
 _CONTROL_BLANK = re.compile(rb"[\t-\r]")
 _SPACE = b"[^\x01-\x1f!-\x7f\x80-\xff]"
 """An ACL's pattern has no blanks. This matches a space, and the zero byte, which no key has."""
-# The ACL's log has every denial, even one that the script has caught.
-_READ_DENIAL = resp.word_list([b"ACL", b"LOG", b"1"])
+# The ACL's log has every denial, even one that the script has caught. Equal denials share an entry, so the two
+# probes cannot hide a third.
+_READ_DENIAL = resp.word_list([b"ACL", b"LOG", b"3"])
 _CLEAR_DENIALS = resp.word_list([b"ACL", b"LOG", b"RESET"])
 _NO_DENIAL = resp.array([])
 _DENIED_NAME = re.compile(rb"\r\nobject\r\n\$\d+\r\n([^\r]*)")
+# Libraries try SELECT and INFO with redis.pcall, because some servers lack them. Neither reads or writes a key.
+_DENIED_PROBE = re.compile(
+    rb"\r\nreason\r\n\$7\r\ncommand\r\n\$7\r\ncontext\r\n\$\d+\r\n\w+\r\n\$6\r\nobject\r\n\$\d\r\n(?:select|info)\r\n"
+)
 _NO_MEMORY = re.compile(rb"-ERR (Error running script[^\r]*)?not enough memory")
 # These commands can make a huge string. Scripts run with the default limit, so that ours never stops one halfway.
 _GROWING = (b"APPEND", b"SETRANGE")
@@ -153,6 +158,8 @@ class Computation:
             return None
         for place in self._script_places:
             reply, _, denial = outputs[first + place : first + place + 3]
+            if denial != _NO_DENIAL and _has_only_caught_probes(reply, denial):
+                continue
             if denial != _NO_DENIAL and _CLEAR_DENIALS not in self._loads:
                 # It may be an earlier computation's. Denials are rare, so only a retry pays for clearing the log.
                 self._loads.append(_CLEAR_DENIALS)
@@ -263,6 +270,12 @@ def _uses_dates(words: list[bytes]) -> bool:
     return b"EXPIRETIME" in text or b"EXPIREAT" in text
 
 
+def _has_only_caught_probes(reply: bytes, denials: bytes) -> bool:
+    """Return whether a script has run to its end, and was denied nothing but probes."""
+    probe_count = len(_DENIED_PROBE.findall(denials))
+    return not reply.startswith(b"-") and probe_count == denials.count(b"\r\nreason\r\n")
+
+
 def _require_whole_script(reply: bytes, denial: bytes) -> None:
     """Raise RefusalError if a rule of the gateway has kept a script from one of its steps.
 
@@ -270,7 +283,7 @@ def _require_whole_script(reply: bytes, denial: bytes) -> None:
     """
     if denial != _NO_DENIAL:
         rule = "at the gateway, a script uses only its declared keys, and the commands for data"
-        name = b"".join(_DENIED_NAME.findall(denial))
+        name = b", ".join(_DENIED_NAME.findall(denial))
         raise RefusalError(f"{rule}, so nothing was changed: it has used {shown(name)}")
     if _NO_MEMORY.match(reply):
         raise RefusalError("the script has run out of memory, so nothing was changed")
