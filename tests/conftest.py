@@ -43,6 +43,15 @@ def pytest_configure(config: pytest.Config) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """End a test that hangs. In pyproject.toml this would also break the README's test, which lacks pytest-timeout."""
+    if config.pluginmanager.hasplugin("timeout") and config.getoption("timeout") is None:
+        for item in items:
+            if item.get_closest_marker("timeout") is None:
+                # A busy machine may take ten times as long as a quiet one.
+                item.add_marker(pytest.mark.timeout(300))
+
+
 def pytest_collection_finish() -> None:
     """Spare each later search for garbage the modules and the thousands of tests."""
     gc.collect()

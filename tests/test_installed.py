@@ -299,5 +299,7 @@ def follow_the_readme(environment: Environment, directory: Path) -> None:
     assert [(str(block), printed) for block, expected, printed in results if not matches(expected, printed)] == []
     (test,) = (block for block in readme if block.mark == "test")
     (directory / "test_readme.py").write_text(test.text)
+    # The reader is in a clone, so pytest finds the project's configuration.
+    (directory / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text())
     command = ("python", "-m", "pytest", "-q", str(directory / "test_readme.py"))
     assert "1 passed" in environment.run(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
