@@ -26,6 +26,8 @@ from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.values import Command
 
 _DECREE_CYCLE_COUNT = 256
+# So many requests between two cycles are a burst.
+_BURST_COUNT = 500
 _WARNING_MILLISECONDS = 10_000
 
 
@@ -47,6 +49,8 @@ class JsonIntake:
         # The total of overloaded proposals at the last warning, and when the next warning may come.
         self._warned_count = 0
         self._next_warning_milliseconds = 0
+        # The total of requests at the last cycle.
+        self._arrived_count = 0
 
     def subscribe(self) -> None:
         """Subscribe to the channel."""
@@ -78,6 +82,10 @@ class JsonIntake:
     def begin_cycle(self) -> None:
         """Handle one cycle's share of the proposals, refusals and reads."""
         queue = self._queue
+        if queue.arrived_count - self._arrived_count >= _BURST_COUNT:
+            time = self._context.time
+            time.burst_until = time.milliseconds + 1000 * self._context.settings.election_timeout_seconds
+        self._arrived_count = queue.arrived_count
         if queue.proposals:
             phase = self._proposer.phase
             term = phase.ballot if isinstance(phase, Leading) else None

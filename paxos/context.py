@@ -36,10 +36,12 @@ class CycleTime:
     Every message of the cycle had arrived by then. So a lease that is counted from here does not end early.
     """
 
-    __slots__ = ("milliseconds",)
+    __slots__ = ("burst_until", "milliseconds")
 
     def __init__(self) -> None:
         self.milliseconds = 0
+        # Until this time, other nodes' messages may be late, because they wait behind a burst of published requests.
+        self.burst_until = 0.0
 
 
 class NodeContext(Struct, frozen=True):

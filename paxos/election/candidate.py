@@ -63,6 +63,8 @@ ELECTION = "election"
 _MAX_SKIPPED_ELECTIONS = 1
 # After a leader has resigned, candidates wait only for the usual jitter divided by this.
 _EARLY_DIVISOR = 4
+# A burst postpones the leader's quorum check for at most so many election timeouts.
+_BURST_TIMEOUT_COUNT = 10
 
 
 class Waiting(Struct):
@@ -391,7 +393,8 @@ class Candidate:
 
     def _send_heartbeat(self, phase: InOffice) -> Effects:
         """Send a heartbeat. Every few heartbeats, resign unless a quorum has answered."""
-        if phase.heartbeat_count >= self._patience.heartbeats_per_timeout * phase.allowed_timeouts:
+        is_check_due = phase.heartbeat_count >= self._patience.heartbeats_per_timeout * phase.allowed_timeouts
+        if is_check_due and not self._may_await_echoes(phase):
             # Without a quorum for phase 2, this leader can get nothing chosen.
             if not self._quorum.accepted(phase.echoed):
                 return Effects(send=(Send(EVERYONE, Resigned(phase.ballot)),), send_local=(StepDown(),))
@@ -407,6 +410,13 @@ class Candidate:
         return Effects(
             send=(Send(EVERYONE, heartbeat),), timers=(StartTimer(HEARTBEAT, self._settings.heartbeat_seconds),)
         )
+
+    def _may_await_echoes(self, phase: InOffice) -> bool:
+        """Return whether missing echoes may still wait on the connection, behind a burst of published requests."""
+        time = self._context.time
+        if time.milliseconds >= time.burst_until or self._quorum.accepted(phase.echoed):
+            return False
+        return phase.heartbeat_count < self._patience.heartbeats_per_timeout * _BURST_TIMEOUT_COUNT
 
     def _echo(self, source: str, message: Echo | Accepted) -> Effects:
         """Note that an acceptor hears this leader. A vote shows that as well as an echo does."""

@@ -104,3 +104,12 @@ def test_a_flood_of_reads_takes_no_room_from_proposals(monkeypatch) -> None:
     assert (len(reads), dropped_count) == (32, 5)
     queue.put(reads[0])
     assert queue.take_reads()[1] == 0
+
+
+def test_only_a_burst_tells_the_roles_that_messages_may_be_late() -> None:
+    stage = leading()
+    time = stage.wiring.context.time
+    for count, is_burst in ((300, False), (300, False), (500, True)):
+        publish(stage, count)
+        stage.drain()
+        assert (time.burst_until > time.milliseconds) == is_burst

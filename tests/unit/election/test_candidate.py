@@ -409,6 +409,14 @@ def test_a_leader_that_loses_its_quorum_resigns_at_the_next_check() -> None:
     assert candidate.handle("p1", Expired(HEARTBEAT)) == RESIGNING
 
 
+def test_a_burst_of_published_requests_postpones_the_quorum_check_for_a_limited_time() -> None:
+    candidate = leading()
+    candidate._context.time.burst_until = 1.0  # noqa: SLF001 - the actor sets it.
+    for _ in range(10 * BEATS_PER_CHECK - 1):
+        assert candidate.handle("p1", Expired(HEARTBEAT)).send == heartbeats(FIRST)
+    assert candidate.handle("p1", Expired(HEARTBEAT)) == RESIGNING
+
+
 def test_a_leader_that_a_quorum_echoes_never_resigns() -> None:
     candidate = leading()
     for _ in range(5 * BEATS_PER_CHECK):
