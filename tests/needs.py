@@ -43,6 +43,7 @@ def _has_node_package(name: str) -> bool:
 
 
 ABILITIES: dict[str, Callable[[], bool]] = {
+    "Linux": lambda: sys.platform == "linux",
     "root": lambda: os.geteuid() == 0,
     # Root in a container often lacks these.
     "mount namespaces": lambda: is_there("mount") and _succeeds("unshare", "--mount", "true"),

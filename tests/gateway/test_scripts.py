@@ -215,7 +215,7 @@ def test_a_script_that_catches_a_refusal_changes_nothing(gateway, python, protoc
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux limits the memory")
+@pytest.mark.needs("Linux")
 def test_a_script_that_runs_out_of_memory_changes_nothing(gateway, python, monkeypatch):
     """It fills the memory of the embedded Redis."""
     monkeypatch.setattr(limits, "SCRIPT_SECONDS", 60)
