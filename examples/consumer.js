@@ -63,6 +63,7 @@ async function main(cluster, revision, url = "redis://localhost:6379") {
   });
   await listener.subscribe(channel("chosen"), (text) => {
     const entry = JSON.parse(text);
+    delete entry.repeated; // The answer to a retry may be the first that we hear of an entry.
     if (entry.decree === undefined) consume([entry], entry.revision + 1);
   });
   read();
