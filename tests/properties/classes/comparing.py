@@ -180,6 +180,9 @@ class Comparison:
         design = self._design
         if name == "change_other":
             return design.declaration in ("bare", "bare private", "upper case", "Final") and "other" in reason.lower()
+        if name == "change_undeclared" and design.kind == "NamedTuple" and "come back as another" in reason:
+            # A subclass of a NamedTuple can take attributes, but only its items can be stored.
+            return True
         if name == "use_constants" or len(self._versions) == 1 or design.deploy in ("field", "constant"):
             return False
         if self._leader.is_new:
