@@ -33,7 +33,7 @@ from redpaxos.admin.health import Health
 _BASELINE = "baseline"
 _STEP_COUNT = 10
 _WATCH_SECONDS = 60.0
-# A system goes on working for a moment after its load.
+# A system keeps working for a moment after its load.
 _PAUSE_SECONDS = 0.1
 
 

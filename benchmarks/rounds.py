@@ -55,7 +55,7 @@ def run_rounds(
     found: list[list[Measured]] = [[] for _ in cases]
     for number in range(round_count):
         turns = list(zip(cases, found, strict=True))
-        # A system goes on working for a moment after its load, so no case may always follow the same one.
+        # A system keeps working for a moment after its load, so no case may always follow the same one.
         if number % 2:
             turns.reverse()
         for case, rounds in turns:

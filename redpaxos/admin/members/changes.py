@@ -1,6 +1,6 @@
 """Have the members decide one change: a node joins, replaces a member, or is removed.
 
-Each change is a decree of its own (paxos/members.py). The checks here keep the cluster able to go on, also after the
+Each change is a decree of its own (paxos/members.py). The checks here keep the cluster available, also after the
 loss of a disk. That no two values are chosen does not depend on them (paxos/membership/).
 
 Each membership has a *number*: 0 for the first members, and one more with each decree.
