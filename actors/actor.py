@@ -2,6 +2,9 @@
 
 Pykka provides the thread and calls the four hooks. Its inbox carries two messages in an actor's life: serve, and stop.
 Protocol messages go through the mailbox, because the thread has to wait for sockets and timers too.
+
+This is the only module that imports Pykka, and it uses only the public API. An application's `ActorRegistry.stop_all()`
+and `broadcast()` do not reach a node.
 """
 
 from collections.abc import Callable

@@ -26,7 +26,7 @@ REFERENCE_SECTION = re.compile(r"<!-- site\n(?P<directives>.*?)-->\n.*?(?=\n## |
 project = "redpaxos"
 release = redpaxos.__version__
 root_doc = "README"
-include_patterns = ["*.md", "docs/*.md", "tests/rules.md"]
+include_patterns = ["*.md", "docs/*.md", "docs/internals/*.md", "tests/*.md"]
 exclude_patterns = [".*", "build", "mutants", "proof", "DESCRIPTION.md"]
 extensions = ["myst_parser", "sphinx.ext.autodoc"]
 myst_heading_anchors = 3

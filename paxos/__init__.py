@@ -5,7 +5,7 @@ line. What a role does depends only on its inputs. So the same code serves unit 
 real disk.
 
 Begin with `ballot`, `quorum` and `messages/wire`, then read `consensus/acceptor`, `consensus/proposer` and
-`consensus/learner`. docs/glossary.md defines the terms.
+`consensus/learner`. docs/internals/architecture.md#glossary defines the terms.
 
 Folders
     consensus/     Paxos itself: phases 1 and 2, and how nodes learn the result

@@ -3,7 +3,7 @@
 A member whose disk is lost has forgotten its promises. So a new store takes its place, under the same name or another
 one. A node can also join as one more member, and a member can be removed. The members decide each change as a decree,
 which names the new node and its store. A node that hears of the change restarts with the new members.
-docs/design.md#members shows why no chosen value is lost.
+docs/internals/protocol.md#membership-changes shows why no chosen value is lost.
 
 A name that returns gets a new seat, and shares nothing with its former seats: nodes remember its stores apart, and its
 rounds are higher.

@@ -35,7 +35,8 @@ class Quorum(Struct, frozen=True):
         """Return how many other members must have registered a store before it may vote.
 
         Two sets of so many members share more members than may have lost their disks. So one of them remembers the
-        first store of a node, and a second store is never admitted. docs/design.md#lost-disks has the count.
+        first store of a node, and a second store is never admitted. docs/internals/protocol.md#bootstrap-and-lost-disks
+        has the count.
         """
         size = len(self.members)
         # So many members may be lost while the others still form a quorum.

@@ -1,4 +1,8 @@
-"""Vote without a cycle, or on the proposer's thread."""
+"""Vote without a cycle, or on the proposer's thread.
+
+Voting inline saves a thread hand-off, but if the acceptor's disk stalls, the leader stalls too and is replaced after an
+election timeout. So the acceptor's own thread votes after a slow sync, and on large proposals.
+"""
 
 from collections.abc import Callable
 

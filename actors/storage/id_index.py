@@ -2,6 +2,10 @@
 
 A table that is keyed by id rewrites a page for each random id. So the database only appends ids, and this index is
 built from them when the store is opened.
+
+The index maps a salted 96-bit digest of each id to its revision. On disk, the ids of a slot share one row. Until an
+upgrade is finalised, a store writes one row for each id, which older releases can read. Finalising adds the new table
+without copying: startup reads both tables, and trimming drains the old one.
 """
 
 import os

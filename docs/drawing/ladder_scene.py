@@ -1,5 +1,5 @@
-"""Run the scenes of the ladders in docs/protocol.md: real roles, and a network that loses or delays the messages that a
-scene selects.
+"""Run the scenes of the ladders in tests/diagrams.md: real roles, and a network that loses or delays the messages that
+a scene selects.
 
 Every actor is a role group from paxos/assembly.py with a store of its own. Messages arrive in the order of sending. An
 actor receives its own messages at once. The scenes are in docs/drawing/ladders.py.

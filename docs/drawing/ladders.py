@@ -44,7 +44,8 @@ from redpaxos.paxos.messages.wire import (
 from redpaxos.paxos.requests.commands import SWEEP
 from redpaxos.paxos.values import Command, OpenSession, Operations
 
-PAGES = [Path(__file__).resolve().parent.parent / name for name in ("protocol.md", "paxos.md")]
+ROOT = Path(__file__).resolve().parents[2]
+PAGES = [ROOT / name for name in ("tests/diagrams.md", "docs/internals/protocol.md", "docs/paxos.md")]
 _BLOCK = re.compile(r"(<!-- ladder: ([a-z-]+) -->\n```text\n).*?(```\n)", re.DOTALL)
 
 _COLOUR = decree_group("colour")

@@ -1,7 +1,7 @@
 ------------------------------- MODULE Members -------------------------------
 (***************************************************************************)
 (* How members change, for one slot of one group: paxos/members.py,     *)
-(* paxos/membership/ and "Members" in docs/design.md.                         *)
+(* paxos/membership/ and docs/internals/protocol.md.                       *)
 (*                                                                         *)
 (* An acceptor here is one disk, and a membership is a set of them. The    *)
 (* next one has a new disk in the place of another, one more, or one less. *)

@@ -1,8 +1,8 @@
 """The catch-up: a learner that has missed slots asks for them, and answers other learners that have.
 
 The learner first waits a moment, because the missing messages may only be late. Then it asks the nodes that know more
-for pages of chosen values, one node after the other, and at last the acceptors for their votes. Ladder 4 in
-docs/protocol.md.
+for pages of chosen values, one node after the other, and at last the acceptors for their votes. See
+docs/internals/protocol.md#catch-up.
 
 Other nodes may have truncated the missing slots, so that only a snapshot has their effect. The learner then stops
 there, and reports the gap. They may also have trimmed the log, which removes the ids of old commands. Then a page says

@@ -9,7 +9,7 @@ entries, which clients list at any node without naming a slot, and for a request
 the next heartbeat.
 
 Three kinds of decision never wait: many or large values, decrees, and slots that another node needs. Lamport, "Paxos
-Made Simple", section 2.3; part 2 of docs/protocol.md.
+Made Simple", section 2.3; see docs/internals/protocol.md#log-replication.
 """
 
 from functools import partial

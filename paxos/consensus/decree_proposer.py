@@ -1,8 +1,8 @@
 """A decree's proposer: gets the one slot of a decree chosen, or finds out what was chosen.
 
 A decree has no leader. So its proposer campaigns whenever a client asks, and waits for a random time when it is
-refused, until one of the duelling proposers wins. Lamport, "Paxos Made Simple", section 2.4; ladder 5 in
-docs/protocol.md.
+refused, until one of the duelling proposers wins. Lamport, "Paxos Made Simple", section 2.4; see
+docs/internals/protocol.md#decrees.
 
 The acceptors of a forgotten decree promise the ballot FORGOTTEN, and so refuse every proposer.
 """

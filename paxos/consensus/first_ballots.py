@@ -2,7 +2,7 @@
 
 Phase 1 finds the values that lower ballots may have chosen. No ballot is below the first, so its owner may propose at
 once, if it proposes only one value. One member owns the first ballots of all decrees, in round FIRST_ROUND. All other
-ballots are higher. Lamport, "Paxos Made Simple", section 2.2, P2c; ladder 5 in docs/protocol.md.
+ballots are higher. Lamport, "Paxos Made Simple", section 2.2, P2c; see docs/internals/protocol.md#decrees.
 
 Three rules make sure that a first ballot is never used twice:
 - The round is on disk before it is used, so no restart uses it again.

@@ -7,6 +7,10 @@ checks here cover what the proposer sees itself:
 - A ballot of this node that its store does not remember shows that this store is the old copy. The node stops.
 - Votes for two values at another node's ballot show that the other node was one. Only promises that agree count.
 - An acceptor that may be an old copy is doubted, and is asked again.
+
+Two values can have votes at one ballot if a leader is reverted with its memory and reuses a slot, although only one is
+chosen. A node that copies both votes of a log slot during a membership change cannot tell which to keep, and stops.
+Truncation removes such votes. For a decree, the new member abstains permanently, and tells later members.
 """
 
 from collections.abc import Iterable, Sequence

@@ -5,6 +5,9 @@ To Paxos this is a lost message.
 
 Now and then a proposal goes to all acceptors, and the first quorum that votes for it becomes the partners. If a partner
 is silent, the proposal goes to all after a moment, and so do the next 32.
+
+The other members still vote at least once in every heartbeat interval that has writes. Rollback detection relies on
+that: a copy of their store that is one interval old lacks a write.
 """
 
 from itertools import repeat

@@ -10,7 +10,7 @@
 This elects a node that a quorum can hear and reach, wherever there is one. Elections matter for progress only, with one
 exception: a node may forget which ballots it led with. The acceptors that it asks tell it. Ng, Haridi, Carbone,
 "Omni-Paxos" (2023), section 2; Dwork, Lynch, Stockmeyer, "Consensus in the Presence of Partial Synchrony" (1988);
-ladder 3 in docs/protocol.md.
+see docs/internals/protocol.md#leader-election.
 
 A `Probe` is the message of a pre-vote.
 """

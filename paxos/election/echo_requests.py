@@ -6,6 +6,9 @@ next check. In any other case all heartbeats want one, so lost echoes and slow n
 
 On a slow network a late echo could pass for a prompt one. So each echo returns a bit of its heartbeat, and the leader
 flips that bit only after every member has returned it, as in the alternating bit protocol.
+
+The cost is that an idle follower that was reverted with its memory may be detected up to three heartbeats later, unless
+it votes first.
 """
 
 from msgspec.structs import replace

@@ -7,7 +7,8 @@ A client asks for it, or the leader begins it before it stops.
 3. If the transferee is not heard as leader within an election time-out, the old leader goes on.
 
 So nothing is in flight when the leader changes, and the new leader gets all waiting commands. Phase 1 and phase 2 are
-as safe as ever. Ongaro, "Consensus: Bridging Theory and Practice", section 3.10; ladder 7 in docs/protocol.md.
+as safe as ever. Ongaro, "Consensus: Bridging Theory and Practice", section 3.10; see
+docs/internals/protocol.md#leadership-transfer.
 
 A leader that cannot run a replicated class keeps asking for a node that can. Each such transfer shrinks the leader's
 set of broken classes, so the leadership does not flap.

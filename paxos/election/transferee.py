@@ -3,7 +3,7 @@
 The leader asks whether it is ready. It says so once it has learned all that the leader had, and a quorum of acceptors
 has answered it. So a node that cannot lead is never told to, and delays nobody. Told to take over, it campaigns at
 once, without a pre-vote. A node with a higher priority than the leader offers to take over after it has kept up for a
-while. With priority 0 it never leads. Ladder 7 in docs/protocol.md.
+while. With priority 0 it never leads. See docs/internals/protocol.md#leadership-transfer.
 
 A node that cannot run a replicated class makes no offer, since it would give the leadership back.
 

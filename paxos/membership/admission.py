@@ -3,7 +3,7 @@
 An emptied disk looks like a first start, but it may have forgotten promises that others count on. So a new store asks
 all acceptors to register it. Each acceptor registers the first store of every member, and never another one.
 `Quorum.admits` asks for so many acceptors that two stores of one member are never both admitted
-(docs/design.md#lost-disks; sequence diagram 8 in docs/protocol.md). An admitted store stays admitted, so a restart
+(docs/internals/protocol.md#bootstrap-and-lost-disks). An admitted store stays admitted, so a restart
 waits for no answers. A restart before the admission keeps the answers that came.
 
 Nodes remember from which store a member's votes and promises came, and ignore any other store of that member. Messages
@@ -13,6 +13,10 @@ does not shut out the admitted store.
 A new store joins an existing cluster if an admitted member of that cluster has registered the store. Otherwise the
 store helps to bootstrap a cluster, but listens first. It bootstraps none if it has an id or was given one, or if it has
 ever heard a rival. A rival that is silent may only be restarting, so the store keeps on disk that it has heard one.
+
+The log store needs no admission, because losing it could only make a node reuse a ballot. An acceptor records that
+store before it promises, and names it in each reply. Quorums intersect, so only one store of a node ever leads. For a
+node that is not a member, this holds until a member is replaced.
 """
 
 from collections.abc import Iterable

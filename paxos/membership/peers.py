@@ -2,7 +2,8 @@
 
 Each actor remembers one store for every actor of another node. Messages from any other store under that name are
 rejected, because a node that lost its disk may have forgotten promises. That node is told, and stops if too few members
-accept its store. docs/design.md#lost-disks has the reasons; admission.py decides which stores are remembered.
+accept its store. docs/internals/protocol.md#bootstrap-and-lost-disks has the reasons; admission.py decides which stores
+are remembered.
 
 A copy of a store has the id of its original, so paxos/rollback_detection/ has to find copies. Before release 4 nothing
 tells a clone from its original, so both stop.

@@ -4,7 +4,8 @@ A new acceptor has promised nothing and voted for nothing. So a quorum with the 
 quorum with the lost acceptor chose. Therefore the new acceptor first asks members for their promises and votes in every
 group, and keeps the highest of each. It asks so many members that one of them was in every such quorum
 (`Membership.transfer_count`). Those members count the new membership already, so they ignore proposers that count the
-former one. Until the transfer is over, the new acceptor takes no part. docs/design.md#members has the argument.
+former one. Until the transfer is over, the new acceptor takes no part. docs/internals/protocol.md#membership-changes
+has the argument.
 
 The new acceptor inherits these votes: it reports them to proposers, but never to learners. Slots that members have
 truncated have no votes. So this node's replica needs a snapshot of those slots before the acceptor may vote.
@@ -339,7 +340,7 @@ class Refresh(StateTransfer):
     Three of five members may have chosen a value. If one of them is removed, every quorum of the four still knows the
     value. After a second removal, a quorum of the three might not. So a member takes no part in deciding the next
     change until it has refreshed. The quorum that decides that change then knows all that was chosen, as if it had
-    chosen it. docs/design.md#members has the argument.
+    chosen it. docs/internals/protocol.md#membership-changes has the argument.
 
     A page is compared with the store only when all promises and votes of the cycle are on disk. Before the next
     message, the actor makes its acceptors again from the store. So no promise or vote ever falls.

@@ -1,6 +1,6 @@
 """The messages that nodes and clients send each other: a closed union with one struct for each message.
 
-Their names and numbers (1a, 1b, 2a, 2b) follow Lamport, "Paxos Made Simple"; docs/protocol.md shows them in use.
+Their names and numbers (1a, 1b, 2a, 2b) follow Lamport, "Paxos Made Simple"; tests/diagrams.md shows them in use.
 Messages between the roles of one actor are in paxos/messages/local.py.
 
 `gc=False` is safe here and on every other frozen struct that holds only plain values: these never form reference

@@ -5,8 +5,8 @@ other node leads. If neither the log nor the leader hears of a session for as lo
 end it (`ExpireSession`).
 
 A new leader counts all sessions as renewed when its term begins. So a session lasts its whole time from the client's
-last confirmed keep-alive, even if the leader changes (docs/design.md#sessions). Gray and Cheriton, "Leases: an
-efficient fault-tolerant mechanism for distributed file cache consistency" (1989).
+last confirmed keep-alive, even if the leader changes (docs/internals/protocol.md#sessions). Gray and Cheriton, "Leases:
+an efficient fault-tolerant mechanism for distributed file cache consistency" (1989).
 
 A session's `ends_at` is its end by the log's clock, which only the log changes (sessions.py).
 """

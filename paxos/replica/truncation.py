@@ -4,8 +4,8 @@ A slot that gave entries stays, since users read the values that were proposed. 
 nodes have its effects in a snapshot on disk: this one, and as many others as may lose their disks. Some of the log is
 kept behind the snapshot, for nodes that were away for a moment; a node that was away for longer copies a snapshot
 (paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for these slots. Chandra,
-Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5. docs/design.md#snapshots-and-truncation says why nothing is
-lost.
+Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5. docs/internals/protocol.md#snapshots-and-truncation says why
+nothing is lost.
 
 Another version of a replicated class would give its old calls other results. So they are deleted right after the
 conversion, also in a quiet cluster: each node saves a snapshot, and tells the others until it may truncate. A new

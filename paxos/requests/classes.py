@@ -15,6 +15,10 @@ A class is *broken* on a node that lacks its code or cannot load its state. A le
 
 Once the upgrade to release 5 is finalised, the leader converts a class's old state: it proposes one change that has all
 fields (paxos/replica/conversions.py). Until then it proposes the calls themselves, and every replica runs them.
+
+Queueing calls in the log instead would take two slots for each call, and would preserve a call that crashes its
+process. Running them in the client would make every client load the state, and let the oldest deployed code keep
+writing.
 """
 
 from collections import deque

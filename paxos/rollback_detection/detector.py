@@ -21,7 +21,12 @@ The rules hold once the upgrade to release 4 is finalised:
 
 What remains is a quorum in which no member had recorded the later incarnation. Rule 5 is that of the crash vectors in
 Michael, Ports, Sharma, Szekeres, "Recovering Shared Objects Without Stable Storage" (2017).
-docs/design.md#old-copies-and-twins has the reasons.
+docs/internals/protocol.md#rollback-detection has the reasons.
+
+Two cases of the remaining gap are easy to overlook. A machine that was reverted with its memory may never be detected
+if it keeps voting in such quorums, because a store forgets old stamps. That takes 4,096 more writes than the lost
+history had, or 16 more and a restart. Also, a power failure may corrupt the last synced write and lose its count in the
+guard file, which leaves a stale store that cannot tell.
 """
 
 from collections import deque

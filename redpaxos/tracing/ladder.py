@@ -2,7 +2,7 @@
 
 Each actor is a vertical line, and each row is one event, in order. An arrow ends where the message was delivered. The
 arrow of a lost message ends in `x`. A message without an arrow is still on its way. This draws the ladders of
-docs/protocol.md, the transcripts of the scripted schedules, the counterexamples of the exhaustive search, and traces.
+tests/diagrams.md, the transcripts of the scripted schedules, the counterexamples of the exhaustive search, and traces.
 """
 
 import itertools

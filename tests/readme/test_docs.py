@@ -12,21 +12,22 @@ from tests.transcripts.test_transcripts import LADDERS, TRAPS
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 DOCS = ROOT / "docs"
-PROTOCOL = (DOCS / "protocol.md").read_text(encoding="utf-8")
+DIAGRAMS = read("tests/diagrams.md")
 
 
 @pytest.mark.parametrize("name", SCENES)
 def test_each_scene_stands_on_the_page_once(name: str) -> None:
-    assert PROTOCOL.count(f"<!-- ladder: {name} -->") == 1
+    assert DIAGRAMS.count(f"<!-- ladder: {name} -->") == 1
 
 
-def test_the_ladders_show_what_the_roles_do() -> None:
-    assert redrawn(PROTOCOL) == PROTOCOL, "python -m docs.drawing.ladders draws them anew"
+@pytest.mark.parametrize("page", ["tests/diagrams.md", "docs/internals/protocol.md"])
+def test_the_ladders_show_what_the_roles_do(page: str) -> None:
+    assert redrawn(read(page)) == read(page), "python -m docs.drawing.ladders draws them anew"
 
 
 def test_a_ladder_that_was_changed_by_hand_is_noticed() -> None:
-    changed = PROTOCOL.replace("Promise 1.p1", "Promise 9.p1")
-    assert redrawn(changed) == PROTOCOL
+    changed = DIAGRAMS.replace("Promise 1.p1", "Promise 9.p1")
+    assert redrawn(changed) == DIAGRAMS
 
 
 def test_every_test_that_a_page_names_exists() -> None:
@@ -45,11 +46,11 @@ def test_every_link_to_a_test_leads_to_the_file_that_has_it() -> None:
 
 
 def test_every_known_mistake_has_a_source_and_a_schedule_or_test_and_every_trap_is_one() -> None:
-    page = (DOCS / "known-mistakes.md").read_text(encoding="utf-8")
+    page = read("tests/rules.md").partition("## Known pitfalls")[2]
     rows = [
         line.strip("| ").split(" | ")
         for line in page.splitlines()
-        if line.startswith("| ") and not line.startswith("| the mistake")
+        if line.startswith("| ") and not line.startswith("| pitfall")
     ]
     assert [cells for cells in rows if len(cells) != 4 or not all(cells) or "](../tests/" not in cells[3]] == []
     assert set(re.findall(rf"\(\.\./{LADDERS.relative_to(ROOT)}/(\w+)\.txt\)", page)) == {

@@ -5,7 +5,7 @@ from tests.planted.planting import Mistake
 _TRANSFER = "tests/unit/membership/test_state_transfer.py::"
 _MEMBERS = "tests/actors/test_members.py::"
 _CHANGES = "tests/unit/membership/test_changes.py::"
-_KNOWN = "design.md#members: every quorum has somebody who knows what was chosen"
+_KNOWN = "protocol.md#membership-changes: every quorum has somebody who knows what was chosen"
 
 MISTAKES = (
     Mistake(
@@ -53,7 +53,7 @@ MISTAKES = (
         "objection_to_seat",
         "if node not in latest.members:",
         "if False:",
-        "design.md#members: who votes counts the same members",
+        "protocol.md#membership-changes: who votes counts the same members",
         _MEMBERS + "test_a_member_that_was_replaced_stops",
     ),
     Mistake(
@@ -69,7 +69,7 @@ MISTAKES = (
         "Quorum.fingerprint",
         "if self.number",
         "if False",
-        "design.md#members: who votes counts the same members",
+        "protocol.md#membership-changes: who votes counts the same members",
         "tests/unit/test_membership.py::test_the_same_names_with_another_number_have_another_fingerprint",
     ),
     Mistake(
@@ -141,7 +141,7 @@ MISTAKES = (
         "objection",
         "not is_next_decree",
         "False",
-        "design.md#members: the memberships form one chain",
+        "protocol.md#membership-changes: the memberships form one chain",
         _CHANGES + "test_a_node_proposes_only_the_members_that_come_next",
     ),
     Mistake(
@@ -149,7 +149,7 @@ MISTAKES = (
         "objection_to_correction",
         "not has_taken_part",
         "not is_used",
-        "design.md#lost-disks: an emptied disk is never admitted",
+        "protocol.md#bootstrap-and-lost-disks: an emptied disk is never admitted",
         _MEMBERS + "test_first_members_are_corrected_again_and_again_until_the_node_is_admitted",
     ),
 )

@@ -1,6 +1,6 @@
 """Leadership transfer: the leader stops proposing once the transferee is ready, and goes on if that fails.
 
-Ladder 7 in docs/protocol.md.
+See docs/internals/protocol.md#leadership-transfer.
 """
 
 from collections.abc import Callable

@@ -1,6 +1,6 @@
 """The transferee: it is ready only when it could lead, and campaigns when it is told to.
 
-Ladder 7 in docs/protocol.md.
+See docs/internals/protocol.md#leadership-transfer.
 """
 
 import pytest
