@@ -21,6 +21,8 @@ mismatches  rejects a call that would guess about the attributes of another vers
 unreadable  the placeholder for a value that this version cannot load
 body        the constants and unannotated objects in the body of a class
 bytecode    the names that a method mentions and assigns
+lookups     whether a method only looks things up in a table
+cached      finds a change to a cached property of a row
 loading     saves users' machines for a backup, and loads them into a new cluster
 kv/         the key-value store
 

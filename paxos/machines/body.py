@@ -1,20 +1,26 @@
 """What the body of a replicated class holds besides its state: constants, and objects without an annotation."""
 
+from array import array
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from copy import copy
 from enum import Enum
+from functools import cached_property
 from inspect import getattr_static
+from io import BytesIO, StringIO
 from itertools import starmap
 from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
 from redpaxos.paxos.machines.bytecode import assigned_names, class_attribute_names, code_of_call, written_names
-from redpaxos.paxos.machines.values import SCALARS, STORABLE, describe, holds_data, is_mutable, is_record, parts_of
+from redpaxos.paxos.machines.cached import WatchedProperty
+from redpaxos.paxos.machines.lookups import Lookups
+from redpaxos.paxos.machines.values import SCALARS, describe, is_data, is_mutable, is_record, parts_of
 
-# A larger table with an upper-case name is compared only if a method visibly writes to it, because that is slow.
+# A larger table with an upper-case name is not compared if a method only looks things up, because that is slow.
 _CONSTANT_ITEM_COUNT = 100
-_REFILLABLE = (dict, set, list, deque, bytearray)
+_BUFFERS = (StringIO, BytesIO)
+_REFILLABLE = (dict, set, list, deque, bytearray, array, *_BUFFERS)
 _ADVICE = "its type to replicate it, or ClassVar to keep it in one process"
 _CLASS_ADVICE = "change a field of the instance to replicate it, or annotate it as ClassVar to keep it in one process"
 
@@ -59,6 +65,27 @@ class BodyWatch:
         self._names = [name for name in dir(kind) if name not in hints and _may_be_state(kind, name)]
         self._large = {name for name in self._names if name.isupper() and _is_large(kind, name)}
         self._by_method: dict[str, list[tuple[type, str, str]]] = {}
+        classes = _with_row_classes(kind)
+        self._hints = {base: classes.get(base, classes[one]) for one in classes for base in one.__mro__[:-1]}
+        self._bodies = list(map(vars, self._hints))
+        for row in self._hints.keys() - kind.__mro__:
+            _watch_cached_properties(row)
+
+    def sizes(self) -> list[int]:
+        """Return the number of attributes of each class, for remove_added()."""
+        return [*map(len, self._bodies)]
+
+    def remove_added(self, sizes: list[int]) -> list[str]:
+        """Remove the state that was added to the classes since they had these sizes, and return why."""
+        if sizes == self.sizes():
+            return []
+        reasons = []
+        for (kind, hints), size in zip(self._hints.items(), sizes, strict=True):
+            for name in list(vars(kind))[size:]:
+                if ClassVar not in (hints.get(name), get_origin(hints.get(name))) and _may_be_state(kind, name):
+                    delattr(kind, name)
+                    reasons.append(_why_not_stored(kind, name))
+        return reasons
 
     def before(self, method: str) -> list[Callable[[], str]]:
         """Return functions to call after a method. Each restores one attribute and returns why, if it has changed."""
@@ -72,8 +99,15 @@ class BodyWatch:
         codes = code_of_call(list(classes), method)
         mentioned = {name for code in codes for name in code.co_names}
         written = {name for code in codes for name in written_names(code)}
+        lookups = Lookups(codes, self._kind)
+
+        def may_change(kind: type, name: str) -> bool:
+            return name in written or lookups.may_change(name, getattr(kind, name))
+
         for name in self._names:
-            if not name.isupper() or name in (written if name in self._large else mentioned):
+            # A buffer that the method does not mention may belong to a logger.
+            is_always_watched = not name.isupper() and not isinstance(getattr(self._kind, name), _BUFFERS)
+            if may_change(self._kind, name) if name in self._large else is_always_watched or name in mentioned:
                 yield self._kind, name, f"field {name!r} needs an annotation in the body of the class: {_ADVICE}"
         for kind, hints in classes.items():
             through_class = {name for code in codes for name in class_attribute_names(code, kind)}
@@ -81,8 +115,12 @@ class BodyWatch:
             if kind is not self._kind:
                 names |= mentioned.difference(hints)
             for name in sorted(names.intersection(dir(kind))):
-                if _may_be_state(kind, name) and (name in written or isinstance(getattr(kind, name), Iterator)):
-                    yield kind, name, f"the class attribute {kind.__name__}.{name} is not stored: {_CLASS_ADVICE}"
+                if _may_be_state(kind, name) and (may_change(kind, name) or isinstance(getattr(kind, name), Iterator)):
+                    yield kind, name, _why_not_stored(kind, name)
+
+
+def _why_not_stored(kind: type, name: str) -> str:
+    return f"the class attribute {kind.__name__}.{name} is not stored: {_CLASS_ADVICE}"
 
 
 def _with_row_classes(kind: type) -> dict[type, dict[str, Any]]:
@@ -101,14 +139,20 @@ def _with_row_classes(kind: type) -> dict[type, dict[str, Any]]:
 
 
 def _may_be_state(kind: type, name: str) -> bool:
-    if name.startswith(("__", "_is_")) or {"cache", "cached", "memo"}.intersection(name.lower().split("_")):
+    if name.startswith(("__", "_is_")) or _is_named_cache(name):
         return False
     value = getattr_static(kind, name, None)
-    return _is_data(value, kind) and not hasattr(type(value), "__get__")
+    return is_data(value, kind) and not hasattr(type(value), "__get__")
 
 
-def _is_data(value: object, kind: type) -> bool:
-    return type(value) in STORABLE or isinstance(value, Enum) or holds_data(value, kind)
+def _is_named_cache(name: str) -> bool:
+    return not {"cache", "cached", "memo"}.isdisjoint(name.lower().split("_"))
+
+
+def _watch_cached_properties(kind: type) -> None:
+    for name, value in list(vars(kind).items()):
+        if type(value) is cached_property and not _is_named_cache(name):
+            setattr(kind, name, WatchedProperty(value, name))
 
 
 def _is_large(kind: type, name: str) -> bool:
@@ -124,22 +168,35 @@ def _undoer(kind: type, name: str, reason: str) -> Callable[[], str]:
     if type(value) not in SCALARS:
         described = describe(value, kind)
         holders = [vars(value)] if hasattr(value, "__dict__") and not isinstance(value, Enum) else []
-        # msgspec may not understand the annotations of a record that is no field.
-        with suppress(NameError, TypeError):
-            copies = [(part, copy(part)) for part in parts_of([value, holders]) if isinstance(part, _REFILLABLE)]
+        # msgspec may not understand the annotations of a record that is no field. A closed buffer has no copy.
+        with suppress(NameError, TypeError, ValueError):
+            parts = parts_of([value, holders])
+            parts += [getattr(part, "__dict__", None) for part in parts if is_record(part.__class__)]
+            copies = [(part, copy(part)) for part in parts if isinstance(part, _REFILLABLE)]
 
     def undo() -> str:
         current = getattr(kind, name, None)
         if describe(current, kind) == described:
             return ""
-        if value is None and not _is_data(current, kind) and not callable(current):
+        if value is None and not is_data(current, kind) and not callable(current):
             # A logger, client or compiled pattern was created on first use.
             return ""
         setattr(kind, name, value)
         for container, former in copies:
-            container.clear()
-            refill = container.update if isinstance(container, dict | set) else container.extend
-            refill(former)
+            _refill(container, former)
         return reason
 
     return undo
+
+
+def _refill(container: Any, former: Any) -> None:
+    if isinstance(former, _BUFFERS):
+        # A buffer cannot be opened again.
+        with suppress(ValueError):
+            container.__setstate__(former.__getstate__())
+    elif isinstance(former, array):
+        container[:] = former
+    else:
+        container.clear()
+        refill = container.update if isinstance(container, dict | set) else container.extend
+        refill(former)

@@ -46,7 +46,7 @@ def code_of_call(kinds: list[type], method: str) -> list[CodeType]:
 
 def written_names(code: CodeType) -> frozenset[str]:
     """Return the names that code visibly writes to, as in `self.A[0] += 1` or `row = self.A[0]; row.clear()`."""
-    steps = _with_expressions(code)
+    steps = with_expressions(code)
     written: set[str] = set()
     for (_, source), (step, names) in reversed(list(pairwise(steps))):
         if step.opname in _WRITING_OPERATIONS or _WRITING_METHODS.intersection(_names_in(step)):
@@ -59,10 +59,10 @@ def written_names(code: CodeType) -> frozenset[str]:
 def class_attribute_names(code: CodeType, kind: type) -> set[str]:
     """Return the attributes that code accesses through a class, as in `Account.cents` or `cls.cents`."""
     aliases = {"cls", "type", "__class__", *(base.__name__ for base in kind.__mro__)}
-    return {name for _, names in _with_expressions(code) for owner, name in pairwise(names) if owner in aliases}
+    return {name for _, names in with_expressions(code) for owner, name in pairwise(names) if owner in aliases}
 
 
-def _with_expressions(code: CodeType) -> list[tuple[dis.Instruction, list[str]]]:
+def with_expressions(code: CodeType) -> list[tuple[dis.Instruction, list[str]]]:
     """Return each instruction with the names in its expression. All steps of `a.b[0].c` start at the same column."""
     expressions: dict[object, list[str]] = defaultdict(list)
     steps = []

@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.msgpack import encode
 
 from redpaxos.paxos.machines.body import BodyWatch, Constants, field_hints
+from redpaxos.paxos.machines.cached import USES, CacheUse
 from redpaxos.paxos.machines.changes import (
     CHANGE_BYTES,
     FIRST_VERSION,
@@ -203,6 +204,16 @@ class _LiveObject:
         if why := why_ambiguous(used, before, _used_parts(fields), type(self.instance), method):
             raise FieldError(edits[0].field, f"cannot be stored: {why}")
         return edits
+
+    def check_caches(self, uses: list[CacheUse]) -> None:
+        """After edits(), raise FieldError if the last method has kept state in a cached property."""
+        stored = _used_parts(self._used_fields())
+        try:
+            reasons = [reason for use in uses if (reason := use.why_lost(stored))]
+        except BaseException as error:
+            reasons = [f"a cached_property cannot be compared ({Raised.of(error)})"]
+        if reasons:
+            raise FieldError("", reasons[0])
 
     def used_unstored(self) -> list[Mismatch]:
         """Return the records with unstored attributes that the last method may have used."""
@@ -408,7 +419,10 @@ class Runner:
             return self._rejection(bound)
         method, call = bound
         live.shared.is_read = False
+        cache_uses: dict[tuple[int, str], CacheUse] = {}
+        token = USES.set(cache_uses)
         ending = self._watched_result(live, command, method, call)
+        USES.reset(token)
         if isinstance(ending, NoResult):
             # Dropping the object undoes the call, since the tables are as before.
             self._live = None
@@ -417,6 +431,8 @@ class Runner:
         result = result_of_exception(command, ending) if isinstance(ending, BaseException) else encode(ending)
         try:
             edits = live.with_first_values(live.edits_of_call(method.name))
+            if cache_uses:
+                live.check_caches(list(cache_uses.values()))
             encoded = encode(edits) if edits else b""
             _check_size(edits, len(encoded), len(result))
         except FieldError as error:
@@ -437,9 +453,13 @@ class Runner:
     ) -> Answer | BaseException:
         """Return the same as _result(), or a rejection if the method has changed an attribute of its class."""
         try:
-            undoers = self._blueprint.body.before(method.name)
+            body = self._blueprint.body
+            undoers = body.before(method.name)
+            sizes = body.sizes()
             ending = self._result(live, command, method, call)
-            reasons = list(filter(None, [undo() for undo in undoers])) if undoers else []
+            reasons = body.remove_added(sizes)
+            if undoers:
+                reasons += filter(None, [undo() for undo in undoers])
         except BaseException as error:
             return NoResult(f"the attributes of its class cannot be compared ({Raised.of(error)}); the call was undone")
         return NoResult(f"{reasons[0]}; the call was undone") if reasons else ending

@@ -39,6 +39,7 @@ _ATOMS = SCALARS | {float, date, datetime, time, timedelta, Decimal, UUID}
 # By the name of a class or its module, because this package imports nothing that has files or threads.
 _STATE_READERS: dict[str, Callable[[Any], object]] = {
     **dict.fromkeys(("pathlib", "pathlib._local", "ipaddress", "builtins.range", "builtins.BaseException"), repr),
+    **dict.fromkeys(("_io.StringIO", "_io.BytesIO"), lambda buffer: buffer.closed or buffer.getvalue()),
     "queue.Queue": attrgetter("queue"),
     "threading.Event": methodcaller("is_set"),
 }
@@ -258,6 +259,11 @@ def holds_data(value: Any, owner: type) -> bool:
     return is_data or is_record(kind) or (is_own and not callable(value))
 
 
+def is_data(value: object, owner: type) -> bool:
+    """Return whether an object is a plain value or holds data."""
+    return type(value) in STORABLE or isinstance(value, Enum) or holds_data(value, owner)
+
+
 def describe(value: object, owner: type) -> list[object]:
     """Return a description of any object, also one that cannot be stored, which differs once its data has changed."""
     described: list[object] = []
@@ -273,7 +279,7 @@ def describe(value: object, owner: type) -> list[object]:
             described.append((seen[id(part)][0],))
         elif holds_data(part, owner):
             seen[id(part)] = (len(described), part)
-            held = _held_by(part)
+            held = held_by(part)
             described.append((kind, len(held)))
             waiting += held
         else:
@@ -288,7 +294,8 @@ def _state_reader(kind: type) -> Callable[[Any], object] | None:
     return next((_STATE_READERS[key] for key in keys if key in _STATE_READERS), None)
 
 
-def _held_by(part: Any) -> list[object]:
+def held_by(part: Any) -> list[object]:
+    """Return what an object that holds data has directly inside it."""
     if read := _state_reader(part.__class__):
         return [read(part)]
     if isinstance(part, dict):

@@ -178,5 +178,5 @@ def test_a_class_of_attrs_that_is_not_frozen_is_mutable_though_it_has_a_hash():
     assert is_mutable(type("Row", (), {"__attrs_attrs__": (), "__hash__": lambda _: 1}))
 
 
-def test_an_open_file_in_the_body_is_not_state():
+def test_a_buffer_that_the_method_does_not_mention_is_not_state():
     assert Deploy("out = io.StringIO()", "import io").do("self.out.write('a')").show("self.out.tell()") == "1"
