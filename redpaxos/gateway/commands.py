@@ -2,6 +2,16 @@
 
 The embedded Redis computes the *computed* commands, and the gateway answers its *own*. A command's *arity* is the
 number of its words, with the name. A negative arity is the least number, as in the reply to Redis's COMMAND.
+
+These differences from Redis are in addition to those in docs/port.md:
+
+- SCAN, KEYS, FLUSHDB and FLUSHALL work only outside scripts and MULTI. Flushing needs permission for all keys.
+- HSCAN, SSCAN and ZSCAN return everything in one reply.
+- A PSUBSCRIBE pattern must start with one of the user's prefixes. Inside a script, PUBLISH returns 1.
+- A script may catch the errors of SELECT and INFO, and stays in the connection's database.
+- A gateway may forget the script of an EVAL that failed.
+- PEXPIRETIME is exact at the gateway that set the expiry. Others report the actual expiry, which is slightly later.
+- Line breaks in an error message become spaces.
 """
 
 from collections.abc import Callable

@@ -115,6 +115,10 @@ def _bounded(seconds: float) -> float:
 def addresses_of_client(client: Any) -> list[Address]:
     """Return the server of a client of redis-py or valkey-py, or some nodes of its cluster.
 
+    The address, credentials, and settings for TLS, Sentinels and connecting are copied, and the client is not modified.
+    `db`, `protocol`, `decode_responses`, retries, health checks, caches, the pool size and a preference for replicas
+    are ignored. With Sentinels, a custom `connection_class` contributes only its TLS settings.
+
     Raises TransportUrlError for other objects.
     """
     kind = type(client)
