@@ -1,13 +1,13 @@
-"""A bank whose accounts live in the three processes of an application. Each runs a node, and any one may die.
+"""Replicate bank accounts across three application processes. Each embeds a node, and any one of them may crash.
 
-Start Redis, and then each of these in a terminal of its own:
+Start Redis, then run each of these commands in its own terminal:
 
     python bank.py app1
     python bank.py app2
     python bank.py app3
 
-Type lines such as `deposit ann 100`, `transfer ann bob 30` or `balance bob` into any of them. REDPAXOS_REDIS names
-another Redis.
+Type lines such as `deposit ann 100`, `transfer ann bob 30` or `balance bob` into any of them. Set REDPAXOS_REDIS to use
+a different Redis server.
 """
 
 import sys
@@ -17,7 +17,7 @@ from redpaxos.machine import read
 
 
 class OverdrawnError(Exception):
-    """An account has too little for a transfer."""
+    """An account has insufficient funds for a transfer."""
 
 
 class Bank:
@@ -31,7 +31,7 @@ class Bank:
         return self.cents[name]
 
     def transfer(self, source: str, target: str, cents: int) -> int:
-        """Move money in one step, and return what the source has left."""
+        """Move money atomically, and return the new balance of the source account."""
         if not 0 <= cents <= self.balance(source):
             raise OverdrawnError(f"{source} has {self.balance(source)}")
         self.deposit(target, cents)
@@ -39,12 +39,12 @@ class Bank:
 
     @read
     def balance(self, name: str) -> int:
-        """Return what an account has."""
+        """Return the balance of an account."""
         return self.cents.get(name, 0)
 
 
 def answer(bank: Bank, line: str) -> object:
-    """Carry out one typed line."""
+    """Execute one line of input, and return the result."""
     match line.split():
         case ["deposit", name, cents] if cents.isdecimal():
             return bank.deposit(name, int(cents))
@@ -56,7 +56,7 @@ def answer(bank: Bank, line: str) -> object:
 
 
 def main(name: str) -> None:
-    """Run a node, and serve standard input."""
+    """Run an embedded node, and execute commands from standard input."""
     node = redpaxos.serve(name, cluster="bank", members=["app1", "app2", "app3"], machines={"bank": Bank})
     with node, node.connect() as cluster:
         bank = cluster.machine("bank").proxy(Bank, timeout=30)

@@ -1,4 +1,4 @@
-// Print a cluster's log from a revision on and follow it: every entry once, in order. It needs `npm install redis`.
+// Follow a cluster's log from a given revision, and print every entry once, in order. It needs `npm install redis`.
 //
 //     node consumer.js CLUSTER REVISION [redis://localhost:6379]
 //     node consumer.js demo 1
@@ -25,7 +25,7 @@ async function main(cluster, revision, url = "redis://localhost:6379") {
 
   const channel = (name) => `redpaxos:${cluster}:${name}`;
   const reply = randomUUID();
-  let end = next; // Every revision below is known to exist.
+  let end = next; // Every revision below this one is known to exist.
   let reading = null; // The revision of the read in flight.
   let timer;
   const early = new Map(); // Entries beyond a gap, so that only the gap has to be read.

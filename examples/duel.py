@@ -1,4 +1,4 @@
-"""Two proposers want different values at the same time. One is refused, and both end with the same value.
+"""Two proposers want different values at the same time. One is refused, and both end up with the same value.
 
 Run it with `python examples/duel.py`. It needs no server.
 """
@@ -16,13 +16,13 @@ has_proposed = {name: threading.Event() for name in WISHES}
 
 
 class SlowTransport(MemoryTransport):
-    """Holds back a proposer's value until the other has sent its own.
+    """Delays a proposer's value until the other has sent its own.
 
-    Without this, the quicker one often wins unopposed.
+    Without this, the faster proposer often wins unopposed.
     """
 
     def publish(self, channel: str, payload: bytes) -> None:
-        """Publish a message, but let an `accept` wait for its rival."""
+        """Publish a message, but delay an `accept` until both proposers have sent one."""
         sender = channel.rpartition(":acceptors:from:")[2]
         if sender in WISHES and f'"{WISHES[sender]}"'.encode() in payload:
             has_proposed[sender].set()

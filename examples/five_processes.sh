@@ -28,7 +28,7 @@ start a3 acceptor
 start p1 proposer
 start l1 learner
 
-# Redis keeps no message for a proposer that does not listen yet. So publish until the learner knows the value.
+# A proposal is lost if the proposer has not subscribed yet, so retry until the learner knows the value.
 # The id makes the retries safe.
 for _ in $(seq 60); do
     redis-cli -u "$redis" PUBLISH "redpaxos:$cluster:propose" '{"value": "Hello, Paxos!", "id": "greeting"}' >/dev/null

@@ -3,12 +3,12 @@
 //     node propose.js CLUSTER ID VALUE [redis://localhost:6379]
 //     node propose.js demo order-42 '{"pizzas": 2}'
 //
-// It prints the entry. The exit code is 0 if the value is in the log, 1 if it is not, and 2 if that is unknown: run it again then.
-// An id stands for one value, so the exit code is also 1 if the log has the id with another value.
+// It prints the entry. It exits with 0 if the value is in the log, 1 if it is not, and 2 if that is unknown (retry).
+// It also exits with 1 if the id was already used for a different value.
 const { isDeepStrictEqual } = require("node:util");
 const { createClient } = require("redis");
 
-const REPEAT_MILLISECONDS = 500;
+const RETRY_MILLISECONDS = 500;
 const TIMEOUT_MILLISECONDS = 30_000;
 
 class UnknownOutcome extends Error {}
@@ -25,15 +25,15 @@ async function propose(publisher, listener, cluster, id, value) {
     };
     deadline = setTimeout(() => reject(new UnknownOutcome(`no answer from cluster ${cluster}`)), TIMEOUT_MILLISECONDS);
   });
-  // Listen first, because Redis keeps no message.
+  // Subscribe first, because Redis does not store messages.
   await listener.subscribe([channel("chosen"), channel("rejected")], hear);
 
-  // A proposal or its answer may be lost. With the same id, a repetition gets the first entry again.
+  // A proposal or its answer may be lost. A retry with the same id returns the original entry.
   const publish = () => publisher.publish(channel("propose"), JSON.stringify({ id, value })).catch(() => {});
   publish();
-  const repeater = setInterval(publish, REPEAT_MILLISECONDS);
+  const retryTimer = setInterval(publish, RETRY_MILLISECONDS);
   return outcome.finally(() => {
-    clearInterval(repeater);
+    clearInterval(retryTimer);
     clearTimeout(deadline);
   });
 }
@@ -42,11 +42,11 @@ async function main(cluster, id, json, url = "redis://localhost:6379") {
   if (json === undefined) throw new Error("usage: node propose.js CLUSTER ID VALUE [URL]");
   const value = JSON.parse(json);
   const [publisher, listener] = [createClient({ url }), createClient({ url })];
-  // Without a handler for "error", the first connection fails at once. With one, the clients reconnect by themselves.
+  // Without a handler for "error", the first connection fails immediately. With one, the clients reconnect.
   await Promise.all([publisher.connect(), listener.connect()]);
   for (const client of [publisher, listener]) client.on("error", () => {});
   const entry = await propose(publisher, listener, cluster, id, value);
-  // The answer to an id that was used before has the first value. Compare it with what was sent: JSON.stringify turns -0 into 0.
+  // A reused id returns the original value. Compare it with the value as sent, because JSON.stringify turns -0 into 0.
   const sent = JSON.parse(JSON.stringify(value));
   if (!isDeepStrictEqual(entry.value, sent)) {
     throw new Error(`the id ${id} was used for another value, at revision ${entry.revision}: use a new id`);

@@ -3,7 +3,7 @@
 //     node publisher.js CLUSTER BATCH [redis://localhost:6379] < values.jsonl
 //     seq 10000 | node publisher.js demo import-1
 //
-// Line N gets the id BATCH-N, so it is safe to run it again with the same input. Other input needs another BATCH.
+// Line N gets the id BATCH-N, so it is safe to run it again with the same input. Use a new BATCH for new input.
 // It prints each id with its revision, and retries for as long as the cluster is down. Lines may be chosen out of order.
 const { randomUUID } = require("node:crypto");
 const { createInterface } = require("node:readline");
@@ -30,7 +30,7 @@ async function main(cluster, batch, url = "redis://localhost:6379") {
   let inFlightBytes = 0;
   let wake = () => {};
   const nextAnswer = () => new Promise((resolve) => (wake = resolve));
-  // Subscribe first, because Redis keeps no message.
+  // Subscribe first, because Redis does not store messages.
   await listener.subscribe(`redpaxos:${cluster}:reply:${reply}`, (text) => {
     const { id, revision, reason } = JSON.parse(text);
     if (reason && !reason.startsWith("unknown:")) fail(new Error(`refused: ${text}`));
@@ -46,7 +46,7 @@ async function main(cluster, batch, url = "redis://localhost:6379") {
   for await (const line of createInterface({ input: process.stdin, crlfDelay: Infinity })) {
     const id = `${batch}-${++number}`;
     if (!line.trim()) continue;
-    JSON.parse(line); // Only a check: the line is sent as it is, so that long numbers keep their digits.
+    JSON.parse(line); // Validate only: the line is sent unchanged, so that large numbers keep their precision.
     const request = Buffer.from(`{"id":${JSON.stringify(id)},"reply":"${reply}","value":${line}}`);
     if (request.length > MAX_IN_FLIGHT_BYTES) throw new Error(`line ${number} is too long`);
     while (inFlight.size >= MAX_IN_FLIGHT || inFlightBytes + request.length > MAX_IN_FLIGHT_BYTES) await nextAnswer();

@@ -6,8 +6,8 @@
     redpaxos.serve("n1", transport=transport, cluster="demo", members=["n1", "n2", "n3"])
     redpaxos.connect(transport=transport, cluster="demo")
 
-Every endpoint receives every payload, and redpaxos drops those of other channels. That is simple, and suits a few
-clients.
+Every endpoint receives every payload, and redpaxos drops those of other channels. This is simple, but only suits a
+small number of clients.
 """
 
 import sys
@@ -29,7 +29,7 @@ class ZeroMQTransport:
         self._in.subscribe(b"")
         self._subscribers = []
         self._is_closed = False
-        # ZeroMQ connects in the background, so wait for an echo. Without a broker, go on after five seconds.
+        # ZeroMQ connects in the background, so wait for an echo. Without a broker, continue after five seconds.
         for _ in range(500):
             self.publish("", b"")
             if self._in.poll(10):
@@ -60,7 +60,7 @@ class ZeroMQTransport:
 
 
 def run_broker(inlet, outlet):
-    """Pass all that arrives at the inlet on to the outlet. A port `*` stands for a free one."""
+    """Forward every message from the inlet to the outlet. Use `*` as the port to pick a free one."""
     context = zmq.Context()
     context.sndhwm = 100_000
     source = context.socket(zmq.PULL)
