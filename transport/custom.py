@@ -34,6 +34,11 @@ class PubSub(Protocol):
 
         redpaxos.connect(transport=lambda: MyTransport("broker.example"), cluster="demo")
 
+    A channel name has about 30 characters, plus the names of the cluster and of two nodes or clients, or a reply name.
+
+    redpaxos filters deliveries by channel, serialises calls and wraps errors. It does none of this for a transport with
+    a `publish_together` method, which must implement the whole interface in transport/base.py itself.
+
     docs/transports.md has an example, and the tests that it should pass.
     """
 

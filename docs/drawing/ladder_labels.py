@@ -11,7 +11,6 @@ from redpaxos.paxos.messages.wire import (
     Accepted,
     AskChosen,
     AskVotes,
-    Call,
     ChosenPage,
     Decided,
     Echo,
@@ -25,15 +24,11 @@ from redpaxos.paxos.messages.wire import (
     Probe,
     ProbeReply,
     Promise,
-    Result,
-    ResultKind,
-    Results,
     Submit,
     TransferLeadership,
     VotesPage,
     WireMessage,
 )
-from redpaxos.paxos.values import Operations
 from redpaxos.tracing.ladder import describe_ballot, describe_value
 
 
@@ -86,33 +81,13 @@ def label(message: WireMessage) -> str:  # noqa: C901 - one line a message.
 
 
 def _store_label(message: WireMessage) -> str:
-    """Return the label of a message that reads or writes the key-value store, and the type of any other."""
+    """Return the label of a message that reads a key, and the type of any other."""
     match message:
-        case Call(actions=(Operations(bodies=(body,)),)):
-            command = kv.command_decoder.decode(body)
-            return describe_operation(
-                kv.KEY_VALUE, kv.encode(command.then[0]) if isinstance(command, kv.Transaction) else body
-            )
         case Read(question=question):
-            asked = msgspec.msgpack.decode(question, type=kv.KeyValueQuestion)
-            return f"get {asked.key}" if isinstance(asked, kv.Get) else "watch the claim ahead"
-        case Results(results=(Result(kind=ResultKind.DONE, bodies=(body,)),)) | Answer(body=body):
-            return _result(msgspec.msgpack.decode(body, type=kv.KeyValueResult))
+            return f"get {msgspec.msgpack.decode(question, type=kv.Get).key}"
+        case Answer(body=body):
+            return msgspec.msgpack.decode(body, type=kv.Found).items[0].value.decode()
         case ConfirmLeader() | LeaderConfirmed():
             return f"{type(message).__name__} {describe_ballot(message.ballot)}"
         case _:
             return type(message).__name__
-
-
-def _result(result: kv.KeyValueResult) -> str:
-    match result:
-        case kv.Written(revision) | kv.Deleted(revision):
-            return f"done, revision {revision}"
-        case kv.Found(items=(item,)):
-            return item.value.decode()
-        case kv.Branch(results=(kv.Written(revision), kv.Found(claims))):
-            return f"token {revision}, {f'behind {claims[1].created}' if claims[1:] else 'first in line'}"
-        case kv.Changed(changes=(kv.Change(value=None),)):
-            return "it is deleted"
-        case _:
-            raise ValueError(f"no label for {result}")

@@ -129,11 +129,11 @@ class Scene:
         while self._waiting:
             self._deliver(self._waiting.popleft())
 
-    def draw(self) -> str:
+    def draw(self, *, is_compact: bool = False) -> str:
         """Return the ladder of the actors in `names`."""
         names = {*self.names}
         rows = [row for row in self.rows if not isinstance(row, Arrow) or names.issuperset((row.source, *row.targets))]
-        return draw(self.names, rows)
+        return draw(self.names, rows, is_compact=is_compact)
 
     def _deliver(self, parcel: _Parcel) -> None:
         late = tuple(target for target in parcel.targets if self._is_late(parcel, target))

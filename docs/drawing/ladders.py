@@ -7,15 +7,13 @@ rest. tests/readme/test_docs.py compares the pages with the scenes.
 
 import re
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 
 from docs.drawing.ladder_scene import ACCEPTOR_NAMES, Scene
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.catch_up import CATCH_UP
-from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, PROPOSERS
+from redpaxos.paxos.effects import EVERYONE, PROPOSERS
 from redpaxos.paxos.election.candidate import ELECTION
 from redpaxos.paxos.election.leader_timeout import LEADER_HEARD
 from redpaxos.paxos.groups import LOG, decree_group
@@ -244,34 +242,11 @@ def new_member() -> str:
 # ---- the lessons of docs/paxos.md ------------------------------------------------------------------------------------
 
 
-def no_phase_1() -> str:
-    """Draw real acceptors, and two proposers that skip phase 1: each gets a majority."""
-    scene = Scene(_COLOUR, p1="client", **_three_acceptors(), p2="client")
-    for proposer, value, missed in (("p1", '"blue"', "a3"), ("p2", '"red"', "a1")):
-        ballot = Ballot(1, proposer)
-        with scene.losing(lambda parcel, target, missed=missed: target == missed, drawn=False):
-            scene.send(proposer, Accept(ballot, 0, encode_batch(ballot, (Command("", value.encode()),)), 0), ACCEPTORS)
-        scene.remark(f"a majority has voted for {value}")
-    return scene.draw()
-
-
-def one_phase(*hidden: type) -> str:
-    """Draw a decree without faults, and without the messages of the other phase."""
-    scene = Scene(_COLOUR, p1="proposer", **_three_acceptors(), p2="proposer")
-    scene.hidden = (Submit, Outcome, *hidden)
+def both_phases() -> str:
+    """Draw the two phases of a decree, without the client."""
+    scene = Scene(_COLOUR, p1="proposer", **_three_acceptors())
     scene.client("client", "p1", _submit('"blue"'))
-    return (_without(scene, "p2") if Decided in hidden else scene).draw()
-
-
-def two_proposers() -> str:
-    """Draw a proposer that loses to a higher ballot and learns the other's value."""
-    scene = Scene(_COLOUR, p1="proposer", **_three_acceptors(), p2="proposer")
-    scene.hidden = (Submit, Outcome)
-    with scene.delaying(lambda parcel, target: parcel.source == "p1" and isinstance(parcel.message, Accept)):
-        scene.client("client", "p1", _submit('"blue"'))
-        scene.remark("p1's Accept is late; meanwhile:")
-        scene.client("client", "p2", _submit('"red"'))
-    return scene.draw()
+    return scene.draw(is_compact=True)
 
 
 def value_kept() -> str:
@@ -283,23 +258,7 @@ def value_kept() -> str:
     scene.crash("p1")
     with scene.losing(lambda parcel, target: parcel.source == "a3"):
         scene.client("client", "p2", _submit('"red"'))
-    return scene.draw()
-
-
-def steady_state() -> str:
-    """Draw a leader that needs one round trip for each slot."""
-    scene = _led_log()
-    for value in ('"x"', '"y"'):
-        scene.client("client", "p1", _submit(value))
-    scene.expire("p1", BROADCAST, "tell_seconds after the last Decided")
-    return scene.draw()
-
-
-def put() -> str:
-    """Draw a write to the key-value store."""
-    scene = _store("client")
-    scene.client("client", "p1", _call(1, 2, kv.Put("sky", b"blue")))
-    return scene.draw()
+    return scene.draw(is_compact=True)
 
 
 def linearizable_read() -> str:
@@ -308,23 +267,7 @@ def linearizable_read() -> str:
     scene.client("client", "p1", _call(1, 2, kv.Put("sky", b"blue")))
     scene.rows.clear()
     scene.client("client", "p1", Read(1, kv.KEY_VALUE, kv.encode(kv.Get("sky")), linearizable=True))
-    return scene.draw()
-
-
-def lock() -> str:
-    """Draw two clients that want one lock, with the commands of redpaxos/locks/holding.py."""
-    scene = _store("ann", "bob")
-    scene.names, scene.hidden = ("ann", "p1", "bob"), (*scene.hidden, Accept, Accepted)
-    prefix = "lock/job/#"
-    for session, client in enumerate(("ann", "bob"), 1):
-        claim = kv.Append(prefix, client.encode(), ephemeral=True), kv.Range(prefix, limit=2, descending=True)
-        scene.client(client, "p1", _call(session, 2, kv.Transaction((), claim, ())))
-    first = kv.appended_key(prefix, 1)
-    scene.client("bob", "p1", Read(1, kv.KEY_VALUE, kv.encode(kv.Changes(first, 3)), linearizable=False, waits=True))
-    scene.remark("ann holds the lock with token 1, does her work, and releases it")
-    scene.client("ann", "p1", _call(1, 3, kv.Delete(first)))
-    scene.remark("bob holds the lock with token 2")
-    return scene.draw()
+    return scene.draw(is_compact=True)
 
 
 def _store(*clients: str) -> Scene:
@@ -345,15 +288,9 @@ def _call(session: int, number: int, command: kv.KeyValueCommand) -> Call:
 
 
 LESSONS: dict[str, Callable[[], str]] = {
-    "no-phase-one": no_phase_1,
-    "phase-one": partial(one_phase, Accept, Accepted, Decided),
-    "phase-two": partial(one_phase, Prepare, Promise),
-    "two-proposers": two_proposers,
+    "both-phases": both_phases,
     "value-kept": value_kept,
-    "steady-state": steady_state,
-    "put": put,
     "linearizable-read": linearizable_read,
-    "lock": lock,
 }
 
 SCENES: dict[str, Callable[[], str]] = {

@@ -83,27 +83,31 @@ class Remark(Struct, frozen=True):
 Row = Arrow | ActorEvent | Remark
 
 
-def draw(actors: Sequence[str], rows: Sequence[Row]) -> str:
-    """Return the ladder as text: the names of the actors, then one line for each row. Lines have no trailing blanks."""
-    ladder = _Ladder(actors, rows)
+def draw(actors: Sequence[str], rows: Sequence[Row], *, is_compact: bool = False) -> str:
+    """Return the ladder as text: the names of the actors, then one line for each row. Lines have no trailing blanks.
+
+    The actors are evenly spaced. With `is_compact`, each gap is only as wide as its own labels need.
+    """
+    ladder = _Ladder(actors, rows, is_compact=is_compact)
     lines = [ladder.header(), ladder.rails(), *(ladder.line(row) for row in rows), ladder.rails()]
     return "".join(f"{line.rstrip()}\n" for line in lines)
 
 
 class _Ladder:
-    """Lay out the vertical lines at equal distances that leave room for every label."""
+    """Lay out the vertical lines at distances that leave room for every label."""
 
-    def __init__(self, actors: Sequence[str], rows: Sequence[Row]) -> None:
+    def __init__(self, actors: Sequence[str], rows: Sequence[Row], *, is_compact: bool) -> None:
         self._actors = actors
         arrows = [row for row in rows if isinstance(row, Arrow)]
         # A label stands in the widest gap of its arrow, with three characters on each side.
         needed = [math.ceil((len(arrow.label) + 6) / self._longest_span(arrow)) for arrow in arrows]
-        # The distance between two neighbouring vertical lines.
+        # The distance between two neighbouring vertical lines, if they are evenly spaced.
         self._width = max([_LEAST_WIDTH, *needed, *(len(actor) + 2 for actor in actors)])
+        self._gaps = self._compact_gaps(arrows) if is_compact else [self._width] * len(actors)
 
     def header(self) -> str:
         """Return the line with each actor's name centred above its column."""
-        line = [" "] * (self._width * len(self._actors) + _MARGIN)
+        line = [" "] * (sum(self._gaps) + _MARGIN)
         for actor in self._actors:
             _write(line, self._column(actor) - len(actor) // 2, actor)
         return "".join(line)
@@ -145,6 +149,17 @@ class _Ladder:
         _write(rails, (left + right + 1 - len(arrow.label)) // 2 - 1, f" {arrow.label} ")
         return "".join(rails)
 
+    def _compact_gaps(self, arrows: Sequence[Arrow]) -> list[int]:
+        """Return the gap after each actor, so that every label fits between its source and the nearest target."""
+        gaps = [max([_LEAST_WIDTH, *(len(actor) + 2 for actor in self._actors)])] * len(self._actors)
+        # Short arrows come first, because the gaps that they widen often leave room for the long ones.
+        for arrow in sorted(arrows, key=self._longest_span):
+            source = self._actors.index(arrow.source)
+            _, nearest = min((abs(target - source), target) for target in map(self._actors.index, arrow.targets))
+            left, right = sorted((source, nearest))
+            gaps[left] += max(0, len(arrow.label) + 6 - sum(gaps[left:right]))
+        return gaps
+
     def _longest_span(self, arrow: Arrow) -> int:
         """Return how many columns wide the widest gap is between the actors that an arrow touches."""
         stops = sorted({self._actors.index(name) for name in (arrow.source, *arrow.targets)})
@@ -152,13 +167,13 @@ class _Ladder:
 
     def _rails(self) -> list[str]:
         """Return the characters of a row that has only the vertical lines, with room for text on the right."""
-        line = [" "] * (self._width * len(self._actors) + 200)
+        line = [" "] * (sum(self._gaps) + 200)
         for actor in self._actors:
             line[self._column(actor)] = "|"
         return line
 
     def _column(self, actor: str) -> int:
-        return _MARGIN + self._width * self._actors.index(actor)
+        return _MARGIN + sum(self._gaps[: self._actors.index(actor)])
 
 
 def _write(line: list[str], start: int, text: str) -> None:

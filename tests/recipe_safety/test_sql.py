@@ -1,7 +1,7 @@
 """The manual's SQL, with two copies that pause at each statement. Each test runs dozens of schedules."""
 
 import re
-from contextlib import closing, suppress
+from contextlib import closing
 
 import pytest
 
@@ -63,16 +63,19 @@ def split_schema(source):
     return setup[1], source.replace(setup[0], "")
 
 
-def test_the_tutorial_accepts_no_write_after_one_of_a_later_holder(database):
-    schema, source = split_schema(block_with("tutorial.md", "def bill"))
+def test_the_billing_example_accepts_no_write_after_one_of_a_later_holder(database):
+    program = block_with("guarantees.md", "def bill")
+    schema = ";".join(re.findall(r'^books.execute\("(.*)"\)', program, re.MULTILINE))
+    source = program[program.index("def bill") : program.index("with redpaxos")]
     accepted = []
 
     def work(copy):
-        with database.connect(copy) as books, copy.cluster.lock("billing") as lock, suppress(SystemExit):
+        with database.connect(copy) as books, copy.cluster.lock("billing") as lock:
             bill = execute(source, copy, books=books)["bill"]
             token = RESTORED + lock.token
             for _ in range(2):
-                bill(token)
+                if not bill(token):
+                    return
                 accepted.append(token)
 
     for _ in every_schedule(work, prepare=lambda _: database.reset(schema)):
