@@ -6,15 +6,16 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from copy import copy
 from enum import Enum
-from functools import cached_property
+from functools import cached_property, partial
 from inspect import getattr_static
 from io import BytesIO, StringIO
-from itertools import starmap
+from itertools import islice
 from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
 from redpaxos.paxos.machines.bytecode import assigned_names, class_attribute_names, code_of_call, written_names
 from redpaxos.paxos.machines.cached import WatchedProperty
 from redpaxos.paxos.machines.lookups import Lookups
+from redpaxos.paxos.machines.memo_tables import is_memo_table
 from redpaxos.paxos.machines.values import SCALARS, describe, is_data, is_mutable, is_record, parts_of
 
 # A larger table with an upper-case name is not compared if a method only looks things up, because that is slow.
@@ -64,9 +65,10 @@ class BodyWatch:
         hints = get_type_hints(kind)
         self._names = [name for name in dir(kind) if name not in hints and _may_be_state(kind, name)]
         self._large = {name for name in self._names if name.isupper() and _is_large(kind, name)}
-        self._by_method: dict[str, list[tuple[type, str, str]]] = {}
+        self._by_method: dict[str, list[Callable[[], Callable[[], str]]]] = {}
         classes = _with_row_classes(kind)
         self._hints = {base: classes.get(base, classes[one]) for one in classes for base in one.__mro__[:-1]}
+        self._memo_tables = set(_memo_tables(classes))
         self._bodies = list(map(vars, self._hints))
         for row in self._hints.keys() - kind.__mro__:
             _watch_cached_properties(row)
@@ -90,8 +92,11 @@ class BodyWatch:
     def before(self, method: str) -> list[Callable[[], str]]:
         """Return functions to call after a method. Each restores one attribute and returns why, if it has changed."""
         if method not in self._by_method:
-            self._by_method[method] = list(self._watched(method))
-        return list(starmap(_undoer, self._by_method[method]))
+            self._by_method[method] = [
+                partial(_memo_undoer if (kind, name) in self._memo_tables else _undoer, kind, name, reason)
+                for kind, name, reason in self._watched(method)
+            ]
+        return [start() for start in self._by_method[method]]
 
     def _watched(self, method: str) -> Iterator[tuple[type, str, str]]:
         """Yield the class and name of each attribute that a method may change, with the reason to reject that."""
@@ -136,6 +141,17 @@ def _with_row_classes(kind: type) -> dict[type, dict[str, Any]]:
                 classes[row] = get_type_hints(row)
                 waiting += [*classes[row].values(), *row.__subclasses__()]
     return classes
+
+
+def _memo_tables(classes: dict[type, dict[str, Any]]) -> Iterator[tuple[type, str]]:
+    fields = {name for hints in classes.values() for name in hints}
+    for kind in classes:
+        dicts = [name for name in dir(kind) if type(getattr_static(kind, name, None)) is dict]
+        for name in dicts:
+            is_watched = name not in fields and _may_be_state(kind, name)
+            is_memo = is_watched and is_memo_table(list(classes), name, fields)
+            if is_memo and not _has_mutable_data(tuple(getattr(kind, name).values()), kind):
+                yield kind, name
 
 
 def _may_be_state(kind: type, name: str) -> bool:
@@ -187,6 +203,25 @@ def _undoer(kind: type, name: str, reason: str) -> Callable[[], str]:
         return reason
 
     return undo
+
+
+def _memo_undoer(kind: type, name: str, reason: str) -> Callable[[], str]:
+    """Like `_undoer`, but allow new entries unless they are mutable data, in which a later call could keep state."""
+    table = getattr(kind, name)
+    size = len(table)
+
+    def undo() -> str:
+        added = islice(reversed(table), max(0, len(table) - size))
+        mutable = [key for key in added if _has_mutable_data(table[key], kind)]
+        for key in mutable:
+            del table[key]
+        return reason if mutable else ""
+
+    return undo
+
+
+def _has_mutable_data(value: object, kind: type) -> bool:
+    return any(is_mutable(part.__class__) and is_data(part, kind) for part in parts_of(value))
 
 
 def _refill(container: Any, former: Any) -> None:

@@ -36,11 +36,14 @@ MODULES = ("deployed_shop", "renamed_shop")
 class Deploy(Host):
     """A version of a class with this body, which takes over the state of the one `after` which it comes."""
 
-    def __init__(self, body, types="", after=None, module=MODULES[0]):
+    def __init__(self, body, types="", after=None, module=MODULES[0], file=None):
         for name in MODULES:
             sys.modules.pop(name, None)
         sys.modules[module] = ModuleType(module)
-        exec(SOURCE.format(types=dedent(types), body=indent(dedent(body), "    ")), vars(sys.modules[module]))
+        source = SOURCE.format(types=dedent(types), body=indent(dedent(body), "    "))
+        if file:
+            file.write_text(source)
+        exec(compile(source, file or "<string>", "exec"), vars(sys.modules[module]))
         super().__init__(sys.modules[module].Shop, after and after.machine)
 
     def do(self, *steps):
