@@ -8,7 +8,7 @@ option names, with dashes or underscores, and a table of settings.
     redis = ["redis://a.example:6379", "redis://b.example:6379"]
 
     [settings]
-    heartbeat_seconds = 0.2
+    heartbeat_seconds = "200ms"    # Or 0.2.
 
 One file serves nodes and clients, which take only the keys that concern them. An unknown key is an error, because it is
 usually misspelled.
@@ -32,7 +32,7 @@ from redpaxos.invalid import why_invalid
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
-from redpaxos.text import decode_text, has_byte_order_mark, read_file
+from redpaxos.text import DURATION_EXAMPLES, decode_text, has_byte_order_mark, parse_duration, read_file
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.open import Servers
 from redpaxos.transport.passwords import in_utf8, warn_of_spaces
@@ -45,6 +45,8 @@ _FLAGS = {
 
 # A larger file is something else, and parsing it could fill the memory.
 _CONFIG_BYTES = 1024 * 1024
+# The unit of each key that is a duration, by the last word of its name.
+_DURATION_UNITS = {"timeout": "s", "seconds": "s", "days": "d"}
 
 LOGIN_OPTIONS = ("login_file", "login_command")
 
@@ -193,15 +195,13 @@ def _words_of(command: Any) -> tuple[str, ...]:
 
 
 def timeout_in(options: dict[str, Any], default_seconds: float) -> float:
-    """Return the time limit that the options give. Raises ConfigurationError unless it is a number above 0."""
+    """Return the time limit that the options give. Raises ConfigurationError unless it is a duration above 0."""
     given = options.get("timeout", default_seconds)
-    try:
-        seconds = float(given)
-    except ValueError:
-        seconds = math.nan  # It fails the check below.
+    seconds = parse_duration(given)
     if not 0 < seconds < math.inf:
         raise ConfigurationError(
-            f"REDPAXOS_TIMEOUT, or timeout in the file, must be a number of seconds above 0, found {given!r}"
+            "REDPAXOS_TIMEOUT, or timeout in the file, must be a number of seconds above 0 "
+            f"or a duration such as {DURATION_EXAMPLES}, found {given!r}"
         )
     return seconds
 
@@ -211,22 +211,13 @@ def read_config(path: Path) -> ConfigFile:
 
     Raises ConfigurationError, with a message of one line, if anything is wrong with it.
     """
-    try:
-        content = read_file(path)
-        if len(content) > _CONFIG_BYTES:
-            raise OSError(errno.EFBIG, f"it has more than {_CONFIG_BYTES >> 20} MiB")
-        # TOML knows no carriage return without a line feed, with which some editors end lines.
-        table = _parse_toml(decode_text(content).replace("\r\n", "\n").replace("\r", "\n"))
-    except OSError as error:
-        raise ConfigurationError(f"cannot read the configuration file {path}: {error.strerror}") from error
-    except ValueError as error:
-        raise ConfigurationError(f"the configuration file {path} is not TOML: {error}") from error
-    table = _with_underscores(f"{path}: ", table)
+    table = _with_underscores(f"{path}: ", read_toml(path, "configuration file", limit_bytes=_CONFIG_BYTES))
     settings = table.get("settings", {})
     if not isinstance(settings, dict):
         raise ConfigurationError(f"{path}: settings = {settings!r} should be a table, [settings]")
     settings = _with_underscores(f"{path}: [settings] ", settings)
-    table["settings"] = settings
+    settings = _with_durations(f"{path}: [settings] ", settings)
+    table = _with_durations(f"{path}: ", table) | {"settings": settings}
     # The settings come first, so that an error names the one setting, and not the whole table.
     _check(f"{path}: [settings] ", settings, Settings)
     _check(f"{path}: ", table, ConfigFile)
@@ -235,6 +226,23 @@ def read_config(path: Path) -> ConfigFile:
     except ConfigurationError as error:
         raise ConfigurationError(f"{path}: [settings] {error}") from error
     return msgspec.convert(table, ConfigFile)
+
+
+def read_toml(path: str | Path, noun: str, *, limit_bytes: int | None = None) -> dict[str, Any]:
+    """Return the table in a TOML file, which may have a byte order mark, be UTF-16, and use any line endings.
+
+    Raises ConfigurationError, which calls the file `noun` and quotes none of its values.
+    """
+    try:
+        content = read_file(path)
+        if limit_bytes is not None and len(content) > limit_bytes:
+            raise OSError(errno.EFBIG, f"it has more than {limit_bytes >> 20} MiB")
+        # TOML does not allow a lone carriage return, with which some editors end lines.
+        return _parse_toml(decode_text(content).replace("\r\n", "\n").replace("\r", "\n"))
+    except OSError as error:
+        raise ConfigurationError(f"cannot read the {noun} {path}: {error.strerror}") from error
+    except ValueError as error:
+        raise ConfigurationError(f"the {noun} {path} is not TOML: {error}") from error
 
 
 def _parse_toml(text: str) -> dict[str, Any]:
@@ -246,6 +254,8 @@ def _parse_toml(text: str) -> dict[str, Any]:
     except tomllib.TOMLDecodeError as error:
         place = re.search(r"at line (\d+), column (\d+)", str(error))
         found = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :][:1] if place else ""
+        if place and re.search(r"^[\w -]+= *[0-9.]+ ?(?:ms|[smhd])", text.split("\n")[int(place[1]) - 1]):
+            raise ValueError(f'{error}: a duration with a unit needs quotes, as in "10s"') from error
         if found.isprintable():
             raise
         raise ValueError(f"{error}: there is the invisible character {found!a}") from error
@@ -295,6 +305,19 @@ def _with_underscores(where: str, table: dict[str, Any]) -> dict[str, Any]:
     if twice := [name for name in names if names.count(name) > 1]:
         raise ConfigurationError(f"{where}{twice[0]} is there twice, once with a dash")
     return dict(zip(names, table.values(), strict=True))
+
+
+def _with_durations(where: str, table: dict[str, Any]) -> dict[str, Any]:
+    """Return the table with each duration, such as "5m", as a number in the unit of its key."""
+    numbers = {}
+    for key, value in table.items():
+        unit = _DURATION_UNITS.get(key.rpartition("_")[2])
+        if unit and isinstance(value, str):
+            numbers[key] = parse_duration(value, unit)
+            if math.isnan(numbers[key]):
+                expected = f"a number, or a duration such as {DURATION_EXAMPLES}"
+                raise ConfigurationError(f"{where}{key} = {value!r}: {key} must be {expected}")
+    return table | numbers
 
 
 def _check(where: str, table: dict[str, Any], kind: type[ConfigFile] | type[Settings]) -> None:

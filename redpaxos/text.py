@@ -7,6 +7,8 @@ import codecs
 import errno
 import io
 import json
+import math
+import re
 from pathlib import Path
 from typing import BinaryIO
 
@@ -14,6 +16,10 @@ _BYTE_ORDER_MARK = "\ufeff"
 # The largest value that any cluster takes fits, even in UTF-32 or with every character escaped.
 _INPUT_BYTES = 64 * 1024 * 1024
 _PIECE_BYTES = 1024 * 1024
+_UNIT_MILLISECONDS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
+_DURATION = "".join(rf"(?:(?P<{unit}>[0-9]+(?:\.[0-9]+)?|\.[0-9]+) ?{unit} ?)?" for unit in _UNIT_MILLISECONDS)
+
+DURATION_EXAMPLES = "500ms, 10s, 5m, 2h, 30d or 1h30m"
 
 
 def read_all(stream: BinaryIO) -> bytes:
@@ -74,6 +80,21 @@ def decode_text(content: bytes) -> str:
 def trimmed(text: str) -> str:
     """Return the text without the byte order mark and the carriage return that `$(cat FILE)` leaves at its ends."""
     return text.lstrip(_BYTE_ORDER_MARK).removesuffix("\r")
+
+
+def parse_duration(given: str | float, unit: str = "s") -> float:
+    """Return a duration such as "1h30m" as a number of `unit`, which is also the unit of a plain number.
+
+    Invalid text gives NaN, which fails every range check. Units are lower case, since "1M" could mean a month.
+    """
+    try:
+        return float(given)
+    except ValueError:
+        found = re.fullmatch(_DURATION, str(given).strip())
+    if found is None or not found[0]:
+        return math.nan
+    milliseconds = sum(float(number) * _UNIT_MILLISECONDS[name] for name, number in found.groupdict("0").items())
+    return milliseconds / _UNIT_MILLISECONDS[unit]
 
 
 def shortened(text: str, count: int = 60) -> str:

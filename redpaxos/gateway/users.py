@@ -1,4 +1,4 @@
-"""Who may log in, and which names each user may use. The users' file is TOML:
+"""Who may log in, and which names each user may use. The users file is TOML:
 
 [users.shop]
 password = "scrypt:14:…"    # From `redpaxos gateway hash`.
@@ -11,18 +11,17 @@ import asyncio
 import hmac
 import secrets
 import time
-import tomllib
 from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 from msgspec import Struct
 
+from redpaxos.config import read_toml
 from redpaxos.errors import NotDoneError
 from redpaxos.gateway.commands import checked_name
 from redpaxos.gateway.passwords import DECOY, has_hash, is_hash
 from redpaxos.gateway.refusals import RefusalError, shown
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.text import decode_text, read_file
 
 DEFAULT_USER = b"default"
 """The user of a login that names none."""
@@ -54,28 +53,39 @@ class User(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 ANYONE = User("", keys=("",), channels=("",), locks=("",))
-"""The user of every connection to a gateway without a users' file."""
-
-
-class _UsersFile(Struct, forbid_unknown_fields=True):
-    users: dict[str, User] = {}
+"""The user of every connection to a gateway without a users file."""
 
 
 def read_users(path: str) -> dict[bytes, User]:
     """Return the users in a file, by name. Raises ConfigurationError, which never quotes a password."""
-    try:
-        users = msgspec.convert(tomllib.loads(decode_text(read_file(path))), _UsersFile).users
-    except OSError as error:
-        raise ConfigurationError(f"cannot read the users' file {path}: {error.strerror}") from error
-    except (ValueError, RecursionError, msgspec.ValidationError) as error:
-        raise ConfigurationError(f"the users' file {path} is invalid: {error}") from error
-    if not users:  # An editor may have emptied the file for a moment, which must not lock everyone out.
-        raise ConfigurationError(f"the users' file {path} has no table [users.NAME]")
-    for name, user in users.items():
-        if not is_hash(user.password):
-            advice = "write what redpaxos gateway hash prints"
-            raise ConfigurationError(f"in the users' file {path}, the password of {name!r} is no hash: {advice}")
-    return {name.encode(): user for name, user in users.items()}
+    table = read_toml(path, "users file")
+    users = table.pop("users", None)
+    if table:
+        advice = "each user needs a table [users.NAME]"
+        raise ConfigurationError(f"the users file {path} has the unknown key {min(table)!r}: {advice}")
+    # An editor may have emptied the file for a moment, which must not lock everyone out.
+    if not users or not isinstance(users, dict):
+        raise ConfigurationError(f"the users file {path} has no table [users.NAME]")
+    for name, fields in users.items():
+        if problem := _why_invalid(fields):
+            raise ConfigurationError(f"the users file {path} is invalid: user {name!r}: {problem}")
+    return {name.encode(): msgspec.convert(fields, User) for name, fields in users.items()}
+
+
+def _why_invalid(fields: object) -> str:
+    """Return what is wrong with a user's table, or the empty string. Any value may be a password, so none is quoted."""
+    if not isinstance(fields, dict):
+        return "expected a table [users.NAME] with a password"
+    for key, value in fields.items():
+        if key not in User.__struct_fields__:
+            return f"unknown key {key!r}; the keys are {', '.join(User.__struct_fields__)}"
+        is_prefix_list = isinstance(value, list) and all(isinstance(prefix, str) for prefix in value)
+        if key != "password" and not is_prefix_list:
+            return f'{key} must be a list of prefixes, such as ["shop:"]'
+    password = fields.get("password")
+    if isinstance(password, str) and is_hash(password):
+        return ""
+    return f"the password is {'missing' if password is None else 'not a hash'}; use the output of redpaxos gateway hash"
 
 
 class Logins:
@@ -86,7 +96,7 @@ class Logins:
     """
 
     def __init__(self, users: dict[bytes, User]) -> None:
-        self.users = users  # Empty if the gateway has no users' file.
+        self.users = users  # Empty if the gateway has no users file.
         self._key = secrets.token_bytes(32)
         self._signatures: dict[str, bytes] = {}  # By hash.
         # With one thread, wrong passwords take at most one core and the memory of one hash.
@@ -128,6 +138,6 @@ class Logins:
 def _allowed(noun: str, name: bytes, prefixes: tuple[str, ...]) -> str:
     text = checked_name(noun, name)
     if not text.startswith(prefixes):
-        advice = f"the name has to begin with a prefix that the users' file lists under {noun}s"
+        advice = f"the name has to begin with a prefix that the users file lists under {noun}s"
         raise RefusalError(f"this user has no permissions to access the {noun} {shown(name)}: {advice}", "NOPERM")
     return text

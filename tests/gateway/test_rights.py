@@ -132,9 +132,14 @@ def test_the_users_change_while_the_gateway_runs(start_gateway, python, tmp_path
     ("text", "problem"),
     [
         ("", "no table"),
-        ("[users.a]\npassword = 'secret'", "is no hash"),
-        ("[users.a]\npassword = 'secret'\nkey = ['']", "unknown field `key`"),
-        ("[users.a]\npassword = 'secret'\nkeys = 'shop:'", "Expected `array`"),
+        ("[users.a]\npassword = 'secret'", "user 'a': the password is not a hash"),
+        ("[users.a]\npassword = 'secret'\nkey = ['']", "user 'a': unknown key 'key'"),
+        ("[users.a]\npassword = 'secret'\nkeys = 'shop:'", "user 'a': keys must be a list"),
+        ("[users.a]\npassword = ['secret']", "user 'a': the password is not a hash"),
+        ("[users.a]\nkeys = ['secret']", "user 'a': the password is missing"),
+        ("[users]\na = 'secret'", "user 'a': expected a table"),
+        ("[user.a]\npassword = 'secret'", "unknown key 'user'"),
+        ("users = 'secret'", "no table"),
         ("[users.a]\npassword = secret", "line 2"),
     ],
 )
