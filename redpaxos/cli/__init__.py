@@ -6,6 +6,8 @@ Commands import slow modules where they use them, so that `--help` and usage err
     commands/          the commands
     options            options that several commands share, and other words for commands, such as `kv set`
     repeated           warns when a repeated option drops a value
+    variables          finds misspelled environment variables
+    completion         completes `--option=value` in bash
     input              values from an argument or from standard input
     output             results as text or as JSON; escapes what would control the terminal
     exit_codes         from an exception to an exit code and a one-line message
@@ -21,6 +23,7 @@ Commands import slow modules where they use them, so that `--help` and usage err
 """
 
 import click
+from click.shell_completion import add_completion_class
 
 from redpaxos.cli.commands.backup import backup, restore
 from redpaxos.cli.commands.decree import decree
@@ -38,32 +41,61 @@ from redpaxos.cli.commands.show import demo as demo_command  # `demo` is the fol
 from redpaxos.cli.commands.show import trace
 from redpaxos.cli.commands.sim import sim
 from redpaxos.cli.commands.status import status
-from redpaxos.cli.exit_codes import OneLineGroup, open_closed_streams
+from redpaxos.cli.completion import BashCompletion
+from redpaxos.cli.exit_codes import OneLineGroup, open_closed_streams, say
+from redpaxos.cli.variables import misspelled_variables
 from redpaxos.version import __version__
+
+COMMANDS_BY_TASK: dict[str, tuple[click.Command, ...]] = {
+    "Run Paxos": (demo_command, node, propose, decide, log, decree),
+    "Use keys and locks": (kv, lock, elect, gateway),
+    "Monitor and troubleshoot": (health, status, doctor, trace, report),
+    "Maintain a cluster": (member, lead, quota, backup, restore),
+    "Test the protocol": (sim,),
+}
 
 _EPILOG = """
 \b
 Exit codes:
-  0  done
+  0  success
   1  a node stopped because it could not continue safely
-  2  usage error: wrong option, argument or configuration file
+  2  usage error: invalid option, argument or configuration file
   3  definite no: rejected or undecided; decide --mine: another value won;
      kv: no such key, or a comparison failed
-  4  not done: no quorum, no answer or no Redis; lock run: the lock is taken
-  5  outcome unknown: repeat the request with the same --id; kv: read the key,
-     then write with cas; lock run: the lock was lost while the command ran,
-     or the command hung
- 74  the output could not be written; the request may have been done
+  4  not done, safe to retry: no quorum, no response or no Redis;
+     lock run: the lock is held by another process
+  5  outcome unknown: retry with the same --id; kv: read the key, then write
+     with cas; lock run: the lock was lost, or the command hung
+ 74  the output could not be written; the request may have succeeded
 130  interrupted by Ctrl-C
-141  the program that read the output has ended
+141  the output pipe was closed
 
-Options can also come from the environment variables that the help of each command names, or from a TOML file
-(--config). The command line overrides the environment, and the environment overrides the file.
+Options can also come from the environment variables shown in each command's help, or from a TOML file (--config). The
+command line overrides the environment, which overrides the file. If a single-value option is repeated, the last value
+is used, with a warning.
+
+With -o json, a command prints one JSON object per line. An error is one line on standard error. Text output and logs
+escape control characters; `kv get` and -o json escape them only on a terminal.
+
+\b
+Shell completion for bash (for zsh, use zsh_source):
+  eval "$(_REDPAXOS_COMPLETE=bash_source redpaxos)"
 """
 
 
+class _RootGroup(OneLineGroup):
+    """The top-level command, whose help groups the commands by task."""
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        width = max(map(len, self.commands))
+        for task, commands in COMMANDS_BY_TASK.items():
+            with formatter.section(task):
+                formatter.write_dl([(f"{each.name:{width}}", each.get_short_help_str(limit=80)) for each in commands])
+
+
 @click.group(
-    cls=OneLineGroup,
+    cls=_RootGroup,
+    commands=[port, *(command for commands in COMMANDS_BY_TASK.values() for command in commands)],
     epilog=_EPILOG,
     context_settings={
         "help_option_names": ["-h", "--help"],
@@ -73,21 +105,19 @@ Options can also come from the environment variables that the help of each comma
 )
 @click.version_option(__version__, message="%(prog)s %(version)s")
 def cli() -> None:
-    """Paxos for the Redis you already run.
+    """Paxos consensus over Redis pub/sub.
 
-    Redis only carries messages. The nodes keep the data on their own disks, and agree on a log of values, on decrees
-    (names whose value is decided once), on a key-value store and on locks. New here? `redpaxos demo` shows three nodes
-    that agree, lose their leader and continue.
+    Nodes agree on a log of values and on decrees (named values that are decided once). A key-value store and
+    distributed locks are built on the log. Redis only carries messages; each node stores the data on its own disk.
+
+    Start with `redpaxos demo`. Use `redpaxos COMMAND --help` for the details of a command.
     """
-
-
-_SERVERS = (node, gateway, port)
-_FOR_OPERATORS = (doctor, status, health, report, member, lead, quota, backup, restore, sim)
-for command in (demo_command, *_SERVERS, propose, decide, decree, kv, lock, elect, log, trace, *_FOR_OPERATORS):
-    cli.add_command(command)
+    for found, known in misspelled_variables(click.get_current_context().command):
+        say(f"warning: unknown environment variable {found} is ignored; did you mean {known}?")
 
 
 def main() -> None:
     """Run the program `redpaxos`."""
     open_closed_streams()
+    add_completion_class(BashCompletion)
     cli(prog_name="redpaxos")

@@ -13,9 +13,11 @@ import click
 from click.core import ParameterSource
 
 from redpaxos.errors import NotDoneError
-from redpaxos.text import trimmed
+from redpaxos.text import DURATION_EXAMPLES, parse_duration, trimmed
 
 if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
     from redpaxos.client import Client
     from redpaxos.transport.base import ServerTransport
     from redpaxos.transport.open import Servers
@@ -164,6 +166,10 @@ class FilePath(click.types.StringParamType):
 
         return expand_home(super().convert(value, param, ctx))
 
+    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> "list[CompletionItem]":
+        """Let the shell complete the path."""
+        return click.Path(file_okay=param.metavar != "DIR").shell_complete(ctx, param, incomplete)
+
 
 class Position(click.types.IntParamType):
     """A place in the log or in the store's history: the number of a slot or of a revision."""
@@ -181,23 +187,24 @@ class Position(click.types.IntParamType):
 
 
 class Seconds(click.types.FloatParamType):
-    """A time to wait, in seconds."""
+    """A duration: a number of seconds, or text with units such as 1h30m."""
 
-    name = "seconds"
+    name = "duration"
 
-    def __init__(self, *, may_be_zero: bool = False) -> None:
+    def __init__(self, *, may_be_zero: bool = False, is_capped: bool = True) -> None:
         self._may_be_zero = may_be_zero
+        self._is_capped = is_capped  # If not, the client checks the upper limit.
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """Return the seconds, or fail if the text is not a time to wait."""
-        try:
-            seconds = float(value)
-        except ValueError:
-            seconds = math.nan  # It fails the check below.
+        """Return the seconds, or fail if the text is not a duration."""
+        seconds = parse_duration(value)
+        if seconds > 0 and not self._is_capped:
+            return seconds
         is_allowed_zero = self._may_be_zero and seconds == 0
         if not (0 < seconds < math.inf or is_allowed_zero):
             limit = "from 0 up" if self._may_be_zero else "above 0"
-            self.fail(f"{value!r} is not a number of seconds {limit}, such as 2.5", param, ctx)
+            expected = f"a number of seconds {limit}, or a duration such as {DURATION_EXAMPLES}"
+            self.fail(f"{value!r} is not {expected}", param, ctx)
         return min(seconds, _LONGEST_SECONDS)
 
 
@@ -225,7 +232,10 @@ def with_cluster(command: Command) -> Command:
 
     @env_option("--cluster", "cluster_name", required=True, metavar="NAME", help="Name of the cluster.")
     @env_option(
-        "--cluster-id", default="", metavar="ID", help="Trust only the cluster with this id, which status shows."
+        "--cluster-id",
+        default="",
+        metavar="ID",
+        help="Connect only to the cluster with this ID, as shown by `redpaxos status`.",
     )
     @env_option(
         "--redis",
@@ -233,23 +243,21 @@ def with_cluster(command: Command) -> Command:
         multiple=True,
         default=[_DEFAULT_REDIS],
         metavar="URL",
-        help="URL of a Redis or Valkey server: redis://, valkey://, unix://, "
-        "rediss:// for TLS (with ?ssl_ca_certs=FILE for your own CA), "
-        "or sentinel://HOST:PORT,HOST:PORT/SERVICE. Repeat it for several servers, any one of which suffices.",
+        help="URL of a Redis or Valkey server: redis://, valkey://, unix://, rediss:// for TLS (add ?ssl_ca_certs=FILE"
+        " for a private CA), or sentinel://HOST:PORT,HOST:PORT/SERVICE. Repeat for redundant servers.",
     )
     @login_options
     @env_option(
         "--secret-file",
         type=FilePath(),
         metavar="FILE",
-        help="File with the key that signs all messages; the same on every node and client.",
+        help="File with the shared secret that signs all messages. Must match on every node and client.",
     )
     @env_option(
         "--second-secret-file",
         type=FilePath(),
         metavar="FILE",
-        help="File with a second key, which is accepted but signs nothing. "
-        "Use it to change the secret without downtime.",
+        help="File with a second secret that is accepted but not used for signing, for rotation without downtime.",
     )
     @config_option
     @functools.wraps(command)
@@ -286,12 +294,12 @@ def _wait_seconds(timeout: float | None) -> float:
 
 def login_options(command: Command) -> Command:
     """Add --login-file and --login-command."""
-    file_help = (
-        "File with the password for Redis, or with a user and a password on two lines. It may change at any time."
-    )
-    command_help = "Command that prints what --login-file would contain. It runs without a shell."
-    command = env_option("--login-command", default="", metavar="COMMAND", help=command_help)(command)
-    return env_option("--login-file", default="", metavar="FILE", help=file_help)(command)
+    file_help = "File with the Redis password, or a user name and password on two lines. Changes need no restart."
+    command_help = "Command that prints Redis credentials in the format of --login-file. Runs without a shell."
+    command = env_option(
+        "--login-command", shell_complete=FilePath().shell_complete, default="", metavar="COMMAND", help=command_help
+    )(command)
+    return env_option("--login-file", type=FilePath(), default="", metavar="FILE", help=file_help)(command)
 
 
 def config_option(command: Command) -> Command:
@@ -303,7 +311,7 @@ def config_option(command: Command) -> Command:
         expose_value=False,
         callback=_load_config,
         metavar="FILE",
-        help="TOML file with long option names as keys, and a [settings] table for nodes.",
+        help="TOML configuration file, with long option names as keys and a [settings] table for nodes.",
     )(command)
 
 
@@ -316,13 +324,13 @@ def output_option(command: Command) -> Command:
         type=click.Choice(["text", "json"]),
         default="text",
         callback=lambda context, parameter, value: value == "json",
-        help="Text for people, or one JSON object per line.",
+        help="Output format; json prints one object per line.",
     )(command)
 
 
 def timeout_option(default_seconds: float) -> Callable[[Command], Command]:
     """Add --timeout, in seconds."""
-    return env_option("--timeout", type=Seconds(), default=default_seconds, help="How long to wait for an answer.")
+    return env_option("--timeout", type=Seconds(), default=default_seconds, help="How long to wait for a response.")
 
 
 def connect_timeout_option(command: Command) -> Command:
@@ -359,10 +367,17 @@ def _load_config(context: click.Context, parameter: click.Parameter, value: str 
     """Read the file of --config, and make its values the defaults of the command's other options."""
     if value is None:
         return
-    from redpaxos.config import read_config
+    from redpaxos.config import read_config, variable_of
 
     config = read_config(Path(value))
-    defaults = {_ARGUMENTS.get(key, key): given for key, given in config.options().items()}
+    # A key sets the same option as its variable, so the gateway's `listen` does not set `elect --listen`.
+    # `backup --machines` has no such variable, but needs the nodes' value.
+    variables = [each.envvar for each in context.command.params]
+    defaults = {
+        _ARGUMENTS.get(key, key): given
+        for key, given in config.options().items()
+        if variable_of(key) in variables or key == "machines"
+    }
     for key in defaults.keys() & _COMMA_LISTS:
         defaults[key] = [defaults[key]]  # The option may be repeated, so its default is a list.
     context.default_map = defaults

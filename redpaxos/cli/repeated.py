@@ -4,14 +4,22 @@ The last value counts, because scripts override an option by appending it.
 """
 
 from copy import copy
+from typing import Any
 
 import click
 
 from redpaxos.cli.exit_codes import say
+from redpaxos.cli.options import Seconds
+from redpaxos.text import DURATION_EXAMPLES
 
 
 class CheckedCommand(click.Command):
     """A command that warns of each value that a repeated option drops. Every command has this class."""
+
+    def __init__(self, *args: Any, **attributes: Any) -> None:
+        super().__init__(*args, **attributes)
+        if self.epilog is None and any(isinstance(parameter.type, Seconds) for parameter in self.params):
+            self.epilog = f"A DURATION is a number of seconds, or has units: {DURATION_EXAMPLES}."
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the arguments, and warn. The warning shows no value, because one may contain a password."""

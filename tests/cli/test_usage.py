@@ -30,8 +30,11 @@ MISTAKES = [
     (("propose", "x", "--cluster", "c", "--timeout", "nan"), "'nan' is not a number of seconds"),
     (("propose", "x", "--cluster", "c", "--timeout", "inf"), "'inf' is not a number of seconds"),
     (
-        ("propose", "x", "--cluster", "c", "--timeout", "1s"),
-        "'1s' is not a number of seconds above 0, such as 2.5; see redpaxos propose",
+        ("propose", "x", "--cluster", "c", "--timeout", "1y"),
+        (
+            "'1y' is not a number of seconds above 0, or a duration such as 500ms, 10s, 5m, 2h, 30d or 1h30m; "
+            "see redpaxos propose"
+        ),
     ),
     (("propose", "x", "--cluster", "c", "--timeout", ""), "'' is not a number of seconds above 0"),
     (("propose", "x", "--cluster", "c", "-o", "xml"), "xml"),
@@ -94,7 +97,7 @@ MISTAKES = [
     (("demo", "--keep", "--in-process"), "--in-process"),
     (("juggle",), "No such command 'juggle'; see redpaxos --help"),
     (("put", "a", "1"), "No such command 'put'. Did you mean redpaxos kv put? See redpaxos --help"),
-    (("run", "n1"), "Did you mean redpaxos node run or redpaxos gateway run or redpaxos lock run or redpaxos sim run?"),
+    (("run", "n1"), "Did you mean redpaxos node run or redpaxos lock run or redpaxos gateway run or redpaxos sim run?"),
     (("stat",), "Did you mean 'status'? See redpaxos --help"),
 ]
 
@@ -110,6 +113,8 @@ BAD_FILES = [
     ("[settings]\nretry_seconds = inf", "retry_seconds must be at most 86400, found inf"),
     ("[settings]\nvalue_bytes = 16777216", "value_bytes, batch_bytes and page_bytes must be at most 8388608 together"),
     ("cluster = ", "not TOML"),
+    ("timeout = 10s", "a duration with a unit needs quotes"),
+    ('timeout = "soon"', "timeout must be a number, or a duration"),
 ]
 
 
@@ -267,7 +272,9 @@ def test_help_and_version_are_printed(redpaxos: Redpaxos) -> None:
 
 @pytest.mark.parametrize("group", ["", "node", "log", "kv", "lock", "lead", "member", "quota", "decree", "sim"])
 def test_no_command_in_a_list_is_cut_off_in_80_columns(redpaxos: Redpaxos, group: str) -> None:
-    listed = redpaxos(*group.split(), "--help", terminal_width=80).stdout.partition("Commands:")[2]
+    listed = redpaxos(*group.split(), "--help", terminal_width=80).stdout.partition(
+        "Commands:" if group else "Run Paxos:"
+    )[2]
     assert listed
     assert "..." not in listed
 

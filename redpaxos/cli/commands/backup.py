@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 import click
+from click.core import ParameterSource
 
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.commands.node import imported_machines
@@ -25,13 +26,23 @@ if TYPE_CHECKING:
 _STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
 
 
-@click.command(cls=CheckedCommand, short_help="Write the keys, the log and the decrees to FILE.")
+def _offline_machines(context: click.Context, parameter: click.Parameter, texts: tuple[str, ...]) -> "Machines":
+    """Import the state machines. A live backup ignores those in the configuration file, which are for the nodes."""
+    is_from_file = context.get_parameter_source("machines") is ParameterSource.DEFAULT_MAP
+    if is_from_file and not context.params.get("directories"):
+        return ()
+    return imported_machines(context, parameter, texts)
+
+
+@click.command(cls=CheckedCommand)
 @click.argument("file", type=click.Path(dir_okay=False, readable=False, allow_dash=True))
 @click.option(
     "--require-quorum", is_flag=True, help="Exit with 4 if there is no quorum, instead of saving what one node has."
 )
 @click.option(
-    "--force", is_flag=True, help="Replace FILE even if it is a later backup, another cluster's, or no backup at all."
+    "--force",
+    is_flag=True,
+    help="Overwrite FILE even if it is a newer backup, another cluster's backup, or not a backup.",
 )
 # Neither a variable nor the configuration file sets this: a scheduled job often shares both with a running node.
 @click.option(
@@ -39,19 +50,19 @@ _STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
     "directories",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     multiple=True,
-    help="Read this directory of a stopped node instead of the cluster. Repeat it for each directory that you have.",
+    help="Back up offline from a stopped node's data directory. Repeat for every available directory.",
 )
 @click.option(
     "--machines",
     multiple=True,
-    callback=imported_machines,
+    callback=_offline_machines,
     metavar="NAME=MODULE:CLASS,…",
-    help="With --data-dir: your own state machines, as the nodes had them.",
+    help="With --data-dir: the custom state machines that the nodes ran.",
 )
 @click.option(
     "--allow-missing-machines",
     is_flag=True,
-    help="Write the backup even if it lacks one of your own state machines, instead of exiting with 3.",
+    help="Write the backup even if a custom state machine cannot be saved, instead of exiting with 3.",
 )
 @client_options()
 def backup(
@@ -66,12 +77,13 @@ def backup(
     timeout: float,
     as_json: bool,
 ) -> None:
-    """Write the keys, the log and the decrees to FILE, while the cluster works.
-    With - as FILE, write them to standard output.
+    """Save the cluster's data to a backup file.
 
-    FILE is replaced as a whole or not at all, and only if it is an earlier backup of the same cluster. If no quorum
-    answers within --timeout, this saves what the most advanced node has, and says what may be missing. Your own state
-    machines are saved too; if one cannot be, this writes nothing. Locks and other ephemeral keys are left out.
+    Saves the keys, log, decrees and custom state machines while the cluster is running. Locks and other ephemeral keys
+    are not saved. Use - as FILE to write to standard output.
+
+    An existing FILE is replaced atomically, and only if it is an older backup of the same cluster. If no quorum
+    responds within --timeout, saves the data of the most up-to-date node and warns about what may be missing.
     """
     from redpaxos.admin.backup.directories import back_up_directories
     from redpaxos.admin.backup.source import take_backup
@@ -108,16 +120,17 @@ def backup(
         _report("saved", header, summary, as_json=as_json)
 
 
-@click.command(cls=CheckedCommand, short_help="Load a backup into a new cluster.")
+@click.command(cls=CheckedCommand)
 @click.argument("file", type=click.File("rb"))
 @client_options()
 def restore(*, file: BinaryIO, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Load a backup into a new cluster, read everything back, and compare it with FILE.
-    With - as FILE, read standard input.
+    """Load a backup into a new cluster.
 
-    Exits with 3, before it writes anything, if FILE is damaged or the cluster has other data. After an interruption, or
-    exit code 5, run it again, and it continues. Start the clients when it has finished. It warns if the cluster that
-    the backup came from still answers. --timeout applies to each step.
+    Reads all data back afterwards and verifies it against FILE. Use - as FILE to read standard input. Start clients
+    only after the restore has finished. --timeout applies to each step.
+
+    Exits with 3, without writing anything, if FILE is corrupt or the cluster has other data. After an interruption or
+    exit code 5, run the command again to resume. Warns if the original cluster is still running.
     """
     from redpaxos.admin.backup.file import BackupFile
     from redpaxos.admin.backup.restore import restore_backup

@@ -10,17 +10,21 @@ from redpaxos.cli.repeated import CheckedCommand
 
 @click.group()
 def decree() -> None:
-    """List decrees, and forget them. `redpaxos decide` makes and reads one."""
+    """List decrees, or delete their values.
+
+    A decree is a named value that is decided once. Use `redpaxos decide` to create or read one.
+    """
 
 
-@decree.command("list", cls=CheckedCommand, short_help="Print the names of the decided decrees.")
+@decree.command("list", cls=CheckedCommand)
 @click.argument("prefix", type=Text(), default="")
-@click.option("--forgotten", is_flag=True, help="List the names that are forgotten instead.")
+@click.option("--forgotten", is_flag=True, help="List forgotten decrees instead.")
 @client_options()
 def list_names(*, prefix: str, forgotten: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Print the names of the decided decrees that begin with PREFIX, in order.
+    """List the decided decrees that start with PREFIX.
 
-    These are all that were decided before the command began. Without a quorum it exits with 4.
+    Prints the names in order, including all that were decided before the command started. Exits with 4 if there is no
+    quorum.
     """
     with cluster.connect() as client:
         for name in client.decrees(prefix, forgotten=forgotten, timeout=timeout):
@@ -29,13 +33,13 @@ def list_names(*, prefix: str, forgotten: bool, cluster: Cluster, timeout: float
 
 @decree.command(cls=CheckedCommand)
 @click.argument("name", type=Text())
-@click.option("--prefix", is_flag=True, help="Forget every decided decree whose name begins with NAME.")
+@click.option("--prefix", is_flag=True, help="Forget every decided decree whose name starts with NAME.")
 @client_options()
 def forget(*, name: str, prefix: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Forget the value of a decree, on every node and for good.
+    """Permanently delete the value of the decree NAME.
 
-    Its name is never decided again, and `decide` says so with exit code 3. Every member has to be up. After exit code
-    5, run this again.
+    The name can never be decided again: `redpaxos decide` exits with 3 for it. Every member must be up. After exit code
+    5 (outcome unknown), run the command again.
     """
     with cluster.connect() as client:
         count = client.forget(name, prefix=prefix, timeout=timeout)

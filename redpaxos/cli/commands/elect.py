@@ -18,26 +18,32 @@ if TYPE_CHECKING:
     from redpaxos.locks import Claim
 
 
-@click.command(cls=CheckedCommand, short_help="Lead the election NAME until stopped, or print who leads.")
+@click.command(cls=CheckedCommand)
 @click.argument("name", type=Name(may_be_empty=False))
 @click.argument("holder", type=Text(may_be_empty=False), required=False)
-@click.option("-l", "--listen", is_flag=True, help="Do not campaign: print who leads, now and at each change.")
+@click.option("-l", "--listen", is_flag=True, help="Print the current leader and each change, instead of campaigning.")
 @click.option(
     "--ttl",
     type=Seconds(),
     default=10.0,
     show_default=True,
-    help="Another candidate leads if this one is silent for this long.",
+    help="Leadership expires if this process is unreachable for this long.",
 )
 @client_options()
 def elect(
     *, name: str, holder: str | None, listen: bool, ttl: float, cluster: Cluster, timeout: float, as_json: bool
 ) -> None:
-    """Campaign as HOLDER in the election NAME. Print one line when elected, and lead until SIGTERM or Ctrl-C.
+    """Campaign in a leader election, or observe one.
 
-    The election is the lock NAME, so `redpaxos lock` and `cluster.lead()` in Python take part in it too. If leadership
-    is lost, this exits with 5 before another candidate can lead. To run a command only while leading, use `redpaxos
-    lock NAME --holder HOLDER COMMAND`. To choose the leader of the cluster itself, use `redpaxos lead transfer`.
+    Campaigns as HOLDER in the election NAME, prints one line when elected, and resigns on SIGTERM or Ctrl-C. If
+    leadership is lost, exits with 5 before another candidate can lead. With -o json, prints the fields lock, holder and
+    token.
+
+    With --listen, runs until Ctrl-C and, once started, waits out an outage of Redis or the cluster.
+
+    The election is the lock NAME, so `redpaxos lock` and `cluster.lead()` in Python also take part. This command cannot
+    stop other processes: to run a program only while leading, use `redpaxos lock NAME --holder HOLDER COMMAND`. To
+    change the cluster's own Paxos leader, use `redpaxos lead transfer`.
     """
     from redpaxos.locks import Claim
 

@@ -22,10 +22,13 @@ _REPORT_SECONDS = 1.0
 @click.command(cls=CheckedCommand)
 @client_options(timeout=5.0)
 def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
-    """Say in one line whether the cluster works. Exits with 4 if it does not.
+    """Check whether the cluster is healthy.
 
-    The cluster works if it answers a linearizable read, which takes a leader and a quorum, and has no unfinished
-    restore. Nothing is written. `redpaxos status` shows each node, and `redpaxos status --check` checks a single one.
+    Prints one line, and exits with 4 if the cluster is unhealthy. A healthy cluster serves a linearizable read, which
+    requires a leader and a quorum, and has no unfinished restore. Nothing is written. With -o json, prints the fields
+    cluster, well, read_seconds and line.
+
+    `redpaxos status` shows every node, and `redpaxos status --check` checks a single node.
     """
     from redpaxos.admin.health import Health
     from redpaxos.admin.overview import read_seconds
@@ -63,23 +66,33 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
 
 @click.command(cls=CheckedCommand)
 @click.argument("urls", nargs=-1, metavar="[URL]...")
-@env_option("--redis", type=Urls(), multiple=True, metavar="URL", help="The server to try if no URL is given.")
+@env_option("--redis", type=Urls(), multiple=True, metavar="URL", help="Server to check if no URL argument is given.")
 @login_options
 @env_option(
-    "--cluster", "cluster_name", default="", metavar="NAME", help="Also check that this cluster's channels may be used."
+    "--cluster",
+    "cluster_name",
+    default="",
+    metavar="NAME",
+    help="Also check the permissions for this cluster's channels.",
 )
 @env_option(
-    "--name", "node_name", default="", metavar="NODE", help="Check this node's channels too, and not only a client's."
+    "--name",
+    "node_name",
+    default="",
+    metavar="NODE",
+    help="Also check the permissions for this node's channels, not only a client's.",
 )
 @config_option
 @output_option
 def doctor(
     *, urls: tuple[str, ...], redis: tuple[str, ...], cluster_name: str, node_name: str, as_json: bool, **login: str
 ) -> int:
-    """Check a Redis server, and say what to correct. Exits with 4 if a node could not use it.
+    """Check whether a Redis server is suitable for a cluster.
 
-    It prints one line each for TLS, the login, the commands, the round trip, the channels, the server's role and its
-    limits. No node has to run. It changes nothing, and does not disturb a running cluster.
+    Checks TLS, authentication, commands, latency, channel permissions, and the server's role and limits. Prints one
+    line per check, with advice. Exits with 4 if a node could not use the server.
+
+    Needs no running node, changes nothing, and is safe to run alongside a live cluster.
     """
     from redpaxos.admin.doctor import examine
     from redpaxos.channels.names import check_name
@@ -109,11 +122,13 @@ def doctor(
 @click.command(cls=CheckedCommand)
 @client_options(timeout=_REPORT_SECONDS)
 def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Print versions, settings and status, for a report of a fault.
+    """Print versions, settings and status for a bug report.
 
-    It leaves out secrets, passwords, the login command, and all keys and values. It shows the names of the cluster, its
-    nodes and its classes, and the addresses of its servers. It changes nothing, and exits with 0 even if Redis or the
-    cluster is down. Give it a node's --config and variables, since nodes do not tell their settings.
+    Omits secrets, passwords, the login command, and all keys and values. Includes server addresses and the names of the
+    cluster, its nodes and its replicated classes.
+
+    Nodes do not report their settings, so run this with a node's --config and environment. Changes nothing, and exits
+    with 0 even if Redis or the cluster is down.
     """
     from redpaxos.admin.bug_report import changed_settings, server_findings, shown_options, versions
     from redpaxos.channels.names import check_name

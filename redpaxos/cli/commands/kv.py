@@ -16,6 +16,7 @@ from redpaxos.cli.input import bytes_of, utf8_of
 from redpaxos.cli.options import (
     Cluster,
     Position,
+    Seconds,
     SynonymGroup,
     Text,
     connect_timeout_option,
@@ -25,7 +26,7 @@ from redpaxos.cli.options import (
 from redpaxos.cli.output import numbered, print_json, print_line, print_raw, print_result, print_value
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError, RejectedError
-from redpaxos.text import has_byte_order_mark, shortened
+from redpaxos.text import has_byte_order_mark, parse_duration, shortened
 
 if TYPE_CHECKING:
     from redpaxos.client import Client
@@ -42,24 +43,6 @@ _INPUT_BYTES = 16 * 1024 * 1024
 # A condition's number is below this in size, so that it fits the 64 bits that a message has for it.
 _NUMBER_LIMIT = 2**62
 _BEYOND_LIMIT = "because a transaction reads at most 2 MiB"
-_TXN_HELP = """Execute one list of operations if all conditions hold, and another list if not, in one atomic step.
-
-TRANSACTION is JSON. Use - to read it from standard input:
-
-\b
-  {"if":   [["version", "stock/42", ">", 0], ["value", "shop", "=", "open"]],
-   "then": [["put", "order/7", "42"], ["delete", "cart/7"]],
-   "else": [["get", "stock/42"], ["ls", "cart/"]]}
-
-A condition compares a key's value (text), revision or version (the number of writes since the key was created) by =,
-!=, < or >. A key that does not exist has the value "", revision 0 and version 0.
-
-The operations are put KEY VALUE, append PREFIX VALUE (which writes to a new key made of PREFIX and the revision), get
-KEY, ttl KEY (which reads the seconds that the key has left), delete KEY, delete-prefix PREFIX and ls PREFIX. A put or
-append may end with a time to live in seconds: ["put", "cart/7", "42", {"ttl": 60}]. A put that ends with {"keep_ttl":
-true} keeps the key's time. Each list has at most 128 entries. A transaction reads at most 2 MiB, and names the reads
-that it has left out. Exits with 3 if a condition did not hold.
-"""
 
 _node_option = click.option(
     "--node",
@@ -68,21 +51,19 @@ _node_option = click.option(
     metavar="NAME",
     help="Read from this node.  [default: the leader if linearizable, or any node]",
 )
-_previous_option = click.option("--previous", is_flag=True, help="Also print the former value of the key.")
+_previous_option = click.option("--previous", is_flag=True, help="Also print the previous value of the key.")
 _ttl_option = click.option(
     "--ttl",
-    type=click.FloatRange(0, min_open=True),
-    metavar="SECONDS",
-    help="Delete KEY after this many seconds, unless it is written again.",
+    type=Seconds(is_capped=False),
+    help="Time to live: KEY expires after this long, unless it is written again.",
 )
 _consistency_option = click.option(
     "--consistency",
     type=click.Choice(["linearizable", "session", "stale"]),
     default="linearizable",
     show_default=True,
-    help="linearizable: the latest data. "
-    "session: never older than an earlier read of this command, such as a page of ls. "
-    "stale: the data of one node, which may be old.",
+    help="linearizable: the latest data. session: never older than an earlier read by this command, such as the "
+    "previous page of a listing. stale: one node's data, which may be out of date.",
 )
 
 
@@ -90,21 +71,27 @@ _consistency_option = click.option(
 def kv() -> None:
     """Read and write the replicated key-value store.
 
-    When a write returns, a majority of the nodes has it on disk. Reads print the latest data, unless --consistency
-    allows older data.
+    When a write returns, a majority of the nodes has it on disk. Reads are linearizable by default.
+
+    Aliases: `set` for `put`, `delete` and `rm` for `del`, and `list` for `ls`.
     """
 
 
 @kv.command(cls=CheckedCommand)
 @click.argument("key", type=Text())
-@click.option("--prefix", is_flag=True, help="Print every key that begins with KEY, and its value, as `kv ls` does.")
+@click.option("--prefix", is_flag=True, help="Print every key that starts with KEY, like `redpaxos kv ls`.")
 @_node_option
 @_consistency_option
 @client_options()
 def get(
     *, key: str, prefix: bool, node: str, consistency: "Consistency", cluster: Cluster, timeout: float, as_json: bool
 ) -> int:
-    """Print the value of KEY. Exits with 3 if there is no such key."""
+    """Print the value of KEY.
+
+    Exits with 3 if the key does not exist. With --prefix, an empty result is not an error.
+
+    With -o json, prints the fields key, value (value_base64 if it is not UTF-8), revision, created and version.
+    """
     if prefix:
         _print_items(cluster, key, consistency, node, timeout, as_json=as_json)
         return ExitCode.DONE
@@ -123,7 +110,11 @@ def get(
 @_consistency_option
 @client_options()
 def ls(*, prefix: str, node: str, consistency: "Consistency", cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Print the keys that begin with PREFIX, and their values."""
+    """List the keys that start with PREFIX, or all keys.
+
+    Prints the key, its value and its revision. With -o json, prints the fields key, value (value_base64 if it is not
+    UTF-8), revision, created and version.
+    """
     _print_items(cluster, prefix, consistency, node, timeout, as_json=as_json)
 
 
@@ -146,8 +137,15 @@ def put(
 ) -> None:
     """Write VALUE to KEY, and print the revision of the write.
 
-    Use - to read VALUE from standard input. If it is text, its last line end is removed, and `kv get` adds one again.
-    Other data is stored unchanged.
+    Use - to read VALUE from standard input. Text loses its trailing newline, and `redpaxos kv get` adds one. Binary
+    data is stored unchanged.
+
+    Exits with 4 if nothing was written, and with 5 if the outcome is unknown. After 5, read the key and retry with
+    `redpaxos kv cas`.
+
+    \b
+    Example:
+      redpaxos kv put shop/open yes --ttl 1h30m
     """
     content = _bytes_of(value)
     with cluster.connect() as client:
@@ -157,7 +155,7 @@ def put(
     )
 
 
-@kv.command(cls=CheckedCommand, short_help="Write VALUE to KEY if the key is still at --revision.")
+@kv.command(cls=CheckedCommand)
 @click.argument("key", type=Text())
 @click.argument("value", required=False)
 @click.option(
@@ -177,7 +175,15 @@ def cas(
     timeout: float,
     as_json: bool,
 ) -> int:
-    """Write VALUE to KEY if the key is still at --revision (compare and set). Exits with 3 if it is not."""
+    """Compare and swap: write KEY only if it is at --revision.
+
+    Prints the new revision. Exits with 3 if the comparison fails. Use - to read VALUE from standard input. With -o
+    json, prints the fields succeeded, revision and current.
+
+    \b
+    Example, creating a key only if it does not exist:
+      redpaxos kv cas shop/owner web-1 --revision 0
+    """
     writes = value is not None
     if delete == writes:  # Both are given, or neither.
         raise click.UsageError("use either VALUE or --delete")
@@ -201,11 +207,14 @@ def cas(
 
 @kv.command(cls=CheckedCommand, name="del")
 @click.argument("key", type=Text())
-@click.option("--prefix", is_flag=True, help="Delete every key that begins with KEY, in one atomic step.")
+@click.option("--prefix", is_flag=True, help="Atomically delete every key that starts with KEY.")
 @_previous_option
 @client_options()
 def delete(*, key: str, prefix: bool, previous: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Delete KEY, and print how many keys were deleted."""
+    """Delete KEY, and print the number of deleted keys.
+
+    A missing key is not an error. With -o json, prints the fields revision and count.
+    """
     if prefix and previous:
         raise click.UsageError(
             "--previous works for a single key only; to see the values of several, use redpaxos kv ls first"
@@ -219,11 +228,38 @@ def delete(*, key: str, prefix: bool, previous: bool, cluster: Cluster, timeout:
     _print_written(record, str(deleted.count), deleted.previous, asked=previous, as_json=as_json)
 
 
-@kv.command(cls=CheckedCommand, help=_TXN_HELP, short_help="Execute operations atomically, depending on conditions.")
+@kv.command(cls=CheckedCommand)
 @click.argument("transaction")
 @client_options()
 def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) -> int:
-    """Run `kv txn`. Its help text is _TXN_HELP."""
+    """Run an atomic if/then/else transaction.
+
+    TRANSACTION is JSON. Use - to read it from standard input:
+
+    \b
+      {"if":   [["version", "stock/42", ">", 0], ["value", "shop", "=", "open"]],
+       "then": [["put", "order/7", "42"], ["delete", "cart/7"]],
+       "else": [["get", "stock/42"], ["ls", "cart/"]]}
+
+    A condition compares a key's value (text), revision or version (the number of writes since it was created) using =,
+    !=, < or >. A missing key has the value "", revision 0 and version 0.
+
+    \b
+    Operations:
+      put KEY VALUE         write a key
+      append PREFIX VALUE   write a new key named PREFIX plus the revision
+      get KEY               read a key
+      ttl KEY               read a key's remaining TTL in seconds
+      ls PREFIX             read the keys that start with PREFIX
+      delete KEY            delete a key
+      delete-prefix PREFIX  delete the keys that start with PREFIX
+
+    A put or append may end with a TTL, as {"ttl": 60} or {"ttl": "1m"}. A put that ends with {"keep_ttl": true} keeps
+    the existing TTL.
+
+    Each list has at most 128 entries. A transaction reads at most 2 MiB, and reports the reads that it skipped. Exits
+    with 3 if a condition was false. With -o json, prints the fields succeeded, revision and results.
+    """
     conditions, then, otherwise = _parse(utf8_of(transaction, sys.stdin.buffer, name="TRANSACTION"))
     with cluster.connect() as client:
         branch = client.kv.txn(conditions, then, otherwise, timeout=timeout)
@@ -231,26 +267,33 @@ def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) ->
     return ExitCode.DONE if branch.succeeded else ExitCode.NO
 
 
-@kv.command(cls=CheckedCommand, short_help="Print every change to keys that begin with PREFIX.")
+@kv.command(cls=CheckedCommand)
 @click.argument("prefix", type=Text(), default="")
 @click.option(
     "--prefix",
     "is_prefix",
     is_flag=True,
     expose_value=False,
-    help="Has no effect, because a watch always takes a prefix.",
+    help="Accepted for compatibility with etcdctl; a watch always matches a prefix.",
 )
 @click.option(
-    "--from-revision", type=Position(), metavar="REVISION", help="First revision.  [default: the next change]"
+    "--from-revision",
+    type=Position(),
+    metavar="REVISION",
+    help="Start at this revision, waiting for it if necessary.  [default: the next change]",
 )
 @node_option
 @with_cluster
 @connect_timeout_option
 @output_option
 def watch(*, prefix: str, from_revision: int | None, node: str, cluster: Cluster, as_json: bool) -> None:
-    """Print every change to keys that begin with PREFIX, in order and exactly once.
+    """Print every change to keys that start with PREFIX.
 
-    Runs until Ctrl-C. If the store has not reached REVISION yet, waits for it.
+    Prints the revision, key and value of each change, in order and exactly once. An expiry appears as a deletion, whose
+    value is null with -o json.
+
+    Runs until Ctrl-C. Once started, it waits out an outage of Redis or the cluster and resumes where it left off. It
+    fails if the changes that it needs are no longer retained.
     """
     with cluster.connect() as client:
         if from_revision is not None:
@@ -307,7 +350,7 @@ def _parse(text: bytes) -> "tuple[list[Condition], list[Operation], list[Operati
         if not text or text.isspace():
             raise ValueError("it is empty: check the file or variable that it comes from")
         _check_extent(text)
-        found = msgspec.json.decode(text, type=dict[str, list[list[str | int | dict[str, float | bool]]]])
+        found = msgspec.json.decode(text, type=dict[str, list[list[str | int | dict[str, float | bool | str]]]])
         if unknown := set(found) - {"if", "then", "else"}:
             raise ValueError(f"unknown key {shortened(', '.join(sorted(unknown)))}: the keys are if, then and else")
         for name, entries in found.items():
@@ -368,9 +411,11 @@ def _operation(*words: object) -> "Operation":
             return Put(key, value.encode())
         case ["append", str(prefix), str(value)]:
             return Append(prefix, value.encode())
-        case ["put" | "append" as verb, str(key), str(value), {"ttl": float(ttl), **others}] if ttl > 0 and not others:
+        case ["put" | "append" as verb, str(key), str(value), {"ttl": float(ttl) | str(ttl), **others}] if (
+            0 < parse_duration(ttl) < math.inf and not others
+        ):
             write = Put if verb == "put" else Append
-            return Expiring(write(key, value.encode()), ttl)
+            return Expiring(write(key, value.encode()), parse_duration(ttl))
         case ["put", str(key), str(value), {"keep_ttl": True, **others}] if not others:
             return KeepTtl(Put(key, value.encode()))
         case ["ttl", str(key)]:

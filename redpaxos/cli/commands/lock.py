@@ -55,10 +55,10 @@ class LockGroup(SynonymGroup):
 
 @click.group(cls=LockGroup)
 def lock() -> None:
-    """Run a command while holding a lock, and list the locks.
+    """Run a command under a distributed lock, or list locks.
 
-    `redpaxos lock NAME COMMAND` is short for `redpaxos lock run NAME COMMAND`. `redpaxos elect` holds a lock without a
-    command.
+    `redpaxos lock NAME COMMAND` is short for `redpaxos lock run NAME COMMAND`. To hold a lock without a command, use
+    `redpaxos elect`.
     """
 
 
@@ -91,7 +91,7 @@ class RunCommand(CheckedCommand):
         return args[:option_count], args[option_count:]
 
 
-@lock.command(cls=RunCommand, short_help="Run COMMAND while holding the lock NAME.")
+@lock.command(cls=RunCommand)
 @click.argument("name", type=Name(may_be_empty=False))
 @click.argument("command", nargs=-1, metavar="COMMAND...", type=click.Path())
 @click.option(
@@ -99,26 +99,24 @@ class RunCommand(CheckedCommand):
     type=Text(),
     default="",
     metavar="TEXT",
-    help="Name of the holder in `lock ls`.  [default: host and process]",
+    help="Holder name shown by `redpaxos lock ls`.  [default: host and process]",
 )
 @click.option(
     "--ttl",
     type=Seconds(),
     default=10.0,
     show_default=True,
-    help="Others get the lock if this process is silent for this long.",
+    help="The lock expires if this process is unreachable for this long.",
 )
 @click.option(
     "--wait",
     type=Seconds(may_be_zero=True),
-    metavar="SECONDS",
-    help="Give up if the lock is not free by then; 0: do not wait.  [default: wait for ever]",
+    help="Exit with 4 if the lock is not acquired in this time; 0 does not wait.  [default: wait forever]",
 )
 @click.option(
     "--watchdog",
     type=Seconds(),
-    metavar="SECONDS",
-    help="Stop COMMAND if it gives no sign of life for this long.  [default: never]",
+    help="Stop COMMAND if it does not touch $REDPAXOS_WATCHDOG_FILE for this long.  [default: off]",
 )
 @with_cluster
 @timeout_option(10.0)
@@ -133,27 +131,27 @@ def run(
     cluster: Cluster,
     timeout: float,
 ) -> int:
-    """Wait for the lock NAME, run COMMAND, and release the lock when it ends. Exits with the exit code of COMMAND.
+    """Run COMMAND while holding the lock NAME.
 
-    Start this on several hosts: one of them runs COMMAND, and the next one takes over when that host fails or its
-    COMMAND ends.
+    Waits for Redis, the cluster and the lock, runs COMMAND, and releases the lock when it exits. Start this on several
+    hosts: one runs COMMAND, and the next takes over when that host fails or its COMMAND exits.
 
     \b
-      redpaxos lock run beat -- celery -A shop beat
+    Example:
+      redpaxos lock run beat --ttl 30s -- celery -A shop beat
 
-    Before COMMAND runs, redpaxos also waits for Redis and the cluster. When COMMAND has ended, redpaxos exits: let
-    systemd start it again, for example with Restart=always. If it cannot keep the lock, it stops COMMAND before others
-    can get the lock, and exits with 5. On Linux it also stops what COMMAND left running.
+    Exits with the exit code of COMMAND, and does not restart it; use a supervisor such as systemd with Restart=always.
+    If the lock cannot be renewed, stops COMMAND before another process can acquire the lock, and exits with 5. On
+    Linux, it also stops processes that COMMAND left running.
 
-    COMMAND finds the name of the lock in REDPAXOS_LOCK, and its fencing token in REDPAXOS_LOCK_TOKEN. Every new holder
-    gets a higher token.
+    COMMAND receives the lock name in REDPAXOS_LOCK and the fencing token in REDPAXOS_LOCK_TOKEN. Every new holder gets
+    a higher token.
 
-    redpaxos cannot stop a COMMAND that changes its user: write `sudo -u app redpaxos lock run …`, not `redpaxos lock
-    run … sudo -u app`. `kill -9` of redpaxos also kills COMMAND (on Linux), but not what COMMAND has started.
+    redpaxos cannot stop a COMMAND that switches user, so put `sudo -u app` before `redpaxos`, not in COMMAND. On Linux,
+    `kill -9` of redpaxos also kills COMMAND, but not its child processes.
 
-    A COMMAND that hangs keeps the lock. With --watchdog, its main loop has to give signs of life: touch
-    "$REDPAXOS_WATCHDOG_FILE". redpaxos.celery:Scheduler does that. If no sign comes in time, redpaxos stops COMMAND,
-    releases the lock and exits with 5.
+    A hung COMMAND keeps the lock. With --watchdog, COMMAND must regularly touch "$REDPAXOS_WATCHDOG_FILE", as
+    redpaxos.celery:Scheduler does. Otherwise redpaxos stops it, releases the lock and exits with 5.
     """
     if not command:
         raise click.UsageError(
@@ -274,7 +272,11 @@ def run_held(
 @click.argument("prefix", type=Text(), default="")
 @client_options()
 def ls(*, prefix: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Print who holds each lock and who waits for it, in order. With PREFIX, only locks whose names begin with it."""
+    """List the holder and waiters of each lock, in order.
+
+    With PREFIX, lists only locks whose names start with it. With -o json, prints the fields lock, holds, holder and
+    token.
+    """
     from redpaxos.locks import locks_of
 
     with cluster.connect() as client:

@@ -24,16 +24,16 @@ _TAIL_COUNT = 10
 _quorum_option = click.option(
     "--require-quorum",
     is_flag=True,
-    help="Exit with 4 if no quorum confirms the end of the log, instead of only saying so.",
+    help="Exit with 4, instead of warning, if no quorum confirms the end of the log.",
 )
 
 
-@click.group(short_help="Print or trim the log, which is the same on every node.")
+@click.group()
 def log() -> None:
-    """Print the log: every chosen value once, in the same order on every node.
+    """Print, follow or trim the replicated log.
 
-    `show` and `tail` print the values that were proposed, by revision. The log also contains recent writes to the
-    key-value store, until they are truncated. Only `slots` prints those.
+    The log holds every chosen value once, in the same order on every node. `show` and `tail` print proposed values by
+    revision. `slots` also prints recent key-value operations and the cluster's internal actions.
     """
 
 
@@ -43,7 +43,7 @@ def log() -> None:
     "from_revision",
     type=Position(),
     metavar="REVISION",
-    help="First revision.  [default: the first that is kept]",
+    help="Start at this revision.  [default: the oldest retained]",
 )
 @node_option
 @_quorum_option
@@ -51,10 +51,11 @@ def log() -> None:
 def show(
     *, from_revision: int | None, node: str, require_quorum: bool, cluster: Cluster, timeout: float, as_json: bool
 ) -> None:
-    """Print the proposed values up to the end of the log.
+    """Print the proposed values in the log.
 
-    These are all that were chosen before the command began. If no quorum confirms that, the command prints what one
-    node has, and says so on standard error. --node prints that node's view, and asks no quorum.
+    Prints the revision, value and ballot of each retained entry that was chosen before the command started. If no
+    quorum confirms the end of the log, prints what one node has and warns on standard error. With --node, prints that
+    node's view without waiting for a quorum.
     """
     from redpaxos.paxos.groups import LOG
 
@@ -68,7 +69,7 @@ def show(
             print_entry(LOG, entry, as_json=as_json)
 
 
-@log.command(cls=CheckedCommand, short_help="Print the end of the log, and then new values as they come.")
+@log.command(cls=CheckedCommand)
 @click.option(
     "--from",
     "from_revision",
@@ -79,9 +80,12 @@ def show(
 @node_option
 @client_options()
 def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Print the end of the log, and then new values as they come, in order and exactly once.
+    """Print the latest log entries, then follow new ones.
 
-    Runs until Ctrl-C. If the log has not reached REVISION yet, waits for it.
+    Prints the revision, value and ballot of each entry, in order and exactly once. If the log has not reached --from
+    yet, waits for it.
+
+    Runs until Ctrl-C. Once started, it waits out an outage of Redis or the cluster and resumes where it left off.
     """
     from redpaxos.paxos.groups import LOG
 
@@ -96,7 +100,7 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
             print_entry(LOG, entry, as_json=as_json)
 
 
-@log.command(cls=CheckedCommand, short_help="Print every slot of the log, with the actions of sessions.")
+@log.command(cls=CheckedCommand)
 @click.option(
     "--from",
     "from_slot",
@@ -106,17 +110,20 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
     metavar="SLOT",
     help="First slot.",
 )
-@click.option("--follow", is_flag=True, help="Print new slots as they come, until Ctrl-C.")
+@click.option("--follow", is_flag=True, help="Keep printing new slots until Ctrl-C, waiting out any outage.")
 @node_option
 @_quorum_option
 @client_options()
 def slots(
     *, from_slot: int, follow: bool, node: str, require_quorum: bool, cluster: Cluster, timeout: float, as_json: bool
 ) -> None:
-    """Print every slot of the log: all proposed values, and the actions of sessions that are not truncated yet.
+    """Print every log slot, including internal actions.
 
-    A slot can have several lines, one for each action. An operation that its client sent twice may appear twice, but
-    was executed once.
+    Prints one line per action: proposed values, and the key-value operations and session actions that are not yet
+    truncated. An operation that a client retried may appear twice, but was executed once.
+
+    If no quorum confirms the end of the log, prints what one node has and warns on standard error. With --node, prints
+    that node's view without waiting for a quorum.
     """
     from redpaxos.cli.slot_printer import SlotPrinter
 
@@ -135,15 +142,15 @@ def slots(
             printer.show(logged)
 
 
-@log.command(cls=CheckedCommand, short_help="Forget the oldest proposed values.")
+@log.command(cls=CheckedCommand)
 @click.option("--before", type=Position(), required=True, metavar="REVISION", help="The first revision to keep.")
 @client_options()
 def trim(*, before: int, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Forget the proposed values below a revision, on every node and for good.
+    """Permanently delete the log entries before a revision.
 
-    Their ids still count as used until `kept_id_days` (30) days after they were proposed. A node reuses the disk space
-    at once, and gives it back to the file system at its next start. To trim automatically, set kept_entry_count,
-    kept_entry_days or kept_entry_bytes.
+    Their request IDs stay reserved for `kept_id_days` (default 30) after they were proposed. Each node reuses the disk
+    space immediately, and returns it to the file system at its next start. To trim automatically, set
+    `kept_entry_count`, `kept_entry_days` or `kept_entry_bytes` in the nodes' [settings].
     """
     with cluster.connect() as client:
         first = client.trim(before, timeout=timeout)

@@ -19,19 +19,24 @@ if TYPE_CHECKING:
 
 _CHANGE_SECONDS = 30.0
 _force_option = click.option(
-    "--force", is_flag=True, help="Allow an even number of members, which is no safer than one member fewer."
+    "--force",
+    is_flag=True,
+    help="Allow an even number of members, which tolerates no more failures than one member fewer.",
 )
 
 
 @click.group()
 def member() -> None:
-    """List and change the members."""
+    """List, add, remove or replace cluster members."""
 
 
-@member.command("list", cls=CheckedCommand, short_help="Show the members, and the nodes that wait to join.")
+@member.command("list", cls=CheckedCommand)
 @client_options(timeout=1.0)
 def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Show the members with their states, and the nodes that wait to become members."""
+    """List the members, and the nodes waiting to join.
+
+    Prints each node with its state, and warns if no quorum confirms the membership.
+    """
     from redpaxos.admin.members.changes import member_states, reported_members, voters
     from redpaxos.admin.members.waiting import waiting_stores
     from redpaxos.admin.report import read_reports
@@ -59,33 +64,41 @@ def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
         print_line(f"{name.ljust(width)}  {state}")
 
 
-@member.command(cls=CheckedCommand, short_help="Add nodes that were started with --waits.")
+@member.command(cls=CheckedCommand)
 @click.argument("names", type=Text(), nargs=-1, required=True, metavar="NAME...")
 @_force_option
 @client_options(timeout=_CHANGE_SECONDS)
 def add(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Add nodes that were started with --waits, one after the other. Returns when they vote."""
+    """Add nodes to the cluster.
+
+    First start each node on an empty data directory with `redpaxos node run --waits`. Adds the nodes one at a time, and
+    prints the new membership once they vote.
+    """
     _carry_out(lambda command: command.add(names), names, cluster, timeout, insists=force, as_json=as_json)
 
 
-@member.command(cls=CheckedCommand, short_help="Remove members for good.")
+@member.command(cls=CheckedCommand)
 @click.argument("names", type=Text(), nargs=-1, required=True, metavar="NAME...")
 @_force_option
 @client_options(timeout=_CHANGE_SECONDS)
 def remove(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Remove members for good, one after the other. They may be running, leading or lost. A removed node stops."""
+    """Permanently remove members from the cluster.
+
+    Removes them one at a time, and prints the new membership. A member may be running, leading or lost. A removed node
+    stops.
+    """
     _carry_out(lambda command: command.remove(names), names, cluster, timeout, insists=force, as_json=as_json)
 
 
-@member.command(cls=CheckedCommand, short_help="Replace a lost member by a node started with --waits.")
+@member.command(cls=CheckedCommand)
 @click.argument("old", type=Text())
 @click.argument("new", type=Text(), required=False)
 @client_options(timeout=_CHANGE_SECONDS)
 def replace(*, old: str, new: str | None, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Say that the disk of the member OLD is gone for good, and let the node NEW take its place.
-    Returns when NEW votes.
+    """Replace a member whose disk is permanently lost.
 
-    First start NEW on an empty directory, with --waits. Leave out NEW if the new node has the name OLD too.
+    First start the node NEW on an empty data directory with `redpaxos node run --waits`. Omit NEW if it has the same
+    name as OLD. Prints the new membership once NEW votes.
     """
     successor = new or old
     names = (old, successor)
@@ -122,17 +135,17 @@ def _record(cluster: Cluster, members: "Membership") -> dict[str, Any]:
 
 @click.group()
 def lead() -> None:
-    """Choose which node leads the cluster."""
+    """Transfer the leadership of the cluster."""
 
 
 @lead.command(cls=CheckedCommand)
 @click.argument("node", type=Text())
 @client_options()
 def transfer(*, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Make NODE the leader, and return when it leads.
+    """Make NODE the cluster's leader, and wait until it leads.
 
-    The leader first checks that NODE has every chosen value and reaches a quorum. If not, the leader stays, and the
-    exit code is 4. No request is lost or executed twice. Clients see a pause of some hundredths of a second.
+    NODE must have every chosen value and reach a quorum. Otherwise the leader does not change, and the command exits
+    with 4. Clients see a brief pause; no request is lost or executed twice.
     """
     with cluster.connect() as client:
         client.transfer_lead(node, timeout=timeout)

@@ -48,7 +48,7 @@ def imported_machines(
 
     Their modules may be on the Python path or in the current directory. If two options have one name, the later counts.
     """
-    if not "".join(texts).strip():
+    if context.resilient_parsing or not "".join(texts).strip():  # Shell completion must not run user code.
         return ()
     from redpaxos.node.options import load_machines
     from redpaxos.paxos.errors import ConfigurationError
@@ -70,10 +70,10 @@ def imported_machines(
 
 @click.group()
 def node() -> None:
-    """Run a node of a cluster."""
+    """Run a cluster node: proposer, acceptor and learner."""
 
 
-@node.command(cls=CheckedCommand, short_help="Run the node NAME until SIGTERM or Ctrl-C.")
+@node.command(cls=CheckedCommand)
 @click.argument("node_name", envvar="REDPAXOS_NAME", metavar="NAME")
 @env_option(
     "--members",
@@ -82,7 +82,7 @@ def node() -> None:
     required=True,
     callback=split_names,
     metavar="NAMES",
-    help="All nodes whose acceptors vote, such as n1,n2,n3; the same on every node. May be repeated.",
+    help="Voting members, such as n1,n2,n3. Must match on every node. May be repeated.",
 )
 @env_option(
     "--roles",
@@ -91,20 +91,20 @@ def node() -> None:
     default=["acceptor,proposer,learner"],
     callback=split_names,
     metavar="ROLES",
-    help="Roles of this node. May be repeated.",
+    help="Comma-separated Paxos roles of this node. May be repeated.",
 )
 @env_option(
     "--data-dir",
     type=FilePath(),
     metavar="DIR",
-    help="Data directory, on a disk of its own. A copy of it is no backup: use redpaxos backup.  "
-    "[default: ./redpaxos-data/NAME]",
+    help="Data directory, on a disk that no other node uses. A copy is not a backup: use `redpaxos backup`.  [default:"
+    " ./redpaxos-data/NAME]",
 )
 @env_option(
     "--storage",
     type=click.Choice(["journal", "sqlite"]),
     default="journal",
-    help="SQLite behind a journal, which is faster, or SQLite alone. Existing data is converted at the start.",
+    help="Storage engine: SQLite behind a journal (faster), or SQLite alone. Existing data is converted at startup.",
 )
 @env_option(
     "--machines",
@@ -112,36 +112,42 @@ def node() -> None:
     multiple=True,
     callback=partial(imported_machines, may_be_missing=True),
     metavar="NAME=MODULE:CLASS,…",
-    help="Your own state machines, in addition to the key-value store; the same on every node.",
+    help="Custom state machines to run alongside the key-value store. Must match on every node.",
 )
 @env_option(
     "--priority",
     type=click.IntRange(0, 999),
     default=1,
-    help="The available node with the highest priority leads. A node with 0 never leads.",
+    help="Election priority. The available node with the highest priority leads; a node with 0 never leads.",
 )
 @env_option(
     "--replaces",
     default="",
     metavar="MEMBER",
-    help="Take the place of this member, whose disk is lost. It may be this node's own name.",
+    help="Replace this member, whose disk is lost. May be this node's own name.",
 )
 @env_option("--joins", is_flag=True, help="Join a running cluster as an additional member.")
-@env_option("--waits", is_flag=True, help="On an empty directory, wait for `redpaxos member add` or `member replace`.")
 @env_option(
-    "--rejoins", is_flag=True, help="On an empty directory, replace the member of this name, whose disk is lost."
+    "--waits",
+    is_flag=True,
+    help="If the data directory is empty, wait for `redpaxos member add` or `redpaxos member replace`.",
+)
+@env_option(
+    "--rejoins",
+    is_flag=True,
+    help="If the data directory is empty, replace the member with this node's name, whose disk is lost.",
 )
 @env_option(
     "--http",
     default="",
     metavar="HOST:PORT",
-    help="Serve a status page, /metrics, /live and /ready: read-only, with no password.",
+    help="Serve a status page, /metrics, /live and /ready (read-only, no authentication).",
 )
 @env_option(
     "--log-format",
     type=click.Choice(["text", "json"]),
     default="text",
-    help="Log as text, or as one JSON object per line.",
+    help="Log format; json writes one object per line.",
 )
 @with_cluster
 @output_option
@@ -158,10 +164,20 @@ def run(
     **options: Any,
 ) -> int:
     """Run the node NAME until SIGTERM or Ctrl-C.
-    It then stops within about a second, and a leader transfers leadership first.
 
-    The node prints one line when it is up, and logs state changes to standard error. A node that has lost its disk
-    needs --waits, --rejoins or --replaces.
+    \b
+    Example, three nodes using Redis at localhost:6379:
+      export REDPAXOS_CLUSTER=demo
+      redpaxos node run n1 --members n1,n2,n3 &
+      redpaxos node run n2 --members n1,n2,n3 &
+      redpaxos node run n3 --members n1,n2,n3 &
+      redpaxos propose hello --timeout 30s
+
+    NAME can also come from REDPAXOS_NAME, or from `name` in the configuration file. A node that has lost its disk needs
+    --waits, --rejoins or --replaces.
+
+    Prints one line when the node is up, and logs state changes to standard error. Shutdown takes about a second; a
+    leader transfers leadership first. Exits with 1 if the node cannot continue safely.
     """
     from redpaxos.cli.logs import FoldingHandler, JsonLines
     from redpaxos.errors import NodeFailedError

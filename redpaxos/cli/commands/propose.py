@@ -16,13 +16,16 @@ from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import IdUsedError, UndecidedError
 
 _NAME_CHARACTERS = 128  # The longest name that the nodes allow for a decree.
-_ID_HELP = (
-    "Id of this request, which is executed only once. If the outcome is unknown, repeat the request with the same id."
-)
 
-_id_option = click.option("--id", "request_id", type=Name(may_be_empty=False), metavar="ID", help=_ID_HELP)
+_id_option = click.option(
+    "--id",
+    "request_id",
+    type=Name(may_be_empty=False),
+    metavar="ID",
+    help="Request ID for deduplication. If the outcome is unknown, retry with the same ID.",
+)
 _string_option = click.option(
-    "--string", "as_string", is_flag=True, help="Send VALUE as a string, even if it looks like JSON."
+    "--string", "as_string", is_flag=True, help="Send VALUE as a string, even if it is empty or looks like JSON."
 )
 
 
@@ -34,14 +37,21 @@ _string_option = click.option(
 def propose(
     *, value: str, request_id: str | None, as_string: bool, cluster: Cluster, timeout: float, as_json: bool
 ) -> int:
-    """Append VALUE to the log, and print its revision.
+    """Append a value to the log, and print its revision.
 
-    VALUE is sent as JSON if it is valid JSON, and otherwise as a string: 42 is a number, '"42"' and hello are strings.
-    Unless you add --string, three kinds of VALUE are refused: an empty one, invalid JSON that begins with {, [ or ",
-    and JSON behind a comment or in a code fence. Use - to read VALUE from standard input. Write -- before a value that
-    begins with a dash: redpaxos propose -- -5
+    \b
+    Example:
+      redpaxos propose '{"order": 42}' --id order-42
 
-    If the --id was already used for another value, prints that value, appends nothing and exits with 3.
+    Valid JSON is sent unchanged, and other text as a string: 42 is a number, while '"42"' and hello are strings. Use -
+    to read VALUE from standard input, and put -- before a value that starts with a dash.
+
+    A chosen value cannot be undone, so likely mistakes are rejected unless you add --string: an empty value, invalid
+    JSON that starts with {, [ or ", and JSON after a comment or in a code fence.
+
+    If --id was already used for a different value, prints that value, appends nothing and exits with 3. Exits with 4 if
+    nothing was appended, and with 5 if the outcome is unknown. With -o json, prints the fields group, slot, revision,
+    id, value, ballot and mine.
     """
     from redpaxos.paxos.groups import LOG
 
@@ -70,13 +80,13 @@ def _repeatable(request_id: str) -> Iterator[None]:
         raise
 
 
-@click.command(cls=CheckedCommand, short_help="Decide NAME once and for all, and print the value that won.")
+@click.command(cls=CheckedCommand)
 @click.argument("name", type=Name())
 @click.argument("value", required=False)
 @_id_option
 @_string_option
 @click.option(
-    "--mine", is_flag=True, help="Exit with 3 unless VALUE won, as proposed now or earlier with the same --id."
+    "--mine", is_flag=True, help="Exit with 3 unless this request, or an earlier one with the same --id, won."
 )
 @client_options()
 def decide(
@@ -90,9 +100,18 @@ def decide(
     timeout: float,
     as_json: bool,
 ) -> int:
-    """Decide NAME once and for all, and print the value that won. Every later request gets the same value.
+    """Decide a named value once, and print the winner.
 
-    With VALUE, proposes it; write it as for `propose`. Without VALUE, only asks, and exits with 3 if NAME is undecided.
+    Proposes VALUE for the decree NAME. Once a value is chosen, every later request gets that value. Without VALUE, only
+    reads the decree, and exits with 3 if it is undecided.
+
+    \b
+    Example:
+      redpaxos decide colour blue
+
+    Valid JSON is sent unchanged, and other text as a string. An empty value or malformed JSON is rejected unless you
+    add --string. Use - to read VALUE from standard input. With -o json, prints the fields group, slot, revision, id,
+    value, ballot, decree and mine.
     """
     from redpaxos.paxos.groups import decree_group
 

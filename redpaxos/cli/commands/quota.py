@@ -47,17 +47,20 @@ class Size(click.types.IntParamType):
 
 @click.group()
 def quota() -> None:
-    """Show or change how large the state may grow.
+    """Show or change the size limit of the cluster's state.
 
-    Keys and the fields of replicated classes count. Beyond the quota, writes that grow them are rejected. Reads,
-    removals and locks go on.
+    Keys and the fields of replicated classes count towards the quota. Above it, writes that grow the state are
+    rejected, while reads, deletions and locks continue to work.
     """
 
 
 @quota.command(cls=CheckedCommand)
 @client_options()
 def show(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Print the size of the state, and its quota."""
+    """Print the size of the cluster's state, and its quota.
+
+    With -o json, prints the fields cluster, state_bytes and quota_bytes.
+    """
     with cluster.connect() as client:
         # This read returns once the leader has executed every write that is done.
         client.kv.ls(limit=0, timeout=timeout)
@@ -70,9 +73,10 @@ def show(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
 @click.argument("size", type=Size())
 @client_options()
 def set_quota(*, size: int, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Give the whole cluster the quota SIZE, such as 500MB or 2GiB.
+    """Set the cluster's quota to SIZE, such as 500MB or 2GiB.
 
-    It holds at once. A quota below the present size deletes nothing, and rejects every write that grows the state.
+    Takes effect immediately. A quota below the current size deletes nothing, but rejects every write that grows the
+    state.
     """
     _change(cluster, size, timeout, as_json=as_json)
 
@@ -80,7 +84,7 @@ def set_quota(*, size: int, cluster: Cluster, timeout: float, as_json: bool) -> 
 @quota.command(cls=CheckedCommand)
 @client_options()
 def off(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Remove the quota, so that only the nodes' memory limits the state."""
+    """Remove the quota, so that only memory limits the state."""
     _change(cluster, 0, timeout, as_json=as_json)
 
 

@@ -10,10 +10,10 @@ from redpaxos.cli.repeated import CheckedCommand
 @click.option("--in-process", is_flag=True, help="Run everything in one process, with fakeredis as the server.")
 @click.option("--keep", is_flag=True, help="Keep the cluster running afterwards, until Ctrl-C, so that you can try it.")
 def demo(in_process: bool, keep: bool) -> int:
-    """Watch three nodes agree, lose their leader and continue.
+    """Watch three nodes agree, lose their leader and recover.
 
-    The demo starts its own Redis server and three node processes. Their data is in a temporary directory, which it
-    removes at the end. Exits with 1 if anything goes wrong.
+    Starts its own Redis server and three node processes, using a temporary directory that is removed afterwards. Exits
+    with 1 if the demo fails.
     """
     if in_process and keep:
         raise click.UsageError(
@@ -24,19 +24,27 @@ def demo(in_process: bool, keep: bool) -> int:
     return run(in_process=in_process, keep=keep)
 
 
-@click.command(cls=CheckedCommand, short_help="Print the messages of Paxos as the nodes send them.")
+@click.command(cls=CheckedCommand)
+@click.option("--decree", type=Text(may_be_empty=False), metavar="NAME", help="Show only messages for this decree.")
 @click.option(
-    "--decree", type=Text(may_be_empty=False), metavar="NAME", help="Only the messages that decide this decree."
+    "--slot",
+    type=Position("slot", first=0),
+    metavar="SLOT",
+    help="Show only messages for this log slot, and all refusals, which name no slot.",
 )
 @click.option(
-    "--slot", type=Position("slot", first=0), metavar="SLOT", help="Only the messages that decide this slot of the log."
+    "--node",
+    type=Text(may_be_empty=False),
+    metavar="NAME",
+    help="Show only messages from and to this node, including broadcasts.",
 )
-@click.option("--node", type=Text(may_be_empty=False), metavar="NAME", help="Only the messages from and to this node.")
 @click.option(
-    "--heartbeats", is_flag=True, help="Also the messages that only check who leads, as a linearizable read does."
+    "--heartbeats", is_flag=True, help="Also show heartbeats, and the leadership checks of linearizable reads."
 )
-@click.option("--ladder", is_flag=True, help="Draw a column for each node and an arrow for each message.")
-@click.option("--count", type=click.IntRange(min=1), metavar="N", help="End after N messages.  [default: at Ctrl-C]")
+@click.option("--ladder", is_flag=True, help="Draw a sequence diagram after each pause in the traffic.")
+@click.option(
+    "--count", type=click.IntRange(min=1), metavar="N", help="Exit after N messages.  [default: run until Ctrl-C]"
+)
 @with_cluster
 @connect_timeout_option
 @output_option
@@ -51,10 +59,18 @@ def trace(
     cluster: Cluster,
     as_json: bool,
 ) -> None:
-    """Print the messages of Paxos as the nodes send them: prepare, promise, accept, accepted, refused and chosen.
+    """Print Paxos messages as the nodes send them.
 
-    A ballot is shown as ROUND.NODE. A node's answer to itself does not cross Redis, and is shown as inferred.
-    The command only listens, so it shows nothing from before its start. It needs the cluster's secret, if there is one.
+    Each line shows the time, sender, recipient, type (prepare, promise, accept, accepted, refused or chosen) and
+    ballot. A ballot is written ROUND.NODE. `refused 1.n1 for 2.n2` means that an acceptor rejected ballot 1.n1 because
+    it had promised 2.n2. Several actions in one slot are joined by +.
+
+    A node's messages to itself do not pass through Redis. They are deduced from what it does next, and marked
+    (inferred).
+
+    The trace shows what was sent, not what was delivered, and needs the cluster's secret if there is one. It misses
+    messages sent before it started or during a Redis outage. Long values are shortened; `redpaxos log slots` prints
+    them in full.
     """
     if decree is not None and slot is not None:
         raise click.UsageError(

@@ -35,22 +35,23 @@ _scheduler_option = click.option(
     type=click.Choice(_SCHEDULERS),
     default="walk",
     show_default=True,
-    help="walk: random steps. rounds: synchronous rounds that lose messages, which finds other faults.",
+    help="walk: random steps. rounds: synchronous rounds with message loss, which finds different bugs.",
 )
 
 
 _page_option = click.option(
     "--page",
     type=_FILE,
-    help="Write an HTML page to this file, with the results that clients got and any that are not linearizable.",
+    help="Write an HTML page of the client history to this file, marking results that are not linearizable.",
 )
 
 
-@click.group(short_help="Simulate whole clusters with faults, and check every step.")
+@click.group()
 def sim() -> None:
-    """Simulate whole clusters with faults, and check every invariant at every step.
+    """Run deterministic simulations with fault injection.
 
-    The same seed always gives the same run, so you can replay every failure.
+    Simulates whole clusters and checks every invariant at every step. The same seed always gives the same run, so every
+    failure can be replayed.
     """
 
 
@@ -60,13 +61,14 @@ def sim() -> None:
 @click.option(
     "--runs", type=click.IntRange(min=1), default=100, show_default=True, help="Number of runs, each with its own seed."
 )
-@click.option("--jobs", type=click.IntRange(min=1), help="Number of processes.  [default: one for each core]")
-@click.option("--resume", type=_FILE, help="Save the progress to this file, and continue from it if it exists.")
+@click.option("--jobs", type=click.IntRange(min=1), help="Number of processes.  [default: one per core]")
+@click.option("--resume", type=_FILE, help="Save progress to this file, and resume from it if it exists.")
 @output_option
 def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path | None, as_json: bool) -> int:
-    """Run many seeds, and print the faults and violations. After Ctrl-C, prints the results so far.
+    """Simulate many seeds, and report invariant violations.
 
-    Exits with 3 if an invariant was violated, and with 130 after Ctrl-C.
+    Also prints the injected faults. Exits with 3 if an invariant was violated. On Ctrl-C, prints the results so far and
+    exits with 130.
     """
     from redpaxos.simulation.runs.campaign import Campaign, core_count
 
@@ -108,15 +110,18 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
 @_seed_option("Seed to run again.")
 @_scheduler_option
 @click.option("--trace", is_flag=True, help="Print one line for every event.")
-@click.option("--ladder", is_flag=True, help="Draw the messages between the nodes.")
+@click.option("--ladder", is_flag=True, help="Draw a sequence diagram of the messages.")
 @_page_option
 @click.option(
     "--plan",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Run a plan that `redpaxos sim shrink --save` wrote, instead of a seed.",
+    help="Replay a plan saved by `redpaxos sim shrink --save`, instead of a seed.",
 )
 def replay(*, seed: int, scheduler: str, trace: bool, ladder: bool, page: Path | None, plan: Path | None) -> int:
-    """Run one seed or a saved plan again, and print the result. Exits with 3 if an invariant is violated."""
+    """Replay the simulation of one seed or a saved plan.
+
+    Prints the result, and exits with 3 if an invariant is violated.
+    """
     from redpaxos.simulation.runs.drawing import picture
     from redpaxos.simulation.runs.simulation import run as run_plan
 
@@ -136,7 +141,7 @@ def replay(*, seed: int, scheduler: str, trace: bool, ladder: bool, page: Path |
     return ExitCode.DONE if result.violation is None else ExitCode.NO
 
 
-@sim.command(cls=CheckedCommand, short_help="Reduce a failing run to the few messages that make it fail.")
+@sim.command(cls=CheckedCommand)
 @_seed_option("Seed that fails.")
 @_scheduler_option
 @click.option(
@@ -144,17 +149,17 @@ def replay(*, seed: int, scheduler: str, trace: bool, ladder: bool, page: Path |
     type=click.IntRange(min=1),
     default=6000,
     show_default=True,
-    help="Limit of runs to try; 6000 take a minute.",
+    help="Maximum number of runs to try.",
 )
 @click.option(
     "--save", type=_FILE, help="Write the plan of the reduced run to this file, for `redpaxos sim replay --plan`."
 )
 @_page_option
 def shrink(*, seed: int, scheduler: str, budget: int, save: Path | None, page: Path | None) -> int:
-    """Find the smallest run that violates the same invariant, and draw its messages.
+    """Reduce a failing simulation to a minimal example.
 
-    The smallest run may have another cluster and another seed. Exits with 3 if the seed fails, and with 0 if it does
-    not.
+    Searches for the smallest run that violates the same invariant, and draws its messages. That run may use a different
+    cluster and seed. Exits with 3 if the seed fails, and with 0 otherwise.
     """
     import msgspec
 

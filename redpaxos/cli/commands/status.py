@@ -30,21 +30,25 @@ _COLOURS = {"leading": "green", "waiting": "yellow", "restoring": "yellow", "sta
 @click.command(cls=CheckedCommand)
 @click.option("--node", type=Text(), default="", metavar="NAME", help="Show only this node.")
 @click.option(
-    "--check", is_flag=True, help="Health check of one node: exits with 4 if it is not healthy. Takes at most 5 s."
+    "--check", is_flag=True, help="Check the health of one node, and exit with 4 if it is unhealthy. Takes at most 5 s."
 )
-@env_option("--name", "node_name", type=Text(), metavar="NAME", help="Node for --check, unless --node names one.")
+@env_option("--name", "node_name", type=Text(), metavar="NAME", help="Node for --check, if --node is not given.")
 @click.option(
-    "--watch", is_flag=True, help="Keep the view up to date, with changes of leader and the locks, until Ctrl-C."
+    "--watch",
+    is_flag=True,
+    help="Show a live view, with leader changes and locks, until Ctrl-C. Continues through outages.",
 )
 @client_options(timeout=1.0)
 def status(
     *, node: str, check: bool, watch: bool, node_name: str | None, cluster: Cluster, timeout: float, as_json: bool
 ) -> int:
-    """Show the state of every node, and whether the cluster works.
+    """Show the state of every node and of the cluster.
 
-    Exits with 4 if no node leads, the acceptors that answer are not a quorum, nodes have different members, or a
-    restore is not finished. With --check, exits with 4 if the node does not answer, is cut off from the others, is not
-    admitted yet, or is still catching up.
+    Exits with 4 if there is no leader, no quorum of acceptors responds, nodes disagree on the membership, or a restore
+    is unfinished.
+
+    With --check, exits with 4 if the node does not respond, is partitioned from the others, has not been admitted yet,
+    or is still catching up.
     """
     if watch and (check or node):
         raise click.UsageError("--watch shows the whole cluster: leave out --check and --node")

@@ -8,11 +8,12 @@ from redpaxos.cli.input import utf8_of
 from redpaxos.cli.repeated import CheckedCommand
 
 
-@click.command("hash", cls=CheckedCommand, short_help="Print the hash of a password, for the users file.")
+@click.command("hash", cls=CheckedCommand)
 def hash_password() -> None:
-    """Print the hash of a password, for the file of `gateway run --users-file`.
+    """Hash a password for the gateway's users file.
 
-    It asks for the password on a terminal, and otherwise reads it from standard input, without the last line end.
+    Prompts for the password on a terminal; otherwise reads it from standard input, without the trailing newline. Use
+    the output as a user's `password` in the file given to `redpaxos gateway run --users-file`.
     """
     from redpaxos.gateway.passwords import make_hash
 

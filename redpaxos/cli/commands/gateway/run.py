@@ -26,44 +26,44 @@ _log = logging.getLogger("redpaxos")
 _SPARE_FILE_COUNT = 256
 
 
-@click.command(cls=CheckedCommand, short_help="Run a gateway until SIGTERM or Ctrl-C.")
+@click.command(cls=CheckedCommand)
 @env_option(
     "--listen",
     default="127.0.0.1:6380",
     metavar="HOST:PORT",
-    help="Where clients connect. Without --users-file it has to be on the loopback.",
+    help="Address to listen on. Must be a loopback address unless --users-file is set.",
 )
 @env_option(
     "--users-file",
     type=FilePath(),
     default="",
     metavar="FILE",
-    help="TOML file with the users, the hashes of their passwords, and their prefixes. It may change at any time.",
+    help="TOML file with users, password hashes and permitted prefixes. Reloaded when it changes.",
 )
 @env_option(
     "--tls-cert-file",
     type=FilePath(),
     default="",
     metavar="FILE",
-    help="Speak only TLS, with this certificate in PEM. It may change at any time.",
+    help="Require TLS, using this PEM certificate. Reloaded when it changes.",
 )
-@env_option("--tls-key-file", type=FilePath(), default="", metavar="FILE", help="The key of that certificate.")
+@env_option("--tls-key-file", type=FilePath(), default="", metavar="FILE", help="Private key for --tls-cert-file.")
 @env_option(
     "--calculator",
     type=FilePath(),
     default="",
     metavar="PROGRAM",
-    help="The program for the embedded Redis, which computes commands: Redis or Valkey 7 or newer.  "
-    "[default: that of the extra `server`, or redis-server or valkey-server on the PATH]",
+    help="Executable for the embedded Redis that evaluates commands: Redis or Valkey 7 or newer.  [default: from the "
+    "`server` extra, or redis-server or valkey-server on the PATH]",
 )
 @env_option(
-    "--http", default="", metavar="HOST:PORT", help="Serve /metrics, /live and /ready: read-only, with no password."
+    "--http", default="", metavar="HOST:PORT", help="Serve /metrics, /live and /ready (read-only, no authentication)."
 )
 @env_option(
     "--log-format",
     type=click.Choice(["text", "json"]),
     default="text",
-    help="Log as text, or as one JSON object per line.",
+    help="Log format; json writes one object per line.",
 )
 @with_cluster
 @connect_timeout_option
@@ -72,10 +72,12 @@ _SPARE_FILE_COUNT = 256
 def run(
     context: click.Context, /, *, calculator: str, log_format: str, cluster: Cluster, as_json: bool, **options: str
 ) -> None:
-    """Run a gateway until SIGTERM or Ctrl-C: a client of the cluster that answers as a Redis server does.
+    """Run a Redis-protocol gateway until SIGTERM or Ctrl-C.
 
-    A lock library of any language only changes its URL. The gateway keeps no state, so any number may run. It prints
-    one line when it is up. Before it stops, it answers the commands in flight.
+    Point a Redis lock library in any language at the gateway to store its locks in the cluster. Gateways are stateless,
+    so you can run several.
+
+    Prints one line when the gateway is up. On shutdown, it first completes the commands in flight.
     """
     from redpaxos.cli.logs import FoldingHandler, JsonLines
     from redpaxos.gateway.serving.loops import run_on_new_loop

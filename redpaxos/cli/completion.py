@@ -1,0 +1,12 @@
+"""Complete `--option=value` in bash."""
+
+from click.shell_completion import BashComplete
+
+
+class BashCompletion(BashComplete):
+    """Bash splits `--option=value` into three words, and click would take the `=` for the value."""
+
+    def get_completion_args(self) -> tuple[list[str], str]:
+        """Return the complete arguments without each `=`, and the word to complete."""
+        arguments, incomplete = super().get_completion_args()
+        return [word for word in arguments if word != "="], incomplete
