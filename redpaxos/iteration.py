@@ -1,36 +1,47 @@
-"""Keep an iteration from ending in silence after an exception.
+"""Let any thread stop an iteration, and keep an iteration from ending in silence after an exception.
 
 An exception that passes through `next()`, such as Ctrl-C or a time limit, ends a generator. Each later `next()` then
 says that there are no more items, so a watch would seem to have missed nothing. The iteration cannot just go on either,
 because the exception may have come while an item was on its way to the caller.
+
+During a `next()`, every wait for the cluster also waits for the stop, and then unwinds the generator.
 """
 
+import inspect
+import time
 from collections.abc import Callable, Generator, Iterator
-from functools import wraps
+from contextlib import suppress
+from functools import partial, wraps
 from types import GeneratorType
 from typing import Any, ParamSpec, TypeVar, cast
 
-from redpaxos.errors import RejectedError
+from redpaxos.errors import RedpaxosError, RejectedError
+from redpaxos.rpc.futures import YIELD_TO_LOOP, Reply
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def never_ends_silently(generate: Callable[P, Iterator[T]]) -> Callable[P, Iterator[T]]:
+def never_ends_silently(generate: Callable[P, Iterator[T]]) -> "Callable[P, Iteration[T]]":
     """Let the generators of this function raise RejectedError at each `next()` after an exception has ended them."""
 
     @wraps(generate)
-    def iterate(*args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
-        return _Iteration(cast(Generator[T, None, None], generate(*args, **kwargs)))
+    def iterate(*args: P.args, **kwargs: P.kwargs) -> Iteration[T]:
+        return Iteration(cast(Generator[T, None, None], generate(*args, **kwargs)))
 
     return iterate
 
 
-class _Iteration(Generator[T, None, None]):
-    """A generator that remembers the exception that has ended it."""
+class _Stopped(BaseException):
+    """Unwinds a generator that was stopped while it waited."""
+
+
+class Iteration(Generator[T, None, None]):
+    """A generator that any thread can stop, and that remembers the exception that has ended it."""
 
     def __init__(self, items: Generator[T, None, None]) -> None:
         self._items = items
+        self._stopped: Reply[None] = Reply()
         self._ended_by = ""  # Only the exception's name, because its traceback would keep the caller's frames alive.
 
     @property  # type: ignore[misc]
@@ -43,21 +54,80 @@ class _Iteration(Generator[T, None, None]):
         return getattr(object.__getattribute__(self, "_items"), name)
 
     def __next__(self) -> T:
-        try:
-            return next(self._items)
-        except StopIteration:
-            if not self._ended_by:
-                raise
-        except BaseException as error:
-            self._ended_by = type(error).__name__
-            raise
+        if not self._stopped.outcomes:
+            outer_wait = YIELD_TO_LOOP.get()
+            try:
+                YIELD_TO_LOOP.set(partial(_wait_unless_stopped, self._stopped, outer_wait))
+                return next(self._items)
+            except StopIteration:
+                if not self._ended_by:
+                    raise
+            except BaseException as error:
+                # A shutdown may close the client right after the stop, or be closing the generator (ValueError).
+                if not (self._stopped.outcomes and isinstance(error, (_Stopped, RedpaxosError, ValueError))):
+                    self._ended_by = type(error).__name__
+                    raise
+            finally:
+                YIELD_TO_LOOP.set(outer_wait)
+        if self._stopped.outcomes:
+            self.close()
+            raise StopIteration
         raise RejectedError(f"{self._ended_by} has ended this iteration before its last item: begin a new one")
+
+    def stop(self) -> None:
+        """End the iteration without an error; idempotent. Any thread or signal handler may call this.
+
+        It does not wait. A `next()` that waits ends at once, and one that has its item already still returns it.
+        """
+        self._stopped.finish()
+
+    def close(self) -> None:
+        """Stop the iteration as stop() does, and free the generator."""
+        self.stop()
+        with suppress(ValueError):  # A `next()` is running, which the stop ends.
+            self._items.close()
 
     def send(self, value: None) -> T:
         """Return the next item."""
         return next(self)
 
     def throw(self, *error: Any) -> T:
-        """End the iteration on purpose, and raise the exception. close() calls this."""
+        """End the iteration on purpose, and raise the exception."""
         self._ended_by = ""
         return self._items.throw(*error)
+
+
+def _wait_unless_stopped(
+    stopped: Reply[None],
+    outer_wait: Callable[[Reply[Any], float | None], None] | None,
+    reply: Reply[Any],
+    timeout: float | None,
+) -> None:
+    """Wait for the reply, or raise _Stopped. `outer_wait` is that of an event loop or of an enclosing iteration."""
+    wait = outer_wait or Reply.sleep
+    began = time.monotonic()
+    either: Reply[None] = Reply()
+    try:
+        reply.wakers[either.finish] = stopped.wakers[either.finish] = None
+        if not (reply.outcomes or stopped.outcomes):
+            wait(either, timeout)
+    finally:
+        reply.wakers.pop(either.finish, None)
+        stopped.wakers.pop(either.finish, None)
+    if stopped.outcomes:
+        if _is_called_by_iteration():
+            raise _Stopped
+        wait(reply, None if timeout is None else max(0.0, began + timeout - time.monotonic()))
+
+
+def _is_called_by_iteration() -> bool:
+    """Return whether only code of redpaxos lies between the caller and the nearest `next()`.
+
+    A signal handler or finalizer runs inside the `next()` that it interrupts, and a stop must not end its calls.
+    """
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_globals.get("__name__", "").startswith("redpaxos."):
+        if frame.f_code is Iteration.__next__.__code__:
+            return True
+        frame = frame.f_back
+    return False

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from msgspec import Struct
 
 from redpaxos.errors import HistoryLostError, RejectedError
-from redpaxos.iteration import never_ends_silently
+from redpaxos.iteration import Iteration, never_ends_silently
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     OPERATION_COUNT,
@@ -72,6 +72,7 @@ from redpaxos.rpc.kv_messages import (
     with_kept_ttl,
     with_ttl,
 )
+from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.reads import Consistency
 from redpaxos.rpc.sessions import PendingOperation
 
@@ -206,7 +207,9 @@ class KeyValueStore(AdvisesOnNames):
         With `previous`, the result also has what the key had before.
 
         An `ephemeral` key is removed when the client that wrote it last is closed, or has not been heard from for a
-        minute. With `ttl` the key is removed after that many seconds, and never earlier. Each write replaces the key's
+        minute; `client.on_ephemeral_lost` reports that.
+
+        With `ttl` the key is removed after that many seconds, and never earlier. Each write replaces the key's
         time to live, or takes it away, unless it has `keep_ttl`.
         """
         command = Put(checked_key(key), checked_value(value), previous, ephemeral)
@@ -419,11 +422,14 @@ class KeyValueStore(AdvisesOnNames):
 
     def watch(
         self, prefix: str = "", from_revision: int | None = None, *, node: str = "", timeout: float | None = None
-    ) -> Iterator[Change]:
+    ) -> Iteration[Change]:
         """Yield every change to keys that begin with `prefix`, in order, with none missing and none twice.
 
         - It begins at `from_revision`, or with the first change after the call.
         - It waits for further changes, for ever or until there was none for `timeout` seconds.
+        - Without `timeout` it outlasts any outage once it has begun. Without `from_revision`, this call itself reads
+          the revision, for which it waits the client's timeout, or with `timeout=math.inf` for ever.
+        - `stop()` of the result ends it from any thread, perhaps between two changes of one revision.
 
         Raises HistoryLostError if changes that it may have missed are no longer kept. Raises NotDoneError if the
         cluster does not answer when the time is over, up to three seconds later. After any exception, also
@@ -437,7 +443,8 @@ class KeyValueStore(AdvisesOnNames):
             begin_seconds = max(checked_seconds("timeout", timeout), _LAST_QUERY_SECONDS)
         if from_revision is None:
             # The revision is read now, and not in the generator, so that no change after this call is missed.
-            from_revision = self.ls(key, limit=0, timeout=begin_seconds).revision + 1
+            page = read_within(self.session.thread, begin_seconds, lambda left: self.ls(key, limit=0, timeout=left))
+            from_revision = page.revision + 1
         # Revisions are counted from 1, so a lower number means the very beginning.
         return self._watch(key, max(1, from_revision), node, timeout)
 

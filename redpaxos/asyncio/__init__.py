@@ -16,7 +16,7 @@ queue for a lock, and any other request of it may be done, now or later.
 """
 
 from asyncio import CancelledError
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from collections.abc import Awaitable, Callable, Generator
 from functools import partial
 from operator import methodcaller
 from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack
@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack
 import redpaxos
 from redpaxos import client, kv, locks, machine
 from redpaxos.asyncio.bridge import (
+    AsyncItems,
     AsyncIteration,
     AsyncMethod,
     AsyncProxy,
@@ -34,9 +35,10 @@ from redpaxos.asyncio.bridge import (
     wait_despite_cancellation,
 )
 from redpaxos.asyncio.leader import Leader, Term
-from redpaxos.asyncio.lock import Event, Lock
+from redpaxos.asyncio.lock import Event, Lock, _Tasks
 from redpaxos.asyncio.node import Node
 from redpaxos.asyncio.recipes import RecipeFactories
+from redpaxos.client.ephemeral import check_callback
 from redpaxos.errors import NotAwaitedError, RejectedError
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.reads import Consistency
@@ -73,7 +75,7 @@ class KeyValueStore(AsyncWrapper[kv.KeyValueStore], kv.AdvisesOnNames):
 
     def watch(
         self, prefix: str = "", from_revision: int | None = None, *, node: str = "", timeout: float | None = None
-    ) -> AsyncGenerator[kv.Change, None]:
+    ) -> AsyncItems[kv.Change]:
         """Yield every change to keys that begin with `prefix`, in order, with none missing and none twice.
 
         Without `from_revision` it begins when the first change is awaited, not when this is called. Everything else is
@@ -141,6 +143,19 @@ class Client(RecipeFactories):
     def kv(self) -> KeyValueStore:
         """Return the replicated key-value store, for which all tasks share one session."""
         return KeyValueStore(self._wrapped.kv)
+
+    @property
+    def ephemeral_lost(self) -> Event:
+        """Return an event that is set when this client learns that its ephemeral keys are gone, or is closed."""
+        return Event(self._wrapped.ephemeral_lost)
+
+    def on_ephemeral_lost(self, callback: Callable[[], object]) -> Callable[[], None]:
+        """Have the running event loop call `callback()` at each loss of this client's ephemeral keys.
+
+        It may be a coroutine function. Returns a function that removes the callback.
+        """
+        check_callback(callback)
+        return self._wrapped.on_ephemeral_lost(_Tasks().bind(callback))
 
     def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[locks.LockOptions]) -> Lock:
         """Return the lock of this name, not acquired yet. See client.Client.lock()."""

@@ -172,7 +172,7 @@ async def wait_despite_cancellation(wait: Callable[[], object]) -> None:
     waiting.result()
 
 
-class _AsyncItems(AsyncGenerator[T, None]):
+class AsyncItems(AsyncGenerator[T, None]):
     """The items of an iterator whose steps wait. If a wait is cancelled, the next `anext()` goes on with that step.
 
     An `async def` with `yield` will not do: a cancellation ends it, and it then looks as if it had no more items.
@@ -212,11 +212,21 @@ class _AsyncItems(AsyncGenerator[T, None]):
         """Return the next item."""
         return await anext(self)
 
+    def stop(self) -> None:
+        """End the iteration without an error; idempotent. Any task, thread or signal handler may call this."""
+        self._items.stop()
+
+    async def aclose(self) -> None:
+        """Stop the iteration as stop() does, and free it unless another task is waiting for an item."""
+        self.stop()
+        if not self._is_running:
+            await super().aclose()
+
     async def athrow(self, kind: Any, error: Any = None, traceback: object = None) -> NoReturn:
         """End the iteration, and raise the exception. aclose() calls this."""
         self._check_idle()
         self._step = None
-        self._items = iter(())
+        self._items = _lazily(lambda: iter(()))
         raise kind if error is None else error
 
     def _check_idle(self) -> None:
@@ -289,9 +299,9 @@ class AsyncIteration(Generic[S, P, T]):
         name = method.__name__
 
         @wraps(method)
-        def iterate(wrapper: AsyncWrapper[S], *args: P.args, **kwargs: P.kwargs) -> AsyncGenerator[T, None]:
+        def iterate(wrapper: AsyncWrapper[S], *args: P.args, **kwargs: P.kwargs) -> AsyncItems[T]:
             method: Callable[P, Iterator[T]] = getattr(wrapper._wrapped, name)  # noqa: SLF001 - its own descriptor.
-            return _AsyncItems(partial(method, *args, **kwargs))
+            return AsyncItems(partial(method, *args, **kwargs))
 
         self._iterate = iterate
 
@@ -299,7 +309,7 @@ class AsyncIteration(Generic[S, P, T]):
         """Put the function into the class, as AsyncMethod does."""
         setattr(owner, name, self._iterate)
 
-    def __get__(self, wrapper: AsyncWrapper[S], kind: type[AsyncWrapper[S]]) -> Callable[P, AsyncGenerator[T, None]]:
+    def __get__(self, wrapper: AsyncWrapper[S], kind: type[AsyncWrapper[S]]) -> Callable[P, AsyncItems[T]]:
         """Tell type checkers what the bound method takes and yields."""
         return MethodType(self._iterate, wrapper)
 

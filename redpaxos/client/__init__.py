@@ -1,6 +1,7 @@
 """Use a cluster: its locks, leaders, key-value store, log and decrees.
 
 environment  finds the cluster that the environment names, and connects to it
+ephemeral    runs a program's callback when its ephemeral keys are lost
 explicit     decides which configured options apply when a program names its servers and its cluster
 forgetting   trims the log, lists and forgets decrees
 shared       keeps the clients that the parts of a process share
@@ -12,12 +13,13 @@ from functools import partial
 from typing import Any, Self, Unpack
 
 from redpaxos.channels.names import check_name
+from redpaxos.client.ephemeral import add_callback
 from redpaxos.client.forgetting import forget_decrees, list_decrees, trim_log
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, ForgottenError, IdUsedError, RejectedError
-from redpaxos.iteration import never_ends_silently
+from redpaxos.iteration import Iteration, never_ends_silently
 from redpaxos.kv import Condition, KeyValueStore
-from redpaxos.locks import Claim, Leader, Lock, LockOptions, Term, guard_of
+from redpaxos.locks import Claim, Event, Leader, Lock, LockOptions, Term, guard_of
 from redpaxos.locks.claims import ClaimQueue
 from redpaxos.machine import MachineClient
 from redpaxos.paxos.effects import EVERYONE
@@ -36,6 +38,7 @@ from redpaxos.rpc.commands import is_proposed, to_decision
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, TIMEOUT_SECONDS, TimeBudget, checked_seconds
 from redpaxos.rpc.handles import QueryClient, RollCall, SessionHandle
 from redpaxos.rpc.log_reader import LoggedSlot, LogReader
+from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
 from redpaxos.rpc.thread import ClientThread
 from redpaxos.transport.custom import IncompleteTransportError, PubSub, completed
 
@@ -78,6 +81,8 @@ class Client:
         self._query_client = QueryClient(self._thread)
         self._log_reader = LogReader(self._thread)
         self._kv = self._store(CALL_SETTINGS.expiry_seconds)
+        self._ephemeral_keys = EphemeralKeys(self._kv.session.ttl)
+        self._thread.engine.sessions.ephemeral_keys[self._kv.session.ttl] = self._ephemeral_keys
 
     @property
     def name(self) -> str:
@@ -120,6 +125,26 @@ class Client:
         """Return the replicated key-value store, for which all threads share one session."""
         return self._kv
 
+    @property
+    def ephemeral_lost(self) -> Event:
+        """Return an event that is set when this client learns that its ephemeral keys are gone, or is closed.
+
+        Unlike `Lock.lost` it is set after the loss, once the cluster is reachable again. After the next ephemeral
+        write this returns a new event, so take the event before you write several keys.
+        """
+        event = Event()
+        event.future = self._ephemeral_keys.lost
+        return event
+
+    def on_ephemeral_lost(self, callback: Callable[[], object]) -> Callable[[], None]:
+        """Call `callback()` each time that this client learns that its ephemeral keys are gone.
+
+        It runs on a thread of its own, and may write the keys again. Its exceptions are logged. Closing the client
+        does not call it. Returns a function that removes the callback.
+        """
+        self._thread.check_process()
+        return add_callback(self._ephemeral_keys, callback)
+
     def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> Lock:
         """Return the lock of this name, not acquired yet.
 
@@ -157,11 +182,12 @@ class Client:
         """
         return Leader(self._store(ttl), name, work, holder).start()
 
-    def observe(self, name: str, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
+    def observe(self, name: str, *, timeout: float = CLIENT_TIMEOUT) -> Iteration[Claim | None]:
         """Yield the claim of the leader or lock holder of this name, or None if there is none.
 
         The present claim comes first, and then each change. Raises NotDoneError if the first answer takes `timeout`
-        seconds, and when the client is closed.
+        seconds, and when the client is closed. It outlasts any later outage. `stop()` of the result ends it from any
+        thread.
         """
         return ClaimQueue(self.kv, name).observe(timeout=timeout)
 
@@ -275,7 +301,8 @@ class Client:
         - It yields every value that was chosen before the reading began, because a quorum confirms the end.
         - If no quorum does so within `timeout` seconds (at most 10), it yields what one node has, and logs a warning.
           With `needs_quorum` it raises NotDoneError instead of the warning.
-        - With `follow`, it waits for further entries, for ever.
+        - With `follow`, it waits for further entries, until any thread calls `stop()` of the result. With
+          `timeout=math.inf` it outlasts any outage.
         - With `node`, it reads from this node, which may lag behind. Only `needs_quorum` then asks a quorum.
 
         Raises TrimmedError if the log begins later, RejectedError if the revision is below 1, and NotDoneError if for

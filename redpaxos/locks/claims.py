@@ -20,6 +20,7 @@ from redpaxos.paxos.machines.kv.messages import KEY_VALUE, LOCK_MARK, Changed, C
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS
 from redpaxos.rpc.kv_messages import checked_key, decode_answer, encode_query, expect
+from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.thread import ClientThread
 
 LOCKS = "lock/"
@@ -126,10 +127,14 @@ class ClaimQueue:
 
         A holder that came and went between two reads is left out. Raises NotDoneError if the first answer takes
         `timeout` seconds, and when the client is closed or only another cluster answers. After the first answer, it
-        waits for a cluster that is down.
+        waits for a cluster that is down. `stop()` of the result ends it from any thread.
         """
         thread = self._store.session.thread
-        page = self._store.ls(self._prefix, limit=1, timeout=timeout)
+
+        def read_first(seconds: float) -> Found:
+            return self._store.ls(self._prefix, limit=1, timeout=seconds)
+
+        page = read_within(thread, timeout, read_first)
         while True:
             holder_key = _first_key(page)
             yield self._to_claim(page.items[0]) if page.items else None
@@ -137,7 +142,7 @@ class ClaimQueue:
             while _first_key(page) == holder_key:
                 try:
                     thread.run(await_change, thread.engine, watched, page.revision, FOREVER_SECONDS)
-                    page = self._store.ls(self._prefix, limit=1, timeout=timeout)
+                    page = read_within(thread, timeout, read_first)
                 except NotDoneError as error:
                     # A cluster that is down may come back, so only these two cases end the observation.
                     if self._store.is_closed or isinstance(error, OtherClusterError):

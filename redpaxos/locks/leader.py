@@ -10,7 +10,7 @@ The lock's holding is also the event of its loss, and so serves as a term's `sto
 import inspect
 import reprlib
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Self
@@ -18,6 +18,7 @@ from typing import Self
 from msgspec import Struct
 
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.iteration import Iteration
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks.callers import Block, ends_block, enter_held
 from redpaxos.locks.claims import Claim, ClaimQueue, guard_for
@@ -88,7 +89,7 @@ class Leader:
         term = self._term  # Read once, because the campaign's thread may clear it.
         return term is not None and not term.stop.is_set()
 
-    def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
+    def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iteration[Claim | None]:
         """Yield who leads, as `client.observe` does."""
         return self._queue.observe(timeout=timeout)
 

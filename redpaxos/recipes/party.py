@@ -19,6 +19,7 @@ from redpaxos.locks.holding import Holding
 from redpaxos.locks.losses import Losses
 from redpaxos.recipes.keys import Deadline, prefix_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
+from redpaxos.rpc.outages import read_within
 
 
 class Party:
@@ -80,16 +81,20 @@ class Party:
         return [item.value.decode(errors="replace") for item in self._store.items(self._line.prefix, timeout=timeout)]
 
     @never_ends_silently
-    def observe(self) -> Iterator[list[str]]:
+    def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[list[str]]:
         """Yield the members now, and then whenever they differ.
 
-        Raises NotDoneError if the cluster is away for the client's timeout.
+        Raises NotDoneError if the cluster is away for `timeout` seconds, by default the client's timeout. With
+        `timeout=math.inf` it outlasts any outage. `stop()` of the result ends it from any thread.
         """
+
+        def read(seconds: float) -> tuple[int, list[str]]:
+            # The revision is read before the members, so that the wait below misses no change.
+            return self._store.ls(self._line.prefix, limit=0, timeout=seconds).revision, self.members(timeout=seconds)
+
         known: list[str] | None = None
         while True:
-            # The revision is read before the members, so that the wait below misses no change.
-            revision = self._store.ls(self._line.prefix, limit=0).revision
-            members = self.members()
+            revision, members = read_within(self._store.session.thread, timeout, read)
             if members != known:
                 known = members.copy()
                 yield members

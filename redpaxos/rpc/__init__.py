@@ -11,6 +11,7 @@ The caller's side
     arguments    checks proposed values, ids and names
     kv_messages  checks and encodes what users pass to the key-value store
     log_reader   reads the log, page by page
+    outages      retries a read that has no time limit
 
 The engine, which has no thread, lock or clock of its own, so that the simulator runs it too
     engine       puts the parts together

@@ -35,6 +35,7 @@ from redpaxos.paxos.values import (
 from redpaxos.rpc.arguments import check_type
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import TimeBudget
+from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.reads import PAGE_SECONDS
 from redpaxos.rpc.thread import ClientThread
 
@@ -304,10 +305,18 @@ class LogReader:
         check_type("node", node or "", str)
         # The answer repeats the number, so a random one tells it from the answers to other questions.
         question = ReadLog(secrets.randbits(60), revision)
-        return self._thread.run(self._reads.read_page, group, question, LogPage, node, timeout)
+        return read_within(
+            self._thread,
+            timeout,
+            lambda left: self._thread.run(self._reads.read_page, group, question, LogPage, node, left),
+        )
 
     def _slots(self, slot: int, node: str, timeout: float) -> tuple[str, SlotsPage]:
         """Return the node that has answered, and its page of the log's slots from this one on."""
         check_type("node", node or "", str)
         question = ReadSlots(secrets.randbits(60), slot)
-        return self._thread.run(lambda: self._reads.read_page(LOG, question, SlotsPage, node, timeout))
+        return read_within(
+            self._thread,
+            timeout,
+            lambda left: self._thread.run(lambda: self._reads.read_page(LOG, question, SlotsPage, node, left)),
+        )

@@ -10,6 +10,7 @@ backlog     which operations wait, and which are under way
 resending   when to send an operation again
 keep_alive  when to tell the cluster that the client is alive, and when to doubt the session
 deadlines   when to give up an operation
+ephemeral   tells the program that its ephemeral keys are lost
 
 The *backlog* holds the operations that have not ended. A *keep-alive* is an empty operation that renews the session.
 """

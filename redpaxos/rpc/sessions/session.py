@@ -19,6 +19,7 @@ from typing import Any, Protocol
 
 from redpaxos.errors import CLOSED, CommandRaisedError, NotDoneError, RejectedError
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind, Results
 from redpaxos.paxos.replica.sessions import TOO_MANY_KEPT_RESULTS
@@ -28,6 +29,7 @@ from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, leads
 from redpaxos.rpc.sessions.backlog import PendingOperation, SessionBacklog
 from redpaxos.rpc.sessions.deadlines import DeadlineTimer
+from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
 from redpaxos.rpc.sessions.keep_alive import KeepAliveTimer
 from redpaxos.rpc.sessions.resending import ResendTimer
 from redpaxos.rpc.window import Window
@@ -54,6 +56,7 @@ class SessionTable(Protocol):
     open_count: int  # How many operations of callers have not ended.
     open_bytes: int  # The size of those operations.
     is_closed: bool
+    ephemeral_keys: dict[float, EphemeralKeys]
 
 
 class ClientSession:
@@ -70,6 +73,7 @@ class ClientSession:
         self._connection = sessions.connection
         self._loop = sessions.connection.loop
         self._ttl = ttl
+        self._ephemeral_keys = sessions.ephemeral_keys.get(ttl) or EphemeralKeys(ttl)
 
         self._backlog = SessionBacklog(self._settings, sessions.window, self)
         self._resending = ResendTimer(self._loop, self._settings, self._resend_late)
@@ -398,6 +402,7 @@ class ClientSession:
             if pending.is_internal or not _is_certainly_not_done(pending, expired):
                 self._end(pending, self._connection.doubt(_UNKNOWN))
         self._backlog.start_over()  # The operations that are left wait for the next session.
+        self._ephemeral_keys.note_expiry()
 
     def _give_up(self, pending: PendingOperation) -> None:
         """End an operation without an answer: as unknown if it has an open attempt, and otherwise as not done."""
@@ -427,6 +432,9 @@ class ClientSession:
             return  # The session's own keep-alive has no caller, and was never counted.
         self._sessions.open_count -= 1
         self._sessions.open_bytes -= len(pending.body)
+        writes_ephemeral_key = pending.is_ephemeral and pending.machine == KEY_VALUE
+        if writes_ephemeral_key and not isinstance(outcome, (NotDoneError, RejectedError)):
+            self._ephemeral_keys.note_write()
         if isinstance(outcome, Exception):
             pending.reply.finish(error=outcome)
             return

@@ -15,6 +15,7 @@ from redpaxos.rpc.connection import RESULTS, Connection
 from redpaxos.rpc.leaders import LeaderFinder, ProposerId
 from redpaxos.rpc.loop import Timer, cancel_timer
 from redpaxos.rpc.sessions.backlog import PendingOperation
+from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
 from redpaxos.rpc.sessions.session import ClientSession
 from redpaxos.rpc.window import Window
 
@@ -36,6 +37,7 @@ class ClientSessions:
         self.open_count = 0  # How many operations of callers have not ended, in all sessions.
         self.open_bytes = 0  # The size of those operations.
         self.is_closed = False
+        self.ephemeral_keys: dict[float, EphemeralKeys] = {}  # By `ttl`; only those that a program can observe.
         self._by_ttl: dict[float, ClientSession] = {}  # The session that was used last comes last.
         self._idle_timer: Timer | None = None
         connection.listen(RESULTS, self._hear)
@@ -61,6 +63,8 @@ class ClientSessions:
         while self._by_ttl:
             _, session = self._by_ttl.popitem()
             session.close()
+        for keys in self.ephemeral_keys.values():
+            keys.lost.finish()
 
     def _close_idle(self) -> None:
         """Close the idle sessions but for those that were used last. While many sessions remain, check again later."""

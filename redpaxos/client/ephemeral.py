@@ -1,0 +1,39 @@
+"""Run a program's callback each time that its ephemeral keys are lost."""
+
+import inspect
+import reprlib
+from collections.abc import Callable
+
+from redpaxos.errors import RejectedError
+from redpaxos.rpc.futures import log_failure
+from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
+from redpaxos.transport.threads import start_thread
+
+
+def check_callback(callback: Callable[[], object]) -> None:
+    """Raise RejectedError unless the callback can be called without arguments. Its first call may be months away."""
+    try:
+        inspect.signature(callback, follow_wrapped=False).bind()
+    except ValueError:
+        pass  # Some built-in functions have no signature.
+    except TypeError:
+        raise RejectedError(f"callback must be a function without arguments, found {reprlib.repr(callback)}") from None
+
+
+def add_callback(keys: EphemeralKeys, callback: Callable[[], object]) -> Callable[[], None]:
+    """Have the callback run on a thread of its own at each loss, and return a function that removes it."""
+    check_callback(callback)
+    if inspect.iscoroutinefunction(callback):
+        raise RejectedError("callback is a coroutine function, which only the client of redpaxos.asyncio can run")
+
+    def call() -> None:
+        try:
+            callback()
+        except BaseException as error:  # Even SystemExit could end only this thread, so it is logged too.
+            log_failure(error)
+
+    def start() -> None:
+        start_thread("redpaxos-lost", call)
+
+    keys.listeners[start] = None
+    return lambda: keys.listeners.pop(start, None)

@@ -1,0 +1,38 @@
+"""Let a read without a time limit outlast an outage, without hiding the outage or a replaced cluster."""
+
+import logging
+from collections.abc import Callable
+from typing import TypeVar
+
+from redpaxos.errors import NotDoneError
+from redpaxos.rpc.connection import PAUSE_SECONDS
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, TIMEOUT_SECONDS, can_wait
+from redpaxos.rpc.thread import ClientThread
+
+T = TypeVar("T")
+
+log = logging.getLogger("redpaxos")
+
+
+def read_within(thread: ClientThread, timeout: float, read: Callable[[float], T]) -> T:
+    """Return `read(seconds)`. If `timeout` is infinite, retry until the cluster answers, and warn once.
+
+    The retries end with NotDoneError when the client is closed, or when only another cluster answers.
+    """
+    seconds = thread.seconds(timeout)
+    if seconds < FOREVER_SECONDS:
+        return read(seconds)
+    seconds = min(thread.seconds(CLIENT_TIMEOUT), TIMEOUT_SECONDS)
+    has_warned = False
+    while True:
+        try:
+            return read(seconds)
+        except NotDoneError as error:
+            is_silence = type(error) is NotDoneError  # A subclass, such as OtherClusterError, is a final answer.
+            if not is_silence or thread.is_closing or not can_wait():
+                raise
+            if not has_warned:
+                log.warning("a read without a time limit keeps waiting for the cluster: %s", str(error))
+                has_warned = True
+        seconds = TIMEOUT_SECONDS  # The client's timeout may be too short for any answer.
+        thread.pause(PAUSE_SECONDS)
