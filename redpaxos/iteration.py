@@ -108,7 +108,8 @@ def _wait_unless_stopped(
     began = time.monotonic()
     either: Reply[None] = Reply()
     try:
-        reply.wakers[either.finish] = stopped.wakers[either.finish] = None
+        reply.wakers[either.finish] = None
+        stopped.wakers[either.finish] = None
         if not (reply.outcomes or stopped.outcomes):
             wait(either, timeout)
     finally:
