@@ -5,6 +5,9 @@ checkout.
 import posixpath
 import re
 import shutil
+import sys
+from importlib import import_module
+from pathlib import Path
 
 import redpaxos
 
@@ -20,15 +23,23 @@ INTERNAL_MEMBERS = (
     "why_silent",
 )
 """The reference leaves these out, because they are public only for other modules of redpaxos."""
-REFERENCE_SECTION = re.compile(r"<!-- site\n(?P<directives>.*?)-->\n.*?(?=\n## |\Z)", re.DOTALL)
-"""The directives of a section in api.md, and the tables that drawing/reference.py has written from them."""
+REFERENCES = {
+    "Python API": "reference/api",
+    "Command line": "reference/command-line",
+    "Prometheus metrics": "reference/metrics",
+    "Status fields": "reference/status",
+}
+"""The generated page for each row of the table in reference.md."""
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 project = "redpaxos"
 release = redpaxos.__version__
 root_doc = "README"
-include_patterns = ["*.md", "docs/*.md", "docs/internals/*.md", "tests/*.md"]
+include_patterns = ["*.md", "docs/*.md", "docs/internals/*.md", "docs/reference/*.rst", "tests/*.md"]
 exclude_patterns = [".*", "build", "mutants", "proof", "DESCRIPTION.md"]
-extensions = ["myst_parser", "sphinx.ext.autodoc"]
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.viewcode", "docs.drawing.source_pages"]
+smartquotes = False  # They would turn the two hyphens of an option into a dash.
 myst_heading_anchors = 3
 
 default_role = "code"  # Docstrings write `name` in single backquotes.
@@ -39,13 +50,15 @@ suppress_warnings = [
     "ref.python"
 ]  # An annotation `Client` fits the class for threads, which is meant, and that for asyncio.
 python_use_unqualified_type_names = True
-python_maximum_signature_line_length = 120
+python_maximum_signature_line_length = 80
+toc_object_entries_show_parents = "hide"
 
 html_theme = "furo"
 html_title = f"{project} {release}"
 html_show_copyright = False
 html_copy_source = False
-html_static_path = ["site.css"]
+html_static_path = ["site.css", "site.js"]
+html_js_files = ["site.js"]
 html_css_files = ["site.css"]
 
 
@@ -62,10 +75,33 @@ def add_contents(app, name, source):
         source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{pages}\n```\n"
 
 
-def use_directives(app, name, source):
-    """Show whole docstrings in the API reference, in place of its tables of first sentences."""
-    if name == "docs/api":
-        source[0] = REFERENCE_SECTION.sub(r"```{eval-rst}\n\g<directives>```\n", source[0])
+def write_references(app):
+    """Generate docs/reference/. Unchanged files are not rewritten, so that Sphinx can skip them."""
+    folder = app.srcdir / "docs" / "reference"
+    folder.mkdir(exist_ok=True)
+    files = {folder / f"{name}.rst": text for name, text in import_module("docs.drawing.reference").pages().items()}
+    for stale in set(folder.glob("*.rst")) - set(files):
+        stale.unlink()
+    for file, text in files.items():
+        if not file.exists() or file.read_text(encoding="utf-8") != text:
+            file.write_text(text, encoding="utf-8")
+
+
+def link_references(app, name, source):
+    """Link reference.md to the generated pages. In the repository, those links would be dead."""
+    if name != "docs/reference":
+        return
+    for title, page in REFERENCES.items():
+        source[0] = source[0].replace(f"| {title} |", f"| [{title}]({page}.rst) |")
+    source[0] += "\n```{toctree}\n:hidden:\n\n" + "\n".join(REFERENCES.values()) + "\n```\n"
+
+
+def mark_wildcards(app, name, template, context, doctree):
+    """Show the tests' wildcard as a label, so that it does not look like something that a program prints."""
+    label = '<span class="omitted" title="This output varies or is left out"></span>'
+    if "body" in context:
+        output = r'(?s)<div class="highlight-(?:console|text) .*?</pre>'
+        context["body"] = re.sub(output, lambda block: block[0].replace("…", label), context["body"])
 
 
 def drop_maps(app, kind, name, member, options, lines):  # noqa: PLR0917 - those of Sphinx.
@@ -92,7 +128,9 @@ def add_front_page(app, error):
 def setup(app):
     """Register the steps above."""
     app.connect("source-read", add_contents)
-    app.connect("source-read", use_directives)
+    app.connect("source-read", link_references)
+    app.connect("builder-inited", write_references)
+    app.connect("html-page-context", mark_wildcards)
     app.connect("autodoc-process-docstring", drop_maps)
     app.connect("autodoc-skip-member", skip_foreign)
     app.connect("build-finished", add_front_page)

@@ -1,183 +1,130 @@
-"""Write the signatures and first sentences in docs/api.md from the source: `python -m docs.drawing.reference`.
+"""Generate the site's references from the code, as reStructuredText. conf.py writes them to docs/reference/."""
 
-Each section of that page ends with a comment `<!-- site … -->`, whose directives of Sphinx name what the section shows.
-This module writes the rest of the section, for a reader in the repository. The site uses the directives (conf.py).
-"""
-
-import ast
 import inspect
 import re
-import sys
-from collections.abc import Iterator
-from enum import Enum
-from functools import cache
-from importlib import import_module
-from pathlib import Path
-from types import ModuleType
-from typing import Any, is_typeddict
+from collections.abc import Iterable, Iterator
+from textwrap import dedent, indent
 
-from msgspec import Struct
+import click
+from sphinx.pycode import ModuleAnalyzer
 
-from docs.conf import INTERNAL_MEMBERS, REFERENCE_SECTION
-
-ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "docs" / "api.md"
-
-_DIRECTIVE = re.compile(r"\.\. auto(\w+):: (\S+)(\n +:no-members:)?")
-_Definition = ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
+from docs.drawing.public_api import API_PAGES, Page
+from redpaxos.admin.report import NodeStatus, Report, Server
+from redpaxos.admin.status import ClusterStatus
+from redpaxos.cli import cli
+from redpaxos.gateway.serving import monitoring
+from redpaxos.node import metrics
 
 
-def named_by(directives: str) -> dict[ModuleType, dict[str, Any]]:
-    """Return the classes and functions that these directives show, by module and name."""
-    named: dict[ModuleType, dict[str, Any]] = {}
-    for kind, path, is_bare in _DIRECTIVE.findall(directives):
-        if kind == "module":
-            named[import_module(path)] = {} if is_bare else _members(import_module(path))
-        else:
-            module, _, name = path.rpartition(".")
-            named.setdefault(import_module(module), {})[name] = getattr(import_module(module), name)
-    return named
+def pages() -> dict[str, str]:
+    """Return the text of each generated page, by name."""
+    parts = {"api": _api(), "command-line": _command_line(), "metrics": _metrics(), "status": _status()}
+    parts |= {page.module: _module(page) for page in API_PAGES}
+    return {name: "\n\n".join(paragraphs) + "\n" for name, paragraphs in parts.items()}
 
 
-def _members(module: ModuleType) -> dict[str, Any]:
-    """Return the classes and functions in a module's `__all__`, or else those that it defines, as Sphinx does."""
-    own = [
-        name
-        for name, member in vars(module).items()
-        if getattr(member, "__module__", "") == module.__name__ and name[0] != "_"
-    ]
-    members = {name: getattr(module, name) for name in getattr(module, "__all__", own)}
-    return {
-        name: member
-        for name, member in members.items()
-        if inspect.isclass(member) or inspect.isfunction(inspect.unwrap(member))
-    }
+def field_docs(kind: type) -> dict[str, str]:
+    """Return the docstring of each field of a class, or an empty string if it has none."""
+    docs = ModuleAnalyzer.for_module(kind.__module__).find_attr_docs()
+    return {name: " ".join(docs.get((kind.__name__, name), ())).strip() for name in inspect.get_annotations(kind)}
 
 
-def rewritten(page: str) -> str:
-    """Return the page with each section's tables as the source has them now."""
-    homes = _homes_of_methods(named_by(page))
-
-    def section(found: re.Match[str]) -> str:
-        tables = [_table(module, members, homes) for module, members in named_by(found["directives"]).items()]
-        return f"<!-- site\n{found['directives']}-->\n" + "".join(tables)
-
-    return REFERENCE_SECTION.sub(section, page)
+def _api() -> Iterator[str]:
+    yield _heading("Python API", 0)
+    yield "In the examples, `cluster` is a connected client. Modules that the manual does not name are internal."
+    yield _table(("Topic", "Module"), ((f":doc:`{page.module}`", f"`{page.module}`") for page in API_PAGES))
+    yield ".. toctree::\n   :hidden:"
+    yield "\n".join(f"   {page.module}" for page in API_PAGES)
 
 
-def _homes_of_methods(named: dict[ModuleType, dict[str, Any]]) -> dict[_Definition, str]:
-    """Return the class that shows each method: the one that defines it, or else the first that has it."""
-    homes: dict[_Definition, str] = {}
-    for module, members in named.items():
-        for name, member in members.items():
-            for _, method in _methods(member):
-                definition = _definition_of(method)
-                if definition not in homes or definition in _definition_of(member).body:
-                    homes[definition] = f"{module.__name__}.{name}"
-    return homes
+def _module(page: Page) -> Iterator[str]:
+    yield _heading(page.topic, 0)
+    yield f"Module `{page.module}`"
+    if not page.names:
+        yield f".. automodule:: {page.module}"
+        return
+    if page.shows_docstring:
+        yield f".. automodule:: {page.module}\n   :no-members:\n   :no-inherited-members:"
+    for name, member in page.members().items():
+        directive = "autoclass" if inspect.isclass(member) else "autofunction"
+        yield f".. {directive}:: {page.module}.{name}"
 
 
-def _table(module: ModuleType, members: dict[str, Any], homes: dict[_Definition, str]) -> str:
-    rows = [row for name, member in members.items() for row in _rows(f"{module.__name__}.{name}", member, homes)]
-    # A bar would end the cell, also inside code quotes.
-    lines = ["| " + " | ".join(cell.replace("|", r"\|") for cell in row) + " |\n" for row in rows]
-    return f"\n| in `{module.__name__}` | |\n|---|---|\n" + "".join(lines) if rows else ""
+def _command_line() -> Iterator[str]:
+    yield _heading("Command line", 0)
+    yield from _command(click.Context(cli, info_name="redpaxos", **cli.context_settings), 0)
 
 
-def _rows(path: str, member: Any, homes: dict[_Definition, str]) -> Iterator[tuple[str, str]]:
-    """Yield the signature and first sentence of a class or function, and then those of its methods."""
-    member = inspect.unwrap(member)
-    source = Path(inspect.getfile(member)).resolve().relative_to(ROOT).as_posix()
-    signature = _class_signature(member) if inspect.isclass(member) else _signature(_definition_of(member))
-    yield f"[**`{signature}`**](../{source})", _first_sentence(member)
-    elsewhere: dict[str, list[str]] = {}
-    for name, method in _methods(member):
-        definition = _definition_of(method)
-        if homes[definition] == path:
-            yield f"`{_signature(definition, f'{member.__name__}.')}`", _first_sentence(method)
-        else:
-            elsewhere.setdefault(homes[definition], []).append(f"`{name}`")
-    for home, names in elsewhere.items():
-        yield ", ".join(names), f"As in `{home}`."
+def _command(context: click.Context, depth: int) -> Iterator[str]:
+    """Yield a command's help, and then a section for each subcommand."""
+    command = context.command
+    yield _code(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
+    yield from _help(command.help or "")
+    for option, text in filter(None, (parameter.get_help_record(context) for parameter in command.params)):
+        yield f"``{option}``\n   {_escaped(text)}"
+    yield from _help(command.epilog or "")
+    for name, child in sorted(getattr(command, "commands", {}).items()):
+        if not child.hidden:
+            child_context = click.Context(child, context, name, **child.context_settings)
+            yield _heading(child_context.command_path, depth + 1)
+            yield from _command(child_context, depth + 1)
 
 
-def _methods(member: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the public methods and properties that a class has from redpaxos, in the order of the source."""
-    ours = [base for base in getattr(member, "__mro__", ()) if base.__module__.startswith("redpaxos")]
-    names = dict.fromkeys(name for base in ours for name in vars(base))
-    for name in names:
-        if name[0] == "_" or name in INTERNAL_MEMBERS:
-            continue
-        attribute = getattr(member, name, None)
-        function = inspect.unwrap(getattr(attribute, "fget", attribute))
-        # A method without a docstring only overrides one of another library.
-        if inspect.isfunction(function) and function.__module__.startswith("redpaxos") and function.__doc__:
-            yield name, function
+def _help(text: str) -> Iterator[str]:
+    """Yield the paragraphs of a help text. Click marks preformatted ones with a backspace."""
+    for paragraph in inspect.cleandoc(text).partition("\f")[0].split("\n\n"):
+        _, mark, lines = paragraph.partition("\b\n")
+        yield _code(dedent(lines)) if mark else _escaped(paragraph)
 
 
-def _definition_of(member: Any) -> _Definition:
-    """Return the source of a class or function. Its annotations read the same there in every version of Python."""
-    definition = _source_of(member.__module__)
-    for name in member.__qualname__.split("."):
-        namesakes = [node for node in definition.body if isinstance(node, _Definition) and node.name == name]
-        # Overloads come before their implementation, and a property's setter comes after its getter.
-        definition = next(node for node in namesakes if "overload" not in _decorators(node))
-    return definition
+def _metrics() -> Iterator[str]:
+    yield _heading("Prometheus metrics", 0)
+    yield "With `--http`, nodes and gateways serve these at `/metrics`, along with the standard `process_*` metrics."
+    yield _heading("Node metrics", 1)
+    yield (
+        "A node exports only the metrics of its roles. Counters also reset when a node restarts within its process, "
+        "as it does after a membership change."
+    )
+    yield from _metric_list(metrics.PREFIX, metrics.METRICS)
+    yield _heading("Gateway metrics", 1)
+    yield from _metric_list(monitoring.PREFIX, monitoring.METRICS)
 
 
-@cache
-def _source_of(module: str) -> Any:
-    return ast.parse(Path(inspect.getfile(sys.modules[module])).read_text(encoding="utf-8"))
+def _metric_list(prefix: str, table: dict[str, tuple[str, str, str]]) -> Iterator[str]:
+    for name, (kind, label, text) in table.items():
+        details = f"{kind}, by `{label}`" if label else kind
+        yield f"`{prefix}{name}` ({details})\n   {_escaped(text)}"
 
 
-def _decorators(definition: _Definition) -> list[str]:
-    return [ast.unparse(decorator) for decorator in definition.decorator_list]
+def _status() -> Iterator[str]:
+    yield _heading("Status fields", 0)
+    for title, kind in {"Cluster": ClusterStatus, "Node": NodeStatus, "Redis server": Server}.items():
+        yield _heading(title, 1)
+        yield inspect.getdoc(kind) or ""
+        yield _field_table(field_docs(kind))
+    yield _heading("Actor", 1)
+    yield "An object in a node's `actors`. An actor has only the fields of its role. A proposer is also a learner."
+    merged = ("node", "actors", "answers", "members")
+    yield _field_table({name: text for name, text in field_docs(Report).items() if name not in merged})
 
 
-def _signature(definition: _Definition, owner: str = "") -> str:
-    """Return a function with its parameters and result, or a property with its type."""
-    assert not isinstance(definition, ast.ClassDef)
-    name = owner + definition.name
-    result = _code(definition.returns) if definition.returns else "Any"
-    if {"property", "cached_property"} & set(_decorators(definition)):
-        return f"{name}: {result}"
-    keyword = "async " if isinstance(definition, ast.AsyncFunctionDef) else ""
-    return f"{keyword}{name}({_parameters(definition)}) -> {result}"
+def _field_table(docs: dict[str, str]) -> str:
+    return _table(("Field", "Meaning"), ((f"`{name}`", text) for name, text in docs.items()))
 
 
-def _class_signature(kind: type) -> str:
-    """Return an enum with its members, and another class with its fields, its constructor, or else its bases."""
-    definition = _definition_of(kind)
-    assert isinstance(definition, ast.ClassDef)
-    if issubclass(kind, Enum):
-        return f"{kind.__name__}: {', '.join(kind.__members__)}"
-    if issubclass(kind, Struct) or is_typeddict(kind):
-        ours = [base for base in reversed(kind.__mro__) if base.__module__.startswith("redpaxos")]
-        fields = [node for base in ours for node in _definition_of(base).body if isinstance(node, ast.AnnAssign)]
-        return f"{kind.__name__}({', '.join(_code(field) for field in fields)})"
-    for node in definition.body:
-        if isinstance(node, ast.FunctionDef) and node.name == "__init__":
-            return f"{kind.__name__}({_parameters(node)})"
-    bases = ", ".join(_code(base) for base in definition.bases)
-    return f"class {kind.__name__}({bases})" if bases else f"class {kind.__name__}"
+def _table(header: tuple[str, str], rows: Iterable[tuple[str, str]]) -> str:
+    lines = [f"   * - {left}\n     - {right}" for left, right in (header, *rows)]
+    return ".. list-table::\n   :header-rows: 1\n\n" + "\n".join(lines)
 
 
-def _parameters(definition: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
-    parameters = re.sub(r"^(self|cls)\b(, )?", "", _code(definition.args))
-    # `ast` writes a default without the spaces that annotated parameters have in the source.
-    return re.sub(r"(?<=\S)=(?=\S)", " = ", parameters)
+def _heading(title: str, depth: int) -> str:
+    return f"{title}\n{'=-~^'[depth] * len(title)}"
 
 
-def _code(node: ast.AST) -> str:
-    """Return source without the limits that msgspec checks, which would hide the types."""
-    return re.sub(r"Annotated\[(.+?), Meta\(.*?\)\]", r"\1", ast.unparse(node)).replace("'", '"')
+def _code(text: str) -> str:
+    return ".. code-block:: none\n\n" + indent(text, "   ")
 
 
-def _first_sentence(member: Any) -> str:
-    paragraph = " ".join(inspect.cleandoc(member.__doc__).partition("\n\n")[0].split())
-    sentence = re.split(r"(?<=\.) (?=[A-Z`])", paragraph)[0]
-    return re.sub(r"::$", ".", sentence)  # Two colons announce an example.
-
-
-if __name__ == "__main__":
-    PAGE.write_text(rewritten(PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+def _escaped(text: str) -> str:
+    """Return plain text as one line in which only backquotes are markup."""
+    return re.sub(r"(`[^`]+`)|[\\*|_:`]", lambda found: found[1] or f"\\{found[0]}", " ".join(text.split()))

@@ -1,6 +1,7 @@
 """What operators do with a cluster: look at it, change its members, and back it up.
 
 report      the typed report of a node, read from the answers of its actors
+status      the fields of `status -o json`
 health      the verdict on the cluster and on each node, and the early warnings
 quota       how much of the cluster's quota is used, and the warning of that
 distance    each node's round trip to Redis, and the advice which node should lead

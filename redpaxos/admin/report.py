@@ -7,7 +7,7 @@ release lacks has its default here. None means that the node has no such role, o
 import math
 from collections import ChainMap, Counter
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, TypedDict
 
 import msgspec
 from msgspec import Struct
@@ -25,14 +25,31 @@ _OF_NODE = ("node", "kind", "actors", "members")
 
 
 class Server(Struct, frozen=True):
-    """A Redis server as one node sees it. Its state is "carries", "standby" or "unreachable"."""
+    """A Redis server as one node sees it."""
 
     address: str
+    """The server's address."""
     state: str
+    """`carries` if it carries the node's messages, otherwise `standby` or `unreachable`."""
     problem: str
-    # The shortest round trip of a heartbeat: of the last few, and since the node connected.
+    """Why the server is unreachable."""
     round_trip_seconds: float | None = None
+    """The shortest round trip of the last 20 heartbeats, or `null`. Text output and the metric show this value."""
     best_round_trip_seconds: float | None = None
+    """The shortest round trip since the node connected, or `null` before the sixth heartbeat."""
+
+
+class NodeStatus(TypedDict):
+    """An object in the `nodes` of the cluster's status."""
+
+    node: str
+    """The node's name."""
+    members: list[str]
+    """The members known to the node."""
+    actors: dict[str, RawReport | None]
+    """An object for each actor (`acceptor`, `proposer` or `learner`), or `null` if it did not respond."""
+    servers: list[dict[str, Any]]
+    """An object for each Redis server. The list is empty with a custom transport."""
 
 
 class Syncs(Struct, frozen=True):
@@ -53,73 +70,147 @@ class LeaderChange(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True):
-    """The state of one node. docs/monitoring-reference.md explains the fields."""
+    """The state of one node. The manual's reference is generated from the docstrings of the fields."""
 
     node: str
+    """The node's name."""
     actors: tuple[str, ...] = ()
-    answers: dict[str, RawReport] = {}  # Of each actor that has answered.
+    """The kinds of actor that the node runs."""
+    answers: dict[str, RawReport] = {}
+    """The raw report of each actor that responded."""
     members: tuple[str, ...] = ()
+    """The members known to the node."""
     membership: Membership = Membership()
+    """The current members, the membership's number, the stores that joined later, and the former members."""
     release: int = 1
+    """The node's release: N for version 0.N."""
     highest_release: int = 1
+    """The highest release that the node's settings allow the cluster to operate as."""
     cluster_release: int = 1
+    """The release that the cluster operates as."""
     offers: dict[str, int] = {}
+    """The release that each node has offered to operate as."""
     cluster_id: str = ""
+    """The cluster id in the store."""
     given_cluster_id: str = ""
-    other_clusters: dict[str, str] = {}  # The nodes that it hears of other clusters with this name, and their ids.
-    # Its messages.
+    """The cluster id that the node was started with."""
+    other_clusters: dict[str, str] = {}
+    """Nodes of other clusters with the same name, and their cluster ids."""
+    incarnation: int | None = None
+    """How many times the store has been opened."""
+    groups: int | None = None
+    """The number of logs and decrees in memory."""
+
     servers: tuple[Server, ...] = ()
+    """The Redis servers. Each actor reports what it `sent` in the last second, and its own round-trip times."""
     refused: dict[str, int] = {}
+    """Counts of rejected messages, by reason."""
     refused_members: dict[str, str] = {}
+    """The reason for each member whose last message was rejected."""
     old_copies: dict[str, str] = {}
+    """Members that run on a stale data directory, and their stores."""
     refused_leader: str = ""
+    """A leader whose heartbeats are rejected, with the reason."""
     other_versions: dict[str, int] = {}
+    """The wire version of each member whose messages cannot be decoded."""
     is_mute: bool = False
+    """Whether the node receives other nodes' messages, but not its own."""
+    duplicates: int | None = None
+    """Frames received twice. A frame is a batch of messages that an actor publishes together."""
+    gaps: int | None = None
+    """Frames that never arrived."""
     dropped: int | None = None
+    """Frames dropped because the mailbox was full."""
     reconnects: int | None = None
+    """The number of reconnections to Redis."""
     reconnected_lately: bool = False
+    """Whether the node recently reconnected to Redis."""
     subscriptions_cut: int = 0
-    loss: str = ""  # Why it last lost a connection; empty before release 4.
-    # Its acceptor.
+    """How many times Redis closed the subscription. It is absent if that never happened."""
+    loss: str = ""
+    """Why a connection to Redis was lost, if one was in the last five minutes."""
+
     admitted: bool | None = None
-    acquainted: tuple[str, ...] = ()  # The members that have answered its request for admission.
+    """Whether the acceptor may vote."""
+    acquainted: tuple[str, ...] = ()
+    """The members that have registered the acceptor's store or, for a new member, have sent it their votes."""
     acquaintances_needed: int = 0
-    awaits_other_cluster: bool = False  # Whether it has heard a founded cluster, and so founds none.
+    """How many members must be in `acquainted` before the acceptor may vote."""
+    awaits_other_cluster: bool = False
+    """Whether the acceptor has detected an existing cluster, and so does not bootstrap a new one."""
     refreshing: bool = False
+    """Whether the acceptor is fetching votes from the other members."""
     stores: dict[str, str] | None = None
-    promised: tuple[int, str] | None = None  # A ballot: its round and its node.
-    # Its learner.
+    """The store that the acceptor has registered for each member."""
+    promised: tuple[int, str] | None = None
+    """The ballot that the acceptor has promised for the log, as `[round, node]`."""
+    chosen_through: int | None = None
+    """The acceptor knows that all slots below this one are chosen."""
+
     slots: int | None = None
+    """The number of slots that the learner has learned."""
     known_end: int = 0
+    """The number of slots known to be chosen. If it stays above `slots`, the learner cannot catch up."""
     revision: int | None = None
+    """The last revision that the learner has executed."""
+    first_revision: int | None = None
+    """The first revision that has not been trimmed from the learner's log."""
+    snapshot: int | None = None
+    """The first slot that the learner's snapshot does not cover, or 0."""
     sessions: int | None = None
+    """The learner's open client sessions. A dead client's remains for 60 seconds, or for the `ttl` of its lock."""
     has_state: bool | None = None
+    """Whether the learner has the replicated state. It is false during a download."""
     is_half_restored: bool | None = None
+    """Whether the learner has seen a restore start but not finish."""
     state_bytes: int | None = None
-    quota_bytes: int | None = None  # 0 if the cluster has no quota.
-    classes: dict[str, str] = {}  # What is wrong with each replicated class that is in trouble.
+    """The size of the learner's state, as counted for the quota."""
+    quota_bytes: int | None = None
+    """The cluster's quota as the learner knows it, or 0 if there is none."""
+    classes: dict[str, str] = {}
+    """The problem with each replicated class that is impaired on this learner."""
     leader_change_count: int | None = None
+    """The number of leader changes that the learner has seen."""
     leader_changes: tuple[LeaderChange, ...] = ()
-    # Its proposer.
+    """The latest of those changes, each with `seconds_ago`, `leader` and `cause`."""
+
     phase: str | None = None
-    leader: str | None = None  # Empty while the proposer knows no leader.
+    """The proposer's phase: `idle`, `preparing` or `leading`."""
+    leader: str | None = None
+    """The leader that the proposer follows, or `""` if it knows none."""
     round: int = 0
+    """The last round that the proposer used."""
     waiting: int | None = None
+    """Commands and operations in flight at the proposer."""
     queued_proposals: int | None = None
-    overloaded_proposals: int | None = None  # Published proposals that it refused for lack of room.
+    """Published proposals in the proposer's queue."""
+    overloaded_proposals: int | None = None
+    """Published proposals that the proposer rejected because of overload."""
     priority: int | None = None
-    # Its host.
+    """The proposer's `--priority`."""
+
     machine: str = ""
+    """An id shared by all nodes on the same host."""
     time: float | None = None
+    """The host's clock, as a Unix timestamp."""
     up_seconds: float = math.inf
-    syncs: dict[str, Syncs] = {}  # By actor, the acceptor first.
+    """The uptime."""
+    syncs: dict[str, Syncs] = {}
+    """Disk sync latency of each actor: a histogram, and the median and maximum of the last minute."""
     memory_bytes: int | None = None
-    memory_limit_bytes: int | None = None  # Of its cgroup, and only while the node is near that limit.
+    """The memory used by the process."""
+    memory_limit_bytes: int | None = None
+    """The cgroup memory limit. It is present only during a `memory_low` warning."""
     memory_used_bytes: int = 0
+    """The memory counted against that limit, also only during the warning."""
     disk_bytes: int | None = None
+    """The size of the disk that holds the data directory."""
     disk_free_bytes: int | None = None
+    """The free space on that disk."""
     store_bytes: int | None = None
+    """The size of the data files."""
     snapshot_bytes: int | None = None
+    """The size of the snapshot."""
 
     @property
     def leads(self) -> bool:
@@ -146,7 +237,7 @@ class Report(Struct, frozen=True):
         """The node's actors that have not answered."""
         return [kind for kind in self.actors if kind not in self.answers]
 
-    def as_json(self) -> dict[str, Any]:
+    def as_json(self) -> NodeStatus:
         """Return the node as `status -o json` shows it. An actor that did not answer is None."""
         actors = {
             kind: {key: value for key, value in raw.items() if key not in _OF_NODE}

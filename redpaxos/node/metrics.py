@@ -1,4 +1,4 @@
-"""Turn the report of one node into metrics for Prometheus. docs/monitoring-reference.md lists them."""
+"""Turn the report of one node into metrics for Prometheus."""
 
 from collections.abc import Iterator, Mapping
 from itertools import accumulate
@@ -12,6 +12,44 @@ from redpaxos.admin.health import TROUBLE_KINDS, Health
 from redpaxos.admin.report import Report
 from redpaxos.node.memory_limit import nearest_limit
 from redpaxos.node.monitor import Monitor
+
+PREFIX = "redpaxos_"
+METRICS = {
+    "ready": ("gauge", "", "1 if /ready returns 200."),
+    "has_leader": ("gauge", "", "1 if this node knows a leader."),
+    "is_leader": ("gauge", "", "1 if this node is the leader."),
+    "leader_changes_total": ("counter", "", "Leader changes that this node has seen."),
+    "proposals_waiting": ("gauge", "", "Commands and operations in flight on this node."),
+    "proposals_queued": ("gauge", "", "Published proposals in this node's queue."),
+    "proposals_overloaded_total": ("counter", "", "Published proposals rejected because of overload."),
+    "slots_total": ("counter", "", "Log slots that this node has learned."),
+    "slots_behind": ("gauge", "", "Replication lag: chosen slots that this node has not learned yet."),
+    "sessions": ("gauge", "", "Open client sessions."),
+    "members": ("gauge", "", "Cluster members known to this node."),
+    "admitted": ("gauge", "", "1 if this node's acceptor may vote."),
+    "has_state": ("gauge", "", "1 if this node has the replicated state, 0 while it downloads it."),
+    "half_restored": ("gauge", "", "1 if a restore has started but not finished."),
+    "state_bytes": ("gauge", "", "Size of the keys and replicated classes, as counted for the quota."),
+    "quota_bytes": ("gauge", "", "The cluster's quota, or 0 if it has none."),
+    "release": ("gauge", "", "This node's release: N for version 0.N."),
+    "cluster_release": ("gauge", "", "The release that the cluster operates as."),
+    "sync_seconds": ("histogram", "actor", "Latency of writes that are synced to disk."),
+    "memory_limit_bytes": ("gauge", "", "The cgroup memory limit that is closest to being reached, if any."),
+    "memory_used_bytes": ("gauge", "", "Memory counted against that cgroup limit, without page cache."),
+    "disk_bytes": ("gauge", "", "Size of the disk that holds the data directory."),
+    "disk_free_bytes": ("gauge", "", "Free space on the disk that holds the data directory."),
+    "store_bytes": ("gauge", "", "Size of this node's data files."),
+    "snapshot_bytes": ("gauge", "", "Size of this node's snapshot."),
+    "refused_total": ("counter", "reason", "Messages that this node rejected."),
+    "frames_lost_total": ("counter", "", "Message batches dropped because an actor's mailbox was full."),
+    "redis_up": ("gauge", "server", "1 if this node can reach the Redis server."),
+    "redis_carrying": ("gauge", "server", "1 if the Redis server carries this node's messages."),
+    "redis_round_trip_seconds": ("gauge", "server", "Shortest recent round-trip time to Redis."),
+    "redis_reconnects_total": ("counter", "", "Reconnections to Redis."),
+    "redis_subscriptions_cut_total": ("counter", "", "Times that Redis closed this node's subscription."),
+    "warning": ("gauge", "kind", f"1 while an early warning is active: {', '.join(TROUBLE_KINDS)}."),
+}
+"""The type, label and help of each metric. The manual's reference is generated from this table."""
 
 
 class NodeMetrics(Collector):
@@ -27,78 +65,75 @@ class NodeMetrics(Collector):
         report = health.nodes.get(self._monitor.name, Report(""))
         yield from PROCESS_COLLECTOR.collect()
         yield from _memory_limit()
-        yield _family("ready", "Whether /ready holds.", {"": not self._monitor.why_not_ready(health)})
+        yield _family("ready", not self._monitor.why_not_ready(health))
         if health.reports:  # The defaults of the empty report would pass for measured values.
-            yield from (
-                _family(name, text, {"": value}) for name, value, text in _plain(health, report) if value is not None
-            )
+            yield from (_family(name, value) for name, value in _plain(health, report) if value is not None)
         yield _syncs(report)
-        yield _family("refused_total", "Messages that this node refused.", report.refused, "reason")
+        yield _family("refused_total", report.refused)
         reached = {server.address: not server.problem for server in report.servers}
-        yield _family("redis_up", "Whether this node reaches the server.", reached, "server")
+        yield _family("redis_up", reached)
         carrying = {server.address: server.state == "carries" for server in report.servers}
-        yield _family("redis_carrying", "Whether the server carries its messages.", carrying, "server")
+        yield _family("redis_carrying", carrying)
         of_all = {server.address: server.round_trip_seconds for server in report.servers}
         trips = {address: seconds for address, seconds in of_all.items() if seconds is not None}
-        yield _family("redis_round_trip_seconds", "The shortest round trip of the last heartbeats.", trips, "server")
+        yield _family("redis_round_trip_seconds", trips)
         kinds = {trouble.kind for trouble in self._monitor.troubles(health)}
         warnings = {kind: kind in kinds for kind in TROUBLE_KINDS}
-        yield _family("warning", "Whether the node has this early warning.", warnings, "kind")
+        yield _family("warning", warnings)
 
 
-def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None, str]]:
-    """Yield the name, the value and the help of each metric without a label."""
+def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None]]:
+    """Yield the name and the value of each metric without a label."""
     if report.leader is not None:  # The node has a proposer.
-        yield "has_leader", bool(report.leader), "Whether this node knows a leader."
-        yield "is_leader", report.leads, "Whether this node leads."
-    yield "leader_changes_total", report.leader_change_count, "Terms of leadership that this node has seen begin."
-    yield "proposals_waiting", report.waiting, "Commands and operations that wait here for their outcome."
-    yield "proposals_queued", report.queued_proposals, "Published proposals in this node's queue."
-    yield "proposals_overloaded_total", report.overloaded_proposals, "Published proposals refused for lack of room."
-    yield "slots_total", report.slots, "Slots of the log that this node has learned."
-    yield "slots_behind", health.slots_behind(report), "Slots that are chosen, and not learned here."
-    yield "sessions", report.sessions, "Open sessions of clients."
-    yield "members", len(report.members), "How many members this node counts."
-    yield "admitted", report.admitted, "Whether the acceptor votes."
-    yield "has_state", report.has_state, "Whether the replica has its state."
-    yield "half_restored", report.is_half_restored, "Whether a restore has begun and is not finished."
-    yield "state_bytes", report.state_bytes, "What the keys and replicated classes count against the quota."
-    yield "quota_bytes", report.quota_bytes, "The cluster's quota, or 0 if it has none."
-    yield "release", report.release, "The release of this node."
-    yield "cluster_release", report.cluster_release, "The release as which the cluster runs."
-    yield "disk_bytes", report.disk_bytes, "The size of the disk with the data directory."
-    yield "disk_free_bytes", report.disk_free_bytes, "What is left of that disk."
-    yield "store_bytes", report.store_bytes, "The size of this node's files."
-    yield "snapshot_bytes", report.snapshot_bytes, "The size of its snapshot."
-    yield "frames_lost_total", report.dropped, "Frames that found a mailbox full."
-    yield "redis_reconnects_total", report.reconnects, "Connections to Redis that were made again."
-    yield "redis_subscriptions_cut_total", report.subscriptions_cut, "How often Redis cut this node's subscription."
-
-
-def _family(name: str, text: str, values: Mapping[str, float], *label: str) -> Metric:
-    """Return a metric with a value for each value of its label, if it has one.
-
-    A metric without a label has one value, under the empty key. A name that ends in _total is a counter.
-    """
-    make_family = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
-    family = make_family(f"redpaxos_{name}", text, labels=label)
-    for key, value in sorted(values.items()):
-        family.add_metric([key] if label else [], value)
-    return family
+        yield "has_leader", bool(report.leader)
+        yield "is_leader", report.leads
+    yield "leader_changes_total", report.leader_change_count
+    yield "proposals_waiting", report.waiting
+    yield "proposals_queued", report.queued_proposals
+    yield "proposals_overloaded_total", report.overloaded_proposals
+    yield "slots_total", report.slots
+    yield "slots_behind", health.slots_behind(report)
+    yield "sessions", report.sessions
+    yield "members", len(report.members)
+    yield "admitted", report.admitted
+    yield "has_state", report.has_state
+    yield "half_restored", report.is_half_restored
+    yield "state_bytes", report.state_bytes
+    yield "quota_bytes", report.quota_bytes
+    yield "release", report.release
+    yield "cluster_release", report.cluster_release
+    yield "disk_bytes", report.disk_bytes
+    yield "disk_free_bytes", report.disk_free_bytes
+    yield "store_bytes", report.store_bytes
+    yield "snapshot_bytes", report.snapshot_bytes
+    yield "frames_lost_total", report.dropped
+    yield "redis_reconnects_total", report.reconnects
+    yield "redis_subscriptions_cut_total", report.subscriptions_cut
 
 
 def _memory_limit() -> Iterator[Metric]:
     """Yield the nearest memory limit of the process's cgroups, and its use. Without a limit they have no values."""
     limit = nearest_limit()
-    allowed = {"": limit.limit_bytes} if limit else {}
-    used = {"": limit.used_bytes} if limit else {}
-    yield _family("memory_limit_bytes", "The memory that the node's cgroup allows.", allowed)
-    yield _family("memory_used_bytes", "What that cgroup uses, without its page cache.", used)
+    yield _family("memory_limit_bytes", limit.limit_bytes if limit else {})
+    yield _family("memory_used_bytes", limit.used_bytes if limit else {})
+
+
+def _family(name: str, values: float | Mapping[str, float]) -> Metric:
+    """Return a counter or gauge with one value, or with one for each value of its label."""
+    kind, label, text = METRICS[name]
+    make_family = CounterMetricFamily if kind == "counter" else GaugeMetricFamily
+    if not isinstance(values, Mapping):
+        return make_family(PREFIX + name, text, values)
+    family = make_family(PREFIX + name, text, labels=[label])
+    for key, value in sorted(values.items()):
+        family.add_metric([key], value)
+    return family
 
 
 def _syncs(report: Report) -> Metric:
     """Return the histogram of each actor's sync times. Prometheus wants cumulative counts."""
-    family = HistogramMetricFamily("redpaxos_sync_seconds", "How long a synced write takes.", labels=["actor"])
+    _, label, text = METRICS["sync_seconds"]
+    family = HistogramMetricFamily(PREFIX + "sync_seconds", text, labels=[label])
     for kind, syncs in report.syncs.items():
         bounds = (*map(str, SYNC_BUCKETS), "+Inf")
         buckets = list(zip(bounds, accumulate(syncs.counts), strict=True))

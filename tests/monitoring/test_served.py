@@ -12,13 +12,15 @@ import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from redpaxos.admin.report import Report
+from redpaxos.node.metrics import METRICS
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.monitoring.nodes import address_of, ask, logged
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 ROOT = Path(__file__).parents[2]
-MANUAL = "".join((ROOT / "docs" / page).read_text() for page in ("monitoring.md", "monitoring-reference.md"))
+MANUAL = "".join((ROOT / "docs" / page).read_text() for page in ("monitoring.md", "reference.md"))
 
 
 def metrics(cluster, node):
@@ -66,11 +68,18 @@ def test_the_manual_has_each_metric_and_event_and_alerts_and_dashboard_use_only_
     names = set(re.findall(r"# TYPE redpaxos_(\w+)", ask(cluster, "n1", "/metrics")[1]))
     events = {line["event"] for node in MEMBERS for line in logged(cluster, node)}
     assert {"starting", "elected", "following"} <= events
-    assert [name for name in names | events if f"`{name}`" not in MANUAL] == []
+    assert names == set(METRICS)
+    assert [name for name in events if f"`{name}`" not in MANUAL] == []
     for file in ("alerts.yml", "grafana.json"):
         assert set(re.findall(r"redpaxos_(\w+)", (ROOT / "docs/deploy" / file).read_text())) <= names | {
             "sync_seconds_bucket"
         }
+
+
+def test_every_field_that_an_actor_reports_is_defined_for_the_reference(served):
+    _, client = served
+    reported = {field for answer in client.status(timeout=3) for field in answer}
+    assert reported - set(Report.__struct_fields__) == {"kind"}
 
 
 def test_the_probes_of_kubernetes_and_compose_hold_for_a_node_that_works(served):

@@ -1,12 +1,13 @@
-"""Read from docs/api.md which classes and functions the API reference has."""
+"""Import the classes and functions of the API reference."""
+
+from importlib import import_module
 
 import pytest
 
-from docs.drawing.reference import named_by
-from tests.readme.pages import read
+from docs.drawing.public_api import API_PAGES
 
 # It is imported below, and pytest would warn when a test loads it later.
 pytest.register_assert_rewrite("redpaxos.simulation.pytest_plugin")
 
-REFERENCE = named_by(read("docs/api.md"))
+REFERENCE = {import_module(page.module): page.members() for page in API_PAGES}
 """The classes and functions of each module, by name."""

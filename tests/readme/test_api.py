@@ -14,9 +14,8 @@ from docutils import nodes
 from docutils.core import publish_doctree
 
 import redpaxos
-from docs.drawing.reference import rewritten
 from tests.readme.api import REFERENCE
-from tests.readme.pages import ROOT, read
+from tests.readme.pages import ROOT
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 
@@ -60,12 +59,6 @@ def test_the_reference_has_all_that_the_package_offers_to_users():
     assert offered
     assert [name for name in offered if name not in shown] == []
     assert [name for name in redpaxos.__all__ if getattr(redpaxos, name) not in NAMES.values()] == []
-
-
-def test_the_page_has_the_signatures_and_first_sentences_of_the_source():
-    page = read("docs/api.md")
-    assert "Write a value, and return the revision of the write." in page
-    assert rewritten(page) == page, "run python -m docs.drawing.reference"
 
 
 def test_every_name_and_method_has_a_docstring():
@@ -120,8 +113,13 @@ def test_each_doctest_prints_what_it_shows(docstring, redpaxos_cluster):
 
 @pytest.mark.prove
 def test_the_site_builds_without_a_warning(tmp_path):
-    """Sphinx takes some 15 seconds; the other tests find most of what it would."""
+    """Sphinx is slow; the other tests find most of what it would."""
     command = [sys.executable, "-m", "sphinx", "--quiet", "--fail-on-warning", "--conf-dir", "docs", ".", str(tmp_path)]
     run = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stderr
-    assert 'id="redpaxos.Client.propose"' in (tmp_path / "docs" / "api.html").read_text(encoding="utf-8")
+    assert 'id="redpaxos.Client.propose"' in (tmp_path / "docs" / "reference" / "redpaxos.html").read_text(
+        encoding="utf-8"
+    )
+    overview = (tmp_path / "docs" / "reference.html").read_text(encoding="utf-8")
+    assert 'href="../source/redpaxos/kv.py.html"' in overview
+    assert (tmp_path / "source" / "redpaxos" / "kv.py.html").exists()

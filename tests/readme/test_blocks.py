@@ -18,7 +18,7 @@ from tests.readme.reader import Reader, comparable, matches
 
 BLOCKS = [block for page in PAGES for block in blocks(page)]
 # The clients of these pages are recorded, and their histories are checked.
-RECORDED = ("README.md", "docs/command-line.md", "docs/json-channels.md", "docs/python.md", "docs/recipes.md")
+RECORDED = ("README.md", "docs/reference.md", "docs/json-channels.md", "docs/python.md", "docs/recipes.md")
 MARKS_WITH_ARGUMENT = ("not run", "checked by", "answered by", "file", "ladder")
 
 

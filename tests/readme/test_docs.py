@@ -73,6 +73,7 @@ def test_every_module_and_path_that_a_page_tells_to_run_exists() -> None:
         if not word.startswith("-")
     }
     paths |= {command.split()[2].replace(".", "/") for command in told if command.startswith("python -m ")}
+    paths -= {name for page in PAGES for name in re.findall(r"Save this as\s+`(.+?)`", read(page))}
     assert [path for path in sorted(paths) if not (ROOT / path).exists() and not (ROOT / f"{path}.py").exists()] == []
 
 

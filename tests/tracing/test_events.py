@@ -19,7 +19,6 @@ from redpaxos.tracing import listener as listening
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import draw_events
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.readme.pages import blocks
 
 CHANNELS = Channels("c")
 FIRST, SECOND = Ballot(1, "n1"), Ballot(2, "n2")
@@ -172,7 +171,7 @@ def test_a_call_of_a_replicated_class_is_shown_as_a_call_and_other_bytes_as_base
     assert [event.value for event in wire.events()] == [r"bank: add(cents=5, note='\x1b')", 'bank: {"base64": "/w=="}']
 
 
-def test_the_manual_shows_the_lines_of_an_election_and_a_put(wire):
+def test_an_election_and_a_put_print_a_line_for_each_message(wire):
     put = encode_batch(SECOND, (Operations(1, 1, 0, "kv", (encode(Put("shop/open", b"no")),)),))
     wire.send("n2", "n1/desk", Echo(FIRST))
     wire.send("n2", "acceptors", Prepare(SECOND, 7))
@@ -180,9 +179,14 @@ def test_the_manual_shows_the_lines_of_an_election_and_a_put(wire):
     wire.send("n2", OTHER_ACCEPTORS, Accept(SECOND, 7, put, 7))
     wire.send("n3", "n2/desk", Accepted(SECOND, 7, 7))
     wire.send("n2", "learners", Decided(SECOND, 7, put))
-    shown = [block.text for block in blocks("docs/command-line.md") if block.argument.endswith("an_election_and_a_put")]
-    assert [line[12:] for text in shown for line in text.splitlines()[2:]] == [
-        event.line()[12:] for event in wire.events()[1:]
+    assert [event.line()[14:] for event in wire.events()[1:]] == [
+        "n2 -> acceptors     prepare   2.n2 from slot 7",
+        "n3 -> n2            promise   2.n2 from slot 7",
+        "n2 -> n2            promise   2.n2 from slot 7 (inferred)",
+        "n2 -> acceptors     accept    2.n2 slot 7 put shop/open no",
+        "n3 -> n2            accepted  2.n2 slot 7",
+        "n2 -> n2            accepted  2.n2 slot 7 (inferred)",
+        "n2 -> learners      chosen    2.n2 slot 7 put shop/open no",
     ]
 
 

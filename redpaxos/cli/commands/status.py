@@ -16,6 +16,7 @@ from redpaxos.errors import CHECK_NAME_AND_SECRET
 
 if TYPE_CHECKING:
     from redpaxos.admin.health import Health, Trouble
+    from redpaxos.admin.status import ClusterStatus
 
 # How long --check waits for the node itself.
 _CHECK_SECONDS = 3.0
@@ -81,25 +82,24 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
     of_waiting = waiting_troubles(health, waiting)
     advice = priority_advice(health)
     if as_json:
-        print_json(
-            {
-                "cluster": cluster.name,
-                "cluster_id": health.cluster_id,
-                "well": health.well,
-                "leader": health.leader,
-                "ballot": health.ballot,
-                "quorum": health.quorum,
-                "line": health.line,
-                "members": health.members,
-                "silent": [name for name in health.members if name not in health.nodes],
-                "missing": health.missing(waiting),
-                "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
-                "warnings": [trouble._asdict() for trouble in health.troubles() + of_waiting],
-                "advice": advice,
-                "release": health.release if health.has_begun else None,
-                "nodes": [report.as_json() for report in health.reports],
-            }
-        )
+        fields: ClusterStatus = {
+            "cluster": cluster.name,
+            "cluster_id": health.cluster_id,
+            "well": health.well,
+            "leader": health.leader,
+            "ballot": health.ballot,
+            "quorum": health.quorum,
+            "line": health.line,
+            "members": health.members,
+            "silent": [name for name in health.members if name not in health.nodes],
+            "missing": health.missing(waiting),
+            "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
+            "warnings": [trouble._asdict() for trouble in health.troubles() + of_waiting],
+            "advice": advice,
+            "release": health.release if health.has_begun else None,
+            "nodes": [report.as_json() for report in health.reports],
+        }
+        print_json(fields)
     elif health.reports:
         _print_table(health, sorted({*health.members, *health.nodes}))
         if health.cluster_id:

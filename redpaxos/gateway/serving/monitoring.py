@@ -14,12 +14,30 @@ from prometheus_client import PROCESS_COLLECTOR, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from redpaxos.gateway.counts import DURATION_BUCKETS
+from redpaxos.gateway.counts import CUT_REASONS, DURATION_BUCKETS
 from redpaxos.gateway.serving.shared import GatewayParts
 
 _REQUEST_SECONDS = 5.0
 _CONNECTION_COUNT = 32
-_PREFIX = "redpaxos_port_"
+
+PREFIX = "redpaxos_port_"
+METRICS = {
+    "ready": ("gauge", "", "1 if /ready returns 200."),
+    "files_valid": ("gauge", "", "0 if the users file or the certificate was invalid when last changed."),
+    "connections": ("gauge", "", "Open client connections."),
+    "subscriptions": ("gauge", "", "Open subscriptions across all connections."),
+    "commands_total": ("counter", "outcome", "Commands answered: done, rejected, not_done or unknown."),
+    "command_seconds": ("histogram", "", "Command latency, excluding LOCK."),
+    "wrong_guesses_total": ("counter", "", "Commands recomputed because a cached key was stale."),
+    "calculator_restarts_total": (
+        "counter",
+        "",
+        "Restarts of the embedded Redis, for example after a script timed out.",
+    ),
+    "failed_logins_total": ("counter", "", "Failed authentication attempts."),
+    "connections_cut_total": ("counter", "reason", f"Connections that the gateway closed: {', '.join(CUT_REASONS)}."),
+}
+"""The type, label and help of each metric. The manual's reference is generated from this table."""
 
 
 class Monitored(Protocol):
@@ -90,28 +108,30 @@ class _Scrape(Collector):
         gateway = self._gateway
         counts = gateway.parts.counts
         yield from PROCESS_COLLECTOR.collect()
-        yield _plain("ready", self._is_ready, "Whether /ready holds.")
-        yield _plain("files_valid", gateway.has_valid_files, "Whether the users' file and the certificate can be read.")
-        yield _plain("connections", gateway.connection_count, "Open connections of clients.")
-        yield _plain("subscriptions", gateway.parts.messages.subscription_count, "Subscriptions of all connections.")
-        yield _plain("wrong_guesses_total", counts.wrong_guesses, "Commands that had to be computed again.")
-        yield _plain("calculator_restarts_total", counts.calculator_restarts, "Restarts of the embedded Redis.")
-        yield _plain("failed_logins_total", counts.failed_logins, "Logins with a wrong user or password.")
-        yield _labelled("commands_total", "outcome", counts.outcomes, "Commands that were answered.")
-        yield _labelled("connections_cut_total", "reason", counts.cuts, "Connections that the gateway has closed.")
+        yield _plain("ready", self._is_ready)
+        yield _plain("files_valid", gateway.has_valid_files)
+        yield _plain("connections", gateway.connection_count)
+        yield _plain("subscriptions", gateway.parts.messages.subscription_count)
+        yield _plain("wrong_guesses_total", counts.wrong_guesses)
+        yield _plain("calculator_restarts_total", counts.calculator_restarts)
+        yield _plain("failed_logins_total", counts.failed_logins)
+        yield _labelled("commands_total", counts.outcomes)
+        yield _labelled("connections_cut_total", counts.cuts)
         buckets = list(zip((*map(str, DURATION_BUCKETS), "+Inf"), accumulate(counts.durations), strict=True))
-        text = "How long a command takes, but for LOCK."
-        yield HistogramMetricFamily(_PREFIX + "command_seconds", text, buckets, counts.duration_sum_seconds)
+        _, _, text = METRICS["command_seconds"]
+        yield HistogramMetricFamily(PREFIX + "command_seconds", text, buckets, counts.duration_sum_seconds)
 
 
-def _plain(name: str, value: int, text: str) -> Metric:
-    """Return a metric without labels. A name that ends in _total is a counter."""
-    make_family = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
-    return make_family(_PREFIX + name, text, value)
+def _plain(name: str, value: int) -> Metric:
+    """Return a metric without labels."""
+    kind, _, text = METRICS[name]
+    make_family = CounterMetricFamily if kind == "counter" else GaugeMetricFamily
+    return make_family(PREFIX + name, text, value)
 
 
-def _labelled(name: str, label: str, values: dict[str, int], text: str) -> Metric:
-    family = CounterMetricFamily(_PREFIX + name, text, labels=[label])
+def _labelled(name: str, values: dict[str, int]) -> Metric:
+    _, label, text = METRICS[name]
+    family = CounterMetricFamily(PREFIX + name, text, labels=[label])
     for key, value in values.items():
         family.add_metric([key], value)
     return family

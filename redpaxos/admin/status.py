@@ -1,0 +1,41 @@
+"""Define the JSON status of a cluster. The manual's reference is generated from the docstrings of the fields."""
+
+from collections.abc import Sequence
+from typing import TypedDict
+
+from redpaxos.admin.report import NodeStatus
+
+
+class ClusterStatus(TypedDict):
+    """The object that `redpaxos status -o json` prints."""
+
+    cluster: str
+    """The cluster's name."""
+    cluster_id: str
+    """The cluster id, or `""` before the cluster has one."""
+    well: bool
+    """Whether a write would succeed now, and no other cluster has this name."""
+    leader: str
+    """The leader's name, or `""`."""
+    ballot: tuple[int, str] | None
+    """The leader's ballot as `[round, node]`, or `null`."""
+    quorum: bool
+    """Whether enough admitted acceptors respond."""
+    line: str
+    """A one-line summary of the cluster's health."""
+    members: Sequence[str]
+    """The voting nodes."""
+    silent: list[str]
+    """The members that did not respond."""
+    missing: dict[str, str]
+    """The reason for each member that is not participating."""
+    not_ready: dict[str, str]
+    """The reason for each node that responds but is not ready."""
+    warnings: list[dict[str, str]]
+    """The early warnings, each with `node`, `kind` and `text`."""
+    advice: str
+    """A suggestion to make a node with lower latency to Redis the leader, or `""`."""
+    release: int | None
+    """The release that the cluster operates as (N for version 0.N), or `null` if it has not started."""
+    nodes: list[NodeStatus]
+    """An object for each node that responded."""
