@@ -20,7 +20,7 @@ records     builds a dataclass or a Struct without its constructor
 mismatches  rejects a call that would guess about the attributes of another version
 unreadable  the placeholder for a value that this version cannot load
 body        the constants and unannotated objects in the body of a class
-memo_tables tells a dict that only memoizes from one that holds state
+memos       tells a dict that only memoizes from one that holds state
 bytecode    the names that a method mentions and assigns
 lookups     whether a method only looks things up in a table
 cached      finds a change to a cached property of a row

@@ -15,7 +15,7 @@ from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 from redpaxos.paxos.machines.bytecode import assigned_names, class_attribute_names, code_of_call, written_names
 from redpaxos.paxos.machines.cached import WatchedProperty
 from redpaxos.paxos.machines.lookups import Lookups
-from redpaxos.paxos.machines.memo_tables import is_memo_table
+from redpaxos.paxos.machines.memos import is_memo_table
 from redpaxos.paxos.machines.values import SCALARS, describe, is_data, is_mutable, is_record, parts_of
 
 # A larger table with an upper-case name is not compared if a method only looks things up, because that is slow.

@@ -3,7 +3,7 @@
 import dis
 from collections import defaultdict
 from collections.abc import Iterator
-from functools import cache
+from functools import cache, lru_cache
 from inspect import getattr_static
 from itertools import pairwise
 from types import CodeType, FunctionType
@@ -25,7 +25,7 @@ def mentioned_names(kind: type, method: str, others: frozenset[type] = frozenset
 @cache
 def assigned_names(kind: type, method: str) -> frozenset[str]:
     """Return the attributes that a method assigns, or what it calls of its class and its module."""
-    steps = [step for code in _reachable_code([kind], method) for step in dis.get_instructions(code)]
+    steps = [step for code in _reachable_code([kind], method) for step, _ in with_expressions(code)]
     assigned = [step.argval for step in steps if step.opname == "STORE_ATTR"]
     if mentioned_names(kind, method) & {"setattr", "__setattr__"}:
         # A frozen record assigns with `object.__setattr__(self, "name", value)`.
@@ -44,6 +44,7 @@ def code_of_call(kinds: list[type], method: str) -> list[CodeType]:
     return codes
 
 
+@lru_cache(maxsize=1024)
 def written_names(code: CodeType) -> frozenset[str]:
     """Return the names that code visibly writes to, as in `self.A[0] += 1` or `row = self.A[0]; row.clear()`."""
     steps = with_expressions(code)
@@ -62,6 +63,7 @@ def class_attribute_names(code: CodeType, kind: type) -> set[str]:
     return {name for _, names in with_expressions(code) for owner, name in pairwise(names) if owner in aliases}
 
 
+@lru_cache(maxsize=1024)
 def with_expressions(code: CodeType) -> list[tuple[dis.Instruction, list[str]]]:
     """Return each instruction with the names in its expression. All steps of `a.b[0].c` start at the same column."""
     expressions: dict[object, list[str]] = defaultdict(list)
