@@ -239,7 +239,7 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
     """Return what a command prints. It runs without a shell and without a terminal. Raises OSError if it fails."""
     environment = os.environ | {SERVER_VARIABLE: server}
     nothing = subprocess.DEVNULL
-    given = b""
+    given = bytearray()
     code = None  # The exit code; None while the command runs.
     until = time.monotonic() + ASK_SECONDS
     with _no_fork:
@@ -249,24 +249,44 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
     with child:
         assert child.stdout is not None
         # The pipe may never end, if the command leaves an agent running. So the end of the command counts.
-        os.set_blocking(child.stdout.fileno(), False)
+        collect = _collector(child.stdout.fileno(), given)
         # The command has a session of its own, so it would outlive this process unless it is killed at exit.
         end = atexit.register(partial(_end_group, child, os.getpid()))
         while code is None and time.monotonic() < until:
             with suppress(subprocess.TimeoutExpired):
                 code = child.wait(_READ_SECONDS)
-            with suppress(BlockingIOError):
-                given += os.read(child.stdout.fileno(), _LOGIN_BYTES + 1)
+            collect()
             if len(given) > _LOGIN_BYTES:
                 break
         if code is None:
             end()
         atexit.unregister(end)
     if code == 0 or len(given) > _LOGIN_BYTES:  # The caller refuses an answer that is too long.
-        return given
+        return bytes(given)
     if code is None:
         raise OSError(f"it did not end within {ASK_SECONDS:g} s")
     raise OSError(f"it ended with code {code}; run it by hand to see why")
+
+
+def _collector(pipe: int, output: bytearray) -> Callable[[], None]:
+    """Return a function that brings `output` up to date with a pipe, even one that never ends."""
+
+    def read_available() -> None:
+        with suppress(BlockingIOError):
+            output.extend(os.read(pipe, _LOGIN_BYTES + 1))
+
+    def read_to_end(descriptor: int) -> None:
+        with open(descriptor, "rb", buffering=0) as file:
+            while chunk := file.read(_LOGIN_BYTES + 1 - len(output)):
+                output.extend(chunk)
+
+    if hasattr(os, "set_blocking"):
+        os.set_blocking(pipe, False)
+        return read_available
+    # On Windows, Python 3.11 has only blocking pipes.
+    reader = threading.Thread(target=read_to_end, args=(os.dup(pipe),), name="redpaxos-login-output", daemon=True)
+    reader.start()
+    return partial(reader.join, timeout=1.0)
 
 
 def _end_group(child: subprocess.Popen[bytes], parent: int) -> None:

@@ -17,6 +17,7 @@ What they are made of
     guard           lets one process at a time use a store, and finds lost writes
     snapshot_file   the snapshot of a replica
     files           files and directories that survive a power failure, and keep their names
+    system          file locks, and the refusal of stores on Windows
     error_messages  storage errors, in one line
 
 A database's *filter* is an in-memory Bloom filter of its groups.

@@ -1,7 +1,6 @@
 """Create, sync and rename files so that they survive a power failure, see that they stay, and time their syncs."""
 
 import contextlib
-import fcntl
 import os
 import time
 from bisect import bisect_left
@@ -12,10 +11,15 @@ from pathlib import Path
 from typing import Any
 
 from redpaxos.actors.storage.error_messages import displaced
+from redpaxos.actors.storage.system import HAS_DISK_STORES
 
 # On macOS fsync() leaves the data in the drive's cache, and only this command flushes it.
 # Other systems have no such command.
-_FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
+_FULL_SYNC: int | None = None
+if HAS_DISK_STORES:
+    import fcntl
+
+    _FULL_SYNC = getattr(fcntl, "F_FULLFSYNC", None)
 
 # The upper bounds of the histogram's buckets, in seconds.
 SYNC_BUCKETS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
@@ -155,6 +159,8 @@ def cache_in_small_pages(descriptor: int, size: int) -> None:
 
 def sync_entries(directory: Path) -> None:
     """Sync the names in a directory."""
+    if not HAS_DISK_STORES:  # Windows cannot open a directory. Only a backup file is written there.
+        return
     descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -167,12 +173,12 @@ def move_durably(source: Path, target: Path) -> None:
 
     After a power failure, `target` is the complete file or what it was before.
     """
-    descriptor = os.open(source, os.O_RDWR | os.O_CLOEXEC)
+    descriptor = os.open(source, os.O_RDWR)
     try:
         sync_descriptor(descriptor)
     finally:
         os.close(descriptor)
-    source.rename(target)
+    source.replace(target)
     sync_entries(target.parent)
 
 

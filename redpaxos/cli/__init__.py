@@ -20,6 +20,7 @@ Commands import slow modules where they use them, so that `--help` and usage err
     child_process      runs the command of `lock run`, forwards signals to it, and stops it
     child_environment  tells that command how to reach the cluster
     watchdog           notices when that command hangs
+    signals            looks up the signals that this system has
 """
 
 import click

@@ -19,6 +19,7 @@ from types import FrameType
 from typing import Any, Self
 
 from redpaxos.cli.exit_codes import say
+from redpaxos.cli.signals import available_signals
 from redpaxos.transport.credentials import SERVER_VARIABLE
 
 # A shell reports a command that a signal ended as this plus the signal's number.
@@ -26,9 +27,11 @@ _SIGNAL_CODE = 128
 _POLL_SECONDS = 0.05
 _LONGEST_POLL_SECONDS = 0.5
 # A terminal sends these to every process in its foreground, so the command gets them without our help.
-_TYPED_SIGNALS = (signal.SIGINT, signal.SIGQUIT)
-_STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP, *_TYPED_SIGNALS)
-_USER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
+_TYPED_SIGNALS = available_signals("SIGINT", "SIGQUIT", "SIGBREAK")
+_STOP_SIGNALS = available_signals("SIGTERM", "SIGHUP") + _TYPED_SIGNALS
+_USER_SIGNALS = available_signals("SIGUSR1", "SIGUSR2")
+# On Windows, SIGTERM already ends a process unconditionally.
+_KILL_SIGNAL = getattr(signal, "SIGKILL", signal.SIGTERM)
 # Operations of Linux's prctl(2).
 _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
@@ -64,7 +67,8 @@ class Supervised:
         handled = [number for number in (*_STOP_SIGNALS, *_USER_SIGNALS) if signal.getsignal(number) != signal.SIG_IGN]
         self._former_handlers = {number: signal.signal(number, self._handle) for number in handled}
         # While SIGCHLD is ignored, the kernel keeps no exit codes of children.
-        self._former_handlers[signal.SIGCHLD] = signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        for number in available_signals("SIGCHLD"):
+            self._former_handlers[number] = signal.signal(number, signal.SIG_DFL)
         self._other_children = set(_children())
         _adopt_orphans(adopt=True)
         return self
@@ -124,7 +128,7 @@ class Supervised:
         self._sent.clear()  # A process that has had SIGTERM gets it once more.
         # A process that may not be signalled could run for ever, so it is not waited for.
         while running := set(self._running()) - self._forbidden:
-            self._stop_signal = signal.SIGTERM if time.monotonic() < deadline else signal.SIGKILL
+            self._stop_signal = signal.SIGTERM if time.monotonic() < deadline else _KILL_SIGNAL
             self._stop_all(running)
             time.sleep(_POLL_SECONDS)
 
@@ -178,6 +182,8 @@ class Supervised:
         """Return whether the terminal has sent this signal, such as Ctrl-C, to the running command too."""
         if self._child is None or self._child.returncode is not None:
             return False
+        if not hasattr(os, "getpgrp"):  # A Windows console signals all its processes.
+            return number in _TYPED_SIGNALS
         return number in _TYPED_SIGNALS and foreground_group() == os.getpgrp()
 
     def _forward(self, number: int) -> None:

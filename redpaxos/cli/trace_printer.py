@@ -126,6 +126,8 @@ def _print_ladders(events: Iterator[ProtocolEvent | None], decoder: EventDecoder
 
 def _check_reader() -> None:
     """Raise BrokenPipeError if the output's reader has ended, so that `trace | head` ends in an idle cluster too."""
+    if not hasattr(select, "poll"):  # On Windows, only the next write finds out.
+        return
     output = select.poll()
     with suppress(OSError, ValueError):  # The output may be no file.
         output.register(sys.stdout.fileno(), 0)  # It asks for no event, as poll() always reports errors and hang-ups.

@@ -11,6 +11,7 @@ from weakref import WeakKeyDictionary, WeakMethod
 import msgspec
 
 from redpaxos.actors.storage.base import StorageError
+from redpaxos.actors.storage.system import require_disk_stores
 from redpaxos.client.environment import Target
 from redpaxos.config import expand_home, parsed_option, read_options, with_arguments
 from redpaxos.errors import AddressError, NodeFailedError, RejectedError
@@ -120,6 +121,7 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False, retries: b
 
     Each option is a value, or text as in a variable. Raises ConfigurationError if one is invalid.
     """
+    require_disk_stores()
     # The servers, cluster, secret and timeout are found as for a client. None leaves each to `options`.
     target = Target.find(dict(options), url=None, cluster=None, secret=options.get("secret"), timeout=None)
     transport = _checked_transport(options.get("transport"), target.servers)

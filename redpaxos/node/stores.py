@@ -14,6 +14,7 @@ from redpaxos.actors.storage.files import HeldFiles, create_directory, sync_entr
 from redpaxos.actors.storage.guard import lock, unlock
 from redpaxos.actors.storage.opening import beside
 from redpaxos.actors.storage.sqlite import SqliteStorage
+from redpaxos.actors.storage.system import require_disk_stores
 from redpaxos.node.config import STORAGES, NodeConfig
 from redpaxos.paxos.errors import ConfigurationError
 
@@ -34,6 +35,7 @@ class DiskStores:
     """The stores of a node in its own directory."""
 
     def __init__(self, directory: Path, config: NodeConfig) -> None:
+        require_disk_stores()
         self._directory = directory
         self._config = config
         self._former: dict[str, SqliteStorage] = {}  # The store that was last opened under each name.

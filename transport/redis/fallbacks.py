@@ -6,6 +6,7 @@ hiredis is optional, eventlet takes poll() away, Windows has none, and only Linu
 import os
 import select
 import socket
+import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -70,6 +71,9 @@ class SelectPoller:
 
     def poll(self, milliseconds: float) -> list[tuple[int, int]]:
         """Return the files that are ready, each with its event."""
+        if not self._reading:  # On Windows, select() refuses three empty lists.
+            time.sleep(milliseconds / 1000)
+            return []
         readable, writable, _ = select.select(self._reading, self._writing, [], milliseconds / 1000)
         return [(each, READABLE) for each in readable] + [(each, WRITABLE) for each in writable]
 

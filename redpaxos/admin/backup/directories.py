@@ -9,7 +9,6 @@ then be in no log. Recovery continues as a new leader would, with the vote of th
 state with a gap never existed.
 """
 
-import fcntl
 import heapq
 import shutil
 import tempfile
@@ -25,6 +24,7 @@ from msgspec.structs import replace
 
 from redpaxos.actors.storage.base import StorageError, StoreDamagedError
 from redpaxos.actors.storage.sqlite import SqliteStorage
+from redpaxos.actors.storage.system import lock_file, require_disk_stores
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
 from redpaxos.admin.backup.saving import State, save
 from redpaxos.admin.backup.scratch import scratch_in
@@ -171,12 +171,13 @@ def _copy_stores(directory: Path, scratch: Path) -> Path:
 
     Hold the file locks of the stores meanwhile, so that no node starts on them.
     """
+    require_disk_stores()
     try:
         with ExitStack() as locks:
             for file in directory.iterdir():
                 # A running node locks these files. Then flock() raises BlockingIOError.
                 if file.name.startswith(_STORES) and file.name.endswith(("-lock", "-guard")):
-                    fcntl.flock(locks.enter_context(file.open("rb")), fcntl.LOCK_SH | fcntl.LOCK_NB)
+                    lock_file(locks.enter_context(file.open("rb")), shared=True)
             place = Path(tempfile.mkdtemp(dir=scratch))
             for file in directory.iterdir():
                 if file.name.startswith(_STORES) and file.is_file():

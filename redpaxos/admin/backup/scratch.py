@@ -3,12 +3,13 @@
 The backup removes the directory at its end; after a kill, the next backup does.
 """
 
-import fcntl
 import secrets
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from redpaxos.actors.storage.system import lock_file
 
 _NAME = ".redpaxos-backup-{}.partial"
 _LOCK = "lock"
@@ -29,7 +30,7 @@ def scratch_in(parent: Path) -> Iterator[Path]:
         with (scratch / _LOCK).open("wb", buffering=0) as lock:
             # A file system without locks leaves the file empty, and no other backup then removes the directory.
             with suppress(OSError):
-                fcntl.flock(lock, fcntl.LOCK_EX)
+                lock_file(lock, wait=True)
                 lock.write(b"locked while a backup uses this directory\n")
             yield scratch
     finally:
@@ -40,7 +41,7 @@ def _remove_if_abandoned(scratch: Path) -> None:
     """Remove a directory whose lock was taken once, and is free now."""
     with suppress(OSError):
         with (scratch / _LOCK).open("r+b") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(lock)
             was_locked = bool(lock.read(1))
         if was_locked:
             shutil.rmtree(scratch)

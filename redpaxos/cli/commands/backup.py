@@ -18,12 +18,13 @@ from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_json, print_line
 from redpaxos.cli.repeated import CheckedCommand
+from redpaxos.cli.signals import available_signals
 
 if TYPE_CHECKING:
     from redpaxos.admin.backup.file import Header, Summary
     from redpaxos.paxos.context import Machines
 
-_STOP_SIGNALS = (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT)
+_STOP_SIGNALS = available_signals("SIGTERM", "SIGHUP", "SIGQUIT")
 
 
 def _offline_machines(context: click.Context, parameter: click.Parameter, texts: tuple[str, ...]) -> "Machines":

@@ -17,6 +17,7 @@ from redpaxos.cli.options import Cluster, FilePath, env_option, output_option, s
 from redpaxos.cli.output import print_json
 from redpaxos.cli.output_thread import write_in_background
 from redpaxos.cli.repeated import CheckedCommand
+from redpaxos.cli.signals import available_signals
 
 if TYPE_CHECKING:
     from redpaxos.node import Node
@@ -24,9 +25,9 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("redpaxos")
 
-_STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP)
+_STOP_SIGNALS = available_signals("SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP")
 # These ask other programs to open their files again, which a node never has to do.
-_OTHER_SIGNALS = (signal.SIGUSR1, signal.SIGUSR2)
+_OTHER_SIGNALS = available_signals("SIGUSR1", "SIGUSR2")
 # How often to look whether the starting node is up.
 _POLL_SECONDS = 0.05
 # The longest wait of the main thread. It is short, because Python handles a signal that comes just before a wait, or

@@ -14,6 +14,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from redpaxos.actors.storage.base import StorageError
+from redpaxos.actors.storage.system import require_disk_stores
 from redpaxos.cli.demo.narrator import Narrator
 from redpaxos.cli.demo.stage import DemoError, Stage
 from redpaxos.cli.demo.story import Story
@@ -24,6 +25,7 @@ from redpaxos.transport.base import TransportError
 
 def run(*, in_process: bool, keep: bool) -> int:
     """Run the demo. Return 0 if every check passed, and 1 if one failed."""
+    require_disk_stores()
     # An orderly exit cleans up the processes and directories. 128 + N is the shell's exit code for the signal N.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda got, _: sys.exit(128 + got))

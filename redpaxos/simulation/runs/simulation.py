@@ -17,6 +17,7 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
+from redpaxos.actors.storage.system import HAS_DISK_STORES
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, encode
@@ -163,7 +164,8 @@ class Simulation:
 
     def run(self) -> Result:
         """Run the whole plan, and return the result."""
-        if not self.plan.has_real_stores:
+        # On Windows, every plan runs on simulated disks.
+        if not (self.plan.has_real_stores and HAS_DISK_STORES):
             return self._run()
         with temporary_disks(self.world) as (directory, make_disk):
             self.cluster.make_disk = make_disk

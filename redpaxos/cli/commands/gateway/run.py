@@ -5,6 +5,7 @@ import logging
 import os
 import shutil
 import signal
+import socket
 import sys
 from contextlib import suppress
 from functools import partial
@@ -17,6 +18,7 @@ from redpaxos.cli.options import Cluster, FilePath, connect_timeout_option, env_
 from redpaxos.cli.output import print_json
 from redpaxos.cli.output_thread import write_in_background
 from redpaxos.cli.repeated import CheckedCommand
+from redpaxos.paxos.errors import ConfigurationError
 
 if TYPE_CHECKING:
     from redpaxos.gateway.serving.server import Gateway
@@ -84,6 +86,8 @@ def run(
     from redpaxos.gateway.serving.options import GatewayOptions
     from redpaxos.gateway.serving.server import Gateway
 
+    if not hasattr(socket, "AF_UNIX"):  # The gateway talks to its embedded Redis through a Unix socket.
+        raise ConfigurationError("a gateway needs Linux or macOS: on Windows, run it in WSL or Docker")
     gateway = Gateway(GatewayOptions(calculator=_find_embedded_redis(calculator), **options))
     # Scripts that run the alias `redpaxos port` expect that word in the start-up line and in JSON logs.
     name = context.find_root().invoked_subcommand or "gateway"
