@@ -2,8 +2,10 @@
 
 import gc
 import os
+import resource
 import signal
 import sys
+import tempfile
 from collections.abc import Generator, Iterator
 
 import pytest
@@ -22,6 +24,11 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 # By default Python would spend a tenth of the tests' time on looking for garbage.
 gc.set_threshold(50_000)
 shrink_journals()
+if sys.platform == "darwin":
+    # The default directory is too long for the path of a Unix socket, and the default limit is 256 open files.
+    os.environ["TMPDIR"] = tempfile.tempdir = os.path.realpath("/tmp")
+    _soft, _hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(_soft, 1024), _hard))
 
 _CLOSE_SECONDS = 60.0
 

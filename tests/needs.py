@@ -10,7 +10,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 from tests.servers import find_server
@@ -42,8 +42,13 @@ def _has_node_package(name: str) -> bool:
     return _succeeds("env", f"NODE_PATH={NODE_PATH}", "node", "--eval", f"require('{name}')")
 
 
+def _has_linux_tool(name: str) -> bool:
+    return is_there("Linux") and shutil.which(name) is not None
+
+
 ABILITIES: dict[str, Callable[[], bool]] = {
     "Linux": lambda: sys.platform == "linux",
+    **{tool: partial(_has_linux_tool, tool) for tool in ("strace", "unshare")},
     "root": lambda: os.geteuid() == 0,
     # Root in a container often lacks these.
     "mount namespaces": lambda: is_there("mount") and _succeeds("unshare", "--mount", "true"),

@@ -96,6 +96,7 @@ def test_the_leader_beside_redis_shares_its_peer_with_the_row_before_it():
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.slow
+@pytest.mark.needs("Linux")
 def test_only_the_leader_beside_redis_is_spared_the_relay(tmp_path):
     """It starts three nodes as users do, each with a new interpreter."""
     with closing(RelayProcess(0.0, tmp_path / "relay.log")) as relay:

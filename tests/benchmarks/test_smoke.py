@@ -11,6 +11,9 @@ from benchmarks.__main__ import main
 from benchmarks.bench import QUICK
 from benchmarks.classes import Case, Plan
 
+# The benchmarks read the CPU time of processes, and the description of the machine, from the kernel.
+pytestmark = pytest.mark.needs("Linux")
+
 
 def test_a_short_run_in_one_process_measures_every_case(tmp_path, monkeypatch):
     monkeypatch.setattr("os.environ", os.environ.copy())

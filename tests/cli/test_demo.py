@@ -14,6 +14,7 @@ from redpaxos.cli.demo import in_process, redis_server
 from redpaxos.errors import NodeFailedError
 from tests.cli.conftest import DEADLINE_SECONDS, Redpaxos
 from tests.integration.cluster import eventually
+from tests.processes import has_ended
 from tests.servers import find_server
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
@@ -134,6 +135,7 @@ def test_without_a_server_the_error_names_two_ways_to_get_one(
     assert redpaxos("demo").exit_code == 1
 
 
+@pytest.mark.needs("Linux")
 def test_the_embedded_server_starts_where_tmpdir_is_long_and_dies_with_its_parent(tmp_path: Path) -> None:
     directory = tmp_path / ("long" * 30)
     directory.mkdir()
@@ -147,15 +149,7 @@ def test_the_embedded_server_starts_where_tmpdir_is_long_and_dies_with_its_paren
     ) as parent:
         assert parent.stdout is not None
         server = int(parent.stdout.readline())
-        assert is_running(server)
+        assert not has_ended(server)
         parent.kill()
         parent.wait()
-        eventually(lambda: not is_running(server))
-
-
-def is_running(pid: int) -> bool:
-    """Return whether a process runs. An orphan that has ended may stay as a zombie, whose command line is empty."""
-    try:
-        return Path(f"/proc/{pid}/cmdline").read_bytes() != b""
-    except (FileNotFoundError, ProcessLookupError):
-        return False
+        eventually(lambda: has_ended(server))

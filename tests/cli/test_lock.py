@@ -71,6 +71,7 @@ def test_waiting_processes_are_listed_and_can_give_up(cluster: Redpaxos, redis_s
     assert "busy" not in cluster("lock", "ls").stdout
 
 
+@pytest.mark.needs("Linux")
 def test_the_command_dies_with_the_process_that_holds_its_lock(
     cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
@@ -205,6 +206,7 @@ def test_the_command_gets_ctrl_c_only_once(cluster: Redpaxos, redis_server: Redi
 LEAVES_PROCESS = """(trap '' TERM; sleep {}) & echo $! > {}; sleep 60; true"""
 
 
+@pytest.mark.needs("Linux")
 def test_processes_that_a_terminated_command_leaves_are_terminated_too_and_waited_for(tmp_path: Path) -> None:
     file = tmp_path / "pid"
     with Supervised(("sh", "-c", LEAVES_PROCESS.format(0.5, file))) as supervised:
@@ -216,6 +218,7 @@ def test_processes_that_a_terminated_command_leaves_are_terminated_too_and_waite
             os.kill(int(file.read_text()), 0)
 
 
+@pytest.mark.needs("Linux")
 def test_processes_of_a_command_run_until_the_command_has_shut_down(tmp_path: Path) -> None:
     file, may_end = tmp_path / "pid", tmp_path / "may-end"
     ends = (
@@ -231,6 +234,7 @@ def test_processes_of_a_command_run_until_the_command_has_shut_down(tmp_path: Pa
         assert supervised.wait(10.0) == 0
 
 
+@pytest.mark.needs("Linux")
 def test_a_command_that_does_not_end_in_time_is_killed_with_all_processes_that_it_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -252,6 +256,7 @@ def test_a_command_that_does_not_end_in_time_is_killed_with_all_processes_that_i
         assert supervised.wait(0.0) == 128 + signal.SIGTERM
 
 
+@pytest.mark.needs("Linux")
 def test_ctrl_c_ends_background_processes_that_ignore_it(capsys: pytest.CaptureFixture[str]) -> None:
     with Supervised(("sh", "-c", "(trap '' INT; sleep 60) & exit 3")) as supervised:
         supervised.start()

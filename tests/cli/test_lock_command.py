@@ -36,7 +36,9 @@ def secret_file(redis_server: RedisServer, tmp_path_factory: pytest.TempPathFact
     node.stop()
 
 
-@pytest.mark.parametrize("given", ["option", "configuration file", "variable", "pipe"])
+@pytest.mark.parametrize(
+    "given", ["option", "configuration file", "variable", pytest.param("pipe", marks=pytest.mark.needs("Linux"))]
+)
 @pytest.mark.slow
 def test_a_command_reaches_the_cluster_from_any_directory_however_the_secret_was_given(
     given: str, redpaxos: Redpaxos, redis_server: RedisServer, secret_file: Path, monkeypatch: pytest.MonkeyPatch

@@ -34,6 +34,7 @@ def test_a_signal_that_comes_while_a_node_starts_stops_it_cleanly(start_node: St
     assert "ERROR" not in node.log.read_text()
 
 
+@pytest.mark.needs("Linux")
 def test_a_signal_that_another_thread_gets_stops_a_node_too(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer
 ) -> None:

@@ -26,6 +26,7 @@ def test_signals_that_other_programs_reload_on_do_not_stop_a_node(start_node: St
     assert "node n1 stops, because it got SIGQUIT" in node.log.read_text()
 
 
+@pytest.mark.needs("Linux")
 def test_a_signal_stops_a_node_whichever_thread_gets_it(start_node: StartNode) -> None:
     node = start_node("n1", "--members", "n1")
     node.await_ready()

@@ -16,6 +16,7 @@ import pytest
 
 import redpaxos
 from tests.integration.cluster import eventually
+from tests.processes import states_of
 from tests.servers import free_port
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
@@ -218,7 +219,7 @@ def test_with_preload_the_master_of_gunicorn_runs_the_node_and_the_workers_use_i
             revision, worker, is_ready = map(int, get(address).split())
             assert (revision, is_ready) == (expected, False)
             os.kill(worker, ending)
-            eventually(lambda worker=worker: not Path(f"/proc/{worker}").exists())
+            eventually(lambda worker=worker: not states_of(worker))
         assert processes_that("serves") == [server.pid]
 
 
@@ -264,6 +265,7 @@ def test_a_node_outlives_the_main_thread_and_stops_in_order_at_exit(run):
     "program", [("-m", "redpaxos", "node", "run"), ("-c", "import redpaxos; redpaxos.serve().wait()")]
 )
 @pytest.mark.slow
+@pytest.mark.needs("Linux")
 def test_closed_standard_streams_become_no_socket_and_no_store(run, program):
     with (
         run("sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", sys.executable, *program) as node,

@@ -254,6 +254,7 @@ def test_the_name_of_a_node_in_the_file_is_not_used_for_a_decree(redpaxos: Redpa
 @pytest.mark.parametrize(
     ("arguments", "code"), [(("decide",), 2), (("status", "--cluster", "c", "--redis", NO_SERVER), 4)]
 )
+@pytest.mark.needs("Linux")
 def test_the_exit_code_is_the_same_if_standard_error_cannot_be_written(arguments: tuple[str, ...], code: int) -> None:
     with Path("/dev/full").open("w") as full:
         assert (
@@ -288,6 +289,7 @@ def test_help_imports_no_slow_modules() -> None:
     assert printed.strip() == "[]"
 
 
+@pytest.mark.needs("Linux")
 def test_output_to_a_full_disk_is_one_line_and_exit_code_74() -> None:
     with Path("/dev/full").open("wb") as full:
         ran = subprocess.run(

@@ -17,6 +17,7 @@ from redpaxos.paxos.machines.kv.messages import SetQuota
 from redpaxos.testing import LocalCluster
 from tests.gateway.gateways import DEADLINE_SECONDS, ProcessGateway, ThreadGateway, children_of
 from tests.integration.cluster import Cluster, eventually
+from tests.processes import has_ended
 from tests.servers import find_server
 
 pytestmark = pytest.mark.server
@@ -30,14 +31,6 @@ def fetch(gateway, path):
     except urllib.error.HTTPError as error:
         with error:
             return error.code, error.read().decode()
-
-
-def has_ended(pid):
-    """A process whose parent is dead may stay a zombie, in a container without an init."""
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
-    except (FileNotFoundError, ProcessLookupError):
-        return True
 
 
 def test_without_the_cluster_a_write_is_unknown_a_read_not_done_and_the_connection_stays(
@@ -185,6 +178,7 @@ def test_the_embedded_redis_ends_with_its_gateway_and_leaves_no_file(redis_serve
 
 
 @pytest.mark.slow
+@pytest.mark.needs("Linux")
 def test_idle_connections_cost_little_memory(redis_server):
     """It starts a process, and opens 900 connections."""
 

@@ -6,7 +6,6 @@ Each cell asserts the same: no two callers had one token, the thing is free agai
 import asyncio
 import gc
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -18,6 +17,7 @@ from tests.held import frameworks, program, ways
 from tests.held.things import ROWS, Party, Tokens
 from tests.held.ways import Cell
 from tests.integration.cluster import eventually
+from tests.processes import states_of
 
 # For which rows each way has a meaning.
 WAYS = {
@@ -92,7 +92,7 @@ def outcome_of(cluster, observer):
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as child:
             try:
                 if way == "frozen":
-                    os.waitid(os.P_PID, child.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+                    eventually(lambda: states_of(child.pid) <= {"T", "Z"}, 240)
                     await_ttls()
                     child.send_signal(signal.SIGCONT)
                 output, errors = child.communicate(timeout=60)

@@ -3,7 +3,6 @@
 Where either cannot be used, a put works without.
 """
 
-import os
 import signal
 import time
 from collections import Counter
@@ -85,7 +84,7 @@ class Nodes:
         monkeypatch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
         monkeypatch.setattr(acceptor, "_INLINE_MILLISECONDS", 60_000)
         # While the leader waits for a busy disk, the votes pile up, and only one read alone takes the fast path.
-        monkeypatch.setattr(os, "fdatasync", lambda _: None, raising=False)
+        monkeypatch.setattr("redpaxos.actors.storage.journal.sync_content", lambda _: None)
         # With rare heartbeats, each founder would listen for another cluster for a second.
         monkeypatch.setattr(admission, "_LONGEST_LISTEN_SECONDS", 0.01)
 

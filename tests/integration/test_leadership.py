@@ -46,6 +46,7 @@ def test_a_leader_transfers_leadership_before_it_stops(cluster: Cluster) -> None
     assert "takes over from the leader" in cluster.log(transferee).read_text()
 
 
+@pytest.mark.needs("Linux")
 def test_a_leader_whose_disk_fails_is_replaced_and_nothing_is_lost(cluster: Cluster) -> None:
     """Real nodes start, work under load, and elect another leader."""
     with cluster.client() as client:

@@ -16,7 +16,6 @@ machine changes no verdict.
 
 import os
 import sys
-from collections import defaultdict
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
@@ -27,6 +26,7 @@ import pytest
 from redpaxos.cli.demo.redis_server import start_child
 from tests.integration.cluster import eventually
 from tests.jobs.shop.ledger import Ledger
+from tests.processes import family_of
 
 PATIENCE_SECONDS = 120
 FAULTS = ("deploy", "end", "kill", "freeze")
@@ -51,13 +51,7 @@ class Host:
         """Send a signal to each process, as if it hit their machine."""
         if self.process.poll() is not None:
             return
-        children, pids = defaultdict(list), [self.process.pid]
-        for path in Path("/proc").glob("[0-9]*"):
-            with suppress(OSError, IndexError):
-                children[int((path / "stat").read_text().rpartition(")")[2].split()[1])].append(int(path.name))
-        for pid in pids:
-            pids.extend(children[pid])
-        for pid in (-self.process.pid, *pids):
+        for pid in (-self.process.pid, *family_of(self.process.pid)):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal)
 

@@ -103,6 +103,7 @@ def test_a_node_that_may_not_publish_is_not_ready(cluster, redis_server):
         server.execute_command("ACL", "DELUSER", "mute")
 
 
+@pytest.mark.needs("Linux")
 def test_a_member_whose_disk_stalls_is_named_although_its_proposer_answers(cluster, tmp_path, monkeypatch):
     """Starts a node as a program, so that it imports the module that stalls its syncs."""
     (tmp_path / "sitecustomize.py").write_text(STALLING)

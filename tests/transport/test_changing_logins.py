@@ -6,7 +6,6 @@ import os
 import subprocess
 import threading
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 import redis
@@ -19,6 +18,7 @@ from redpaxos.transport.redis import dialer
 from redpaxos.transport.redis.heartbeat import Backoff
 from redpaxos.transport.redis.threaded import ThreadedTransport
 from redpaxos.transport.redis.urls import find_addresses
+from tests.processes import has_ended
 from tests.servers import RedisServer
 from tests.transport.inbox import Inbox, publish_until_received, wait_until
 
@@ -321,8 +321,8 @@ def test_a_command_that_hangs_is_killed_with_all_that_it_started(monkeypatch, tm
     monkeypatch.setattr(credentials, "ASK_SECONDS", 3.0)
     with pytest.raises(TransportDownError, match="within 3 s"):
         ask('sleep 600 & echo $! > "$0"; wait', tmp_path / "pid")
-    command = Path(f"/proc/{int((tmp_path / 'pid').read_text())}/cwd")
-    wait_until(lambda: not command.exists(), "its child has ended", LONG_SECONDS)
+    pid = int((tmp_path / "pid").read_text())
+    wait_until(lambda: has_ended(pid), "its child has ended", LONG_SECONDS)
 
 
 def test_a_refused_login_names_its_source_and_no_password(tokens):

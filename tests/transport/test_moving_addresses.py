@@ -90,6 +90,7 @@ def test_the_address_remap_of_a_cluster_client_also_holds_after_a_reconnect(stac
     assert address_in_use(transport) == [f"127.0.0.1:{port}"]
 
 
+@pytest.mark.needs("Linux")
 def test_the_settings_of_a_sentinel_client_count_and_an_error_names_the_primary(stack):
     primary = stack.enter_context(RedisServer(address="127.0.0.2"))
     sentinels = [

@@ -52,7 +52,8 @@ def ask_for_trouble(sender, **_):
     """
     if next(numbers) != troubled_number:
         return
-    woken, waking = os.pipe2(os.O_NONBLOCK)
+    woken, waking = os.pipe()
+    os.set_blocking(waking, False)
     signal.set_wakeup_fd(waking)
     signal.signal(signal.SIGCONT, lambda *_: None)
     waits = chance.random() < float(os.environ["SHOP_WAITING_SHARE"])
