@@ -6,6 +6,8 @@ BIN := $(VENV)/bin
 COMPOSE := docker compose -f docker/compose.yaml
 # These tests must cover every branch of paxos/. They run in a separate process, because coverage slows tests down.
 COVERING := tests/unit $(addprefix tests/properties/test_,kv_claims.py kv_together.py decree_fast_path.py fast_path.py)
+# pytest would load our plugin, and with it paxos/errors.py, before coverage starts.
+COVERAGE := -p no:redpaxos.simulation.pytest_plugin --cov --cov-report=term-missing:skip-covered
 # The other tests spend half their time waiting for servers and nodes, so use more workers than cores.
 WORKERS ?= 5
 # By default xdist schedules the files with the fewest tests last, but those are the slowest.
@@ -28,7 +30,7 @@ test: $(VENV)/.ready-dev ## Run the fast tests (under 5 minutes); TESTS=tests/un
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
-	@$(BIN)/python -m pytest --quiet --cov --cov-report=term-missing:skip-covered $(COVERING) >$(VENV)/covering.txt 2>&1 & \
+	@$(BIN)/python -m pytest --quiet $(COVERAGE) $(COVERING) >$(VENV)/covering.txt 2>&1 & \
 		$(BIN)/python -m pytest --quiet $(BY_FILE) -m 'not slow and not prove' $(COVERING:%=--ignore=%); \
 		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif
@@ -52,8 +54,10 @@ equipped: $(VENV)/.ready-dev ## Run the tests that need Redis, Java, strace, oth
 		--ignore=tests/transport/test_tls.py
 
 # Applications cannot always use the latest redis-py: Celery, for example, pins an older one.
-oldest: $(VENV)-oldest/.ready ## Test with the oldest supported redis-py, and without uvloop
-	@$(VENV)-oldest/bin/python -m pytest --quiet $(BY_FILE) tests/transport \
+# The tests run without uvloop, because `make test` runs the gateway with it.
+oldest: $(VENV)-oldest/.ready ## Test with the lowest declared version of every dependency
+	@$(VENV)-oldest/bin/python -m tests.oldest imports
+	@PYTHONPATH=$(CURDIR)/tests/platforms/no_uvloop $(VENV)-oldest/bin/python -m pytest --quiet $(BY_FILE) tests/transport \
 		$(addprefix tests/gateway/test_,messages.py protocol.py rights.py running.py)
 
 site: $(VENV)/.ready-dev ## Build the documentation and the generated references in build/site
@@ -115,9 +119,12 @@ $(VENV)/.ready-dev: pyproject.toml | $(BIN)/python
 	@$(PIP) -e '.[dev]'
 	@touch $@ $(VENV)/.ready-user
 
-$(VENV)-oldest/.ready: pyproject.toml | $(BIN)/python
-	@echo "Installing redpaxos with redis-py 5.2.0 into $(VENV)-oldest ..."
+# Python 3.11 puts an old setuptools into each environment, which would hide a dependency on pkg_resources.
+$(VENV)-oldest/.ready: pyproject.toml tests/oldest.py | $(BIN)/python
+	@echo "Installing redpaxos with its oldest dependencies into $(VENV)-oldest ..."
 	@$(PYTHON) -m venv $(VENV)-oldest
+	@$(VENV)-oldest/bin/python -m tests.oldest pins >$(VENV)-oldest/pins.txt
 	@$(VENV)-oldest/bin/python -m pip --disable-pip-version-check --quiet install \
-		-e '.[fast]' redis==5.2.0 valkey fakeredis hypothesis pytest pytest-timeout pytest-xdist cryptography
+		--no-compile -e . -r $(VENV)-oldest/pins.txt valkey hypothesis pytest-timeout pytest-xdist cryptography
+	@$(VENV)-oldest/bin/python -m pip --quiet --quiet uninstall --yes setuptools
 	@touch $@

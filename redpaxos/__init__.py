@@ -43,6 +43,8 @@ Parts that lie at the top of the repository
     paxos/         the protocol, pure
     actors/        the Pykka actors that run it
     transport/     carries their messages
+
+The marker PYTEST_DONT_REWRITE keeps pytest from warning a program that imports redpaxos before it calls pytest.main().
 """
 
 from importlib import import_module

@@ -1,6 +1,6 @@
 """Offer pytest fixtures to test programs that use redpaxos.
 
-Load them like this::
+pytest loads them when redpaxos is installed. If you have turned off the automatic loading of plugins, add::
 
     pytest_plugins = ["redpaxos.simulation.pytest_plugin"]      # in conftest.py
 
@@ -8,18 +8,19 @@ Load them like this::
 both. `simulate` is for your own state machines; docs/state-machines.md shows it.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from redpaxos.actors.storage.memory import MemoryStorage
-from redpaxos.client import Client
-from redpaxos.node import Node, NodeConfig
-from redpaxos.simulation.runs.trials import Simulate
-from redpaxos.testing import LocalCluster
-from redpaxos.transport.memory import MemoryHub, MemoryTransport
+# Every run of pytest imports this module, so each fixture imports what it needs only when a test uses it.
+if TYPE_CHECKING:
+    from redpaxos.client import Client
+    from redpaxos.simulation.runs.trials import Simulate
+    from redpaxos.testing import LocalCluster
 
 
 @pytest.fixture
@@ -34,6 +35,11 @@ def redpaxos_cluster() -> Iterator[Client]:
             redpaxos_cluster.kv.put("colour", "blue")
             assert redpaxos_cluster.kv.get("colour").value == b"blue"
     """
+    from redpaxos.actors.storage.memory import MemoryStorage
+    from redpaxos.client import Client
+    from redpaxos.node import Node, NodeConfig
+    from redpaxos.transport.memory import MemoryHub, MemoryTransport
+
     hub = MemoryHub()
     node = Node(
         NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1")
@@ -56,6 +62,8 @@ def redpaxos_nodes(redpaxos_transport: Any, redpaxos_machines: Any) -> Iterator[
             redpaxos_nodes.stop(redpaxos_nodes.leader())
             assert redpaxos_nodes.connect().propose("blue").revision == 1
     """
+    from redpaxos.testing import LocalCluster
+
     with LocalCluster(redpaxos_transport, machines=redpaxos_machines) as nodes:
         yield nodes
 
@@ -93,4 +101,6 @@ def simulate(tmp_path: Path) -> Simulate:
         def test_the_counter_survives_faults(simulate):
             simulate(Counter, calls=[b"add"], questions=[b"total"])
     """
+    from redpaxos.simulation.runs.trials import Simulate
+
     return Simulate(tmp_path)

@@ -2,12 +2,15 @@
 
 from importlib import import_module
 
+import sys
+
 import pytest
 
 from docs.drawing.public_api import API_PAGES
 
 # It is imported below, and pytest would warn when a test loads it later.
-pytest.register_assert_rewrite("redpaxos.simulation.pytest_plugin")
+if "redpaxos.simulation.pytest_plugin" not in sys.modules:
+    pytest.register_assert_rewrite("redpaxos.simulation.pytest_plugin")
 
 REFERENCE = {import_module(page.module): page.members() for page in API_PAGES}
 """The classes and functions of each module, by name."""
