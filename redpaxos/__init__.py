@@ -47,6 +47,7 @@ Parts that lie at the top of the repository
 The marker PYTEST_DONT_REWRITE keeps pytest from warning a program that imports redpaxos before it calls pytest.main().
 """
 
+from datetime import timedelta
 from importlib import import_module
 from typing import TYPE_CHECKING
 
@@ -115,7 +116,7 @@ def connect(
     *,
     cluster: str | None = None,
     secret: bytes | None = None,
-    timeout: float | None = None,
+    timeout: float | timedelta | None = None,
     cluster_id: str | None = None,
     second_secret: bytes | None = None,
     login_file: "str | PathLike[str] | None" = None,
@@ -130,7 +131,7 @@ def connect(
     - `cluster` is the cluster's name, and `secret` its secret, if it has one: the bytes of the file, whose last line
       end does not count.
     - `timeout` is how many seconds a call waits for the cluster, unless the call has a `timeout` of its own. The
-      default is 10.
+      default is 10. Like every duration, it may be a `timedelta`.
     - `cluster_id` is the id that `redpaxos status` shows. The client trusts only that cluster; by default, the first
       that answers.
     - `second_secret` is accepted too, but signs nothing. Use it to change the secret without downtime.

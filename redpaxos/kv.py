@@ -74,7 +74,9 @@ from redpaxos.rpc.kv_messages import (
 )
 from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.reads import Consistency
+from redpaxos.rpc.reprs import Described
 from redpaxos.rpc.sessions import PendingOperation
+from redpaxos.transport.durations import to_seconds
 
 __all__ = [
     "Append",
@@ -175,7 +177,7 @@ class Swap(Struct, frozen=True):
         return self.succeeded
 
 
-class KeyValueStore(AdvisesOnNames):
+class KeyValueStore(AdvisesOnNames, Described):
     """The key-value store of one cluster; `client.kv` returns it.
 
     >>> written = cluster.kv.put("colour", "blue", ttl=60)
@@ -187,6 +189,9 @@ class KeyValueStore(AdvisesOnNames):
         self.session = session  # The ephemeral keys end with it.
         self.seconds = session.thread.seconds  # Returns a call's time limit: its own `timeout`, or else the client's.
         self._query_client = questions
+
+    def _describe(self) -> str:
+        return f"of {self.session.thread.where}"
 
     # ---- writing -----------------------------------------------------------------------------------------------------
 
@@ -200,7 +205,7 @@ class KeyValueStore(AdvisesOnNames):
         ephemeral: bool = False,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
-        timeout: float = CLIENT_TIMEOUT,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Written:
         """Write a value, and return the revision of the write.
 
@@ -217,14 +222,14 @@ class KeyValueStore(AdvisesOnNames):
             return expect(self.call(with_kept_ttl(command, ttl, keep_ttl), timeout), Written)
         return expect(self.call(command if ttl is None else with_ttl(command, ttl), timeout), Written)
 
-    def delete(self, key: str, *, previous: bool = False, timeout: float = CLIENT_TIMEOUT) -> Deleted:
+    def delete(self, key: str, *, previous: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT) -> Deleted:
         """Remove a key.
 
         `count` of the result is 0 if it did not exist. With `previous`, the result also has what the key had.
         """
         return expect(self.call(Delete(checked_key(key), previous=previous), timeout), Deleted)
 
-    def delete_prefix(self, prefix: str, *, timeout: float = CLIENT_TIMEOUT) -> Deleted:
+    def delete_prefix(self, prefix: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Deleted:
         """Remove every key that begins with `prefix`, all at one revision. `count` of the result is their number."""
         return expect(self.call(Delete(checked_key(prefix), prefix=True), timeout), Deleted)
 
@@ -238,7 +243,7 @@ class KeyValueStore(AdvisesOnNames):
         ephemeral: bool = False,
         ttl: float | timedelta | None = None,
         keep_ttl: bool = False,
-        timeout: float = CLIENT_TIMEOUT,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Swap:
         """Write a value if the key was last written at `revision`; 0 means that the key does not exist.
 
@@ -268,7 +273,7 @@ class KeyValueStore(AdvisesOnNames):
         then: Sequence[Operation],
         otherwise: Sequence[Operation] = (),
         *,
-        timeout: float = CLIENT_TIMEOUT,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Branch:
         """Carry out `then` if all conditions are true, and `otherwise` if not, in one step.
 
@@ -292,7 +297,9 @@ class KeyValueStore(AdvisesOnNames):
                 raise RejectedError(f"a key's {subject} cannot be compared with {condition.operand!r}")
         return expect(self.call(Transaction(tuple(conditions), tuple(then), tuple(otherwise)), timeout), Branch)
 
-    def submit(self, command: KeyValueCommand, *, timeout: float = CLIENT_TIMEOUT) -> "Future[KeyValueResult]":
+    def submit(
+        self, command: KeyValueCommand, *, timeout: float | timedelta = CLIENT_TIMEOUT
+    ) -> "Future[KeyValueResult]":
         """Start a command, and return a future with its result or its error.
 
         The result is a Written, Deleted, Refused, Found or Branch. One thread may have thousands of commands under way,
@@ -343,7 +350,12 @@ class KeyValueStore(AdvisesOnNames):
     # ---- reading -----------------------------------------------------------------------------------------------------
 
     def get(
-        self, key: str, *, consistency: Consistency = "linearizable", node: str = "", timeout: float = CLIENT_TIMEOUT
+        self,
+        key: str,
+        *,
+        consistency: Consistency = "linearizable",
+        node: str = "",
+        timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Item | None:
         """Return a key's value and revisions, or None if the key does not exist.
 
@@ -353,14 +365,14 @@ class KeyValueStore(AdvisesOnNames):
         found = expect(self._ask(Get(checked_key(key)), consistency, node, timeout), Found)
         return found.items[0] if found.items else None
 
-    def ttl(self, key: str, *, timeout: float = CLIENT_TIMEOUT) -> float | None:
+    def ttl(self, key: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> float | None:
         """Return the seconds that a key has left: `math.inf` without a time to live, and None if it does not exist.
 
         Unless it is written, the key lasts at least that long from the start of this call. The read is linearizable.
         """
         return self._time_left(key, timeout).ttl
 
-    def _time_left(self, key: str, timeout: float) -> TimeLeft:
+    def _time_left(self, key: str, timeout: float | timedelta) -> TimeLeft:
         """Read a key's item and its time left at the leader, which alone knows the log's clock between two slots."""
         question = GetTtl(checked_key(key))
         seconds = self._await_release(traits_of(question).feature, self.seconds(timeout))
@@ -376,7 +388,7 @@ class KeyValueStore(AdvisesOnNames):
         descending: bool = False,
         consistency: Consistency = "linearizable",
         node: str = "",
-        timeout: float = CLIENT_TIMEOUT,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Found:
         """Return a page of the keys that begin with `prefix`, in code point order, as of one moment.
 
@@ -406,7 +418,7 @@ class KeyValueStore(AdvisesOnNames):
         *,
         consistency: Consistency = "linearizable",
         node: str = "",
-        timeout: float = CLIENT_TIMEOUT,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Iterator[Item]:
         """Yield every key that begins with `prefix`, in code point order.
 
@@ -421,7 +433,12 @@ class KeyValueStore(AdvisesOnNames):
             after = page.items[-1].key if page.items else None
 
     def watch(
-        self, prefix: str = "", from_revision: int | None = None, *, node: str = "", timeout: float | None = None
+        self,
+        prefix: str = "",
+        from_revision: int | None = None,
+        *,
+        node: str = "",
+        timeout: float | timedelta | None = None,
     ) -> Iteration[Change]:
         """Yield every change to keys that begin with `prefix`, in order, with none missing and none twice.
 
@@ -435,6 +452,7 @@ class KeyValueStore(AdvisesOnNames):
         cluster does not answer when the time is over, up to three seconds later. After any exception, also
         Ctrl-C, each further `next()` raises RejectedError.
         """
+        timeout = to_seconds(timeout)
         key = checked_key(prefix)
         check_type("from_revision", from_revision, int | None)
         check_type("node", node or "", str)
@@ -477,7 +495,7 @@ class KeyValueStore(AdvisesOnNames):
 
     # ---- sending commands and queries --------------------------------------------------------------------------------
 
-    def call(self, command: KeyValueCommand, timeout: float) -> KeyValueResult:
+    def call(self, command: KeyValueCommand, timeout: float | timedelta) -> KeyValueResult:
         """Have a command executed, and return its result."""
         reply: Reply[KeyValueResult] = Reply()
         self._start(command, self.seconds(timeout), reply)
@@ -503,6 +521,8 @@ class KeyValueStore(AdvisesOnNames):
         waited_seconds = time.monotonic() - began
         return max(0.0, round(seconds - waited_seconds, 1))
 
-    def _ask(self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float) -> KeyValueResult:
+    def _ask(
+        self, question: KeyValueQuestion, consistency: Consistency, node: str, timeout: float | timedelta
+    ) -> KeyValueResult:
         body = self._query_client.ask(KEY_VALUE, encode_query(question), consistency, node=node, timeout=timeout)
         return decode_answer(body)

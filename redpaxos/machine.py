@@ -17,6 +17,7 @@ import reprlib
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import timedelta
 from functools import partial
 from typing import Any, TypeVar, cast
 
@@ -30,6 +31,7 @@ from redpaxos.raised import also, copy_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.handles import QueryClient, SessionHandle
 from redpaxos.rpc.reads import Consistency
+from redpaxos.rpc.reprs import Described
 from redpaxos.rpc.sessions import PendingOperation
 
 __all__ = ["MachineClient", "Proxy", "read"]
@@ -37,7 +39,7 @@ __all__ = ["MachineClient", "Proxy", "read"]
 T = TypeVar("T")
 
 
-class MachineClient:
+class MachineClient(Described):
     """A client of one state machine; `client.machine(name)` makes one.
 
     The nodes have to run the machine::
@@ -50,7 +52,10 @@ class MachineClient:
         self._session = session
         self._query_client = questions
 
-    def call(self, command: bytes, *, timeout: float = CLIENT_TIMEOUT) -> bytes:
+    def _describe(self) -> str:
+        return f"{self._name!r}, {self._session.thread.where}"
+
+    def call(self, command: bytes, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> bytes:
         """Have the machine execute a command once, and return its result.
 
         Raises CommandRaisedError if the machine raised.
@@ -68,7 +73,7 @@ class MachineClient:
         *,
         consistency: Consistency = "linearizable",
         node: str = "",
-        timeout: float = CLIENT_TIMEOUT,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> bytes:
         """Return the machine's answer to a question.
 
@@ -76,7 +81,9 @@ class MachineClient:
         """
         return self._query_client.ask(self._name, _bytes(question), consistency, node=node, timeout=timeout)
 
-    def proxy(self, kind: type[T], *, consistency: Consistency = "linearizable", timeout: float = CLIENT_TIMEOUT) -> T:
+    def proxy(
+        self, kind: type[T], *, consistency: Consistency = "linearizable", timeout: float | timedelta = CLIENT_TIMEOUT
+    ) -> T:
         """Return an object with the public methods of a replicated class. Threads may share it. It has no fields.
 
         `consistency` is that of the reads. Arguments that do not fit their annotations raise RejectedError, which is

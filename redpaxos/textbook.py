@@ -33,6 +33,7 @@ import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from datetime import timedelta
 from typing import Any, Self
 
 from redpaxos.actors.storage.memory import MemoryStorage
@@ -49,6 +50,7 @@ from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import EventKind, ProtocolEvent, draw_events
 from redpaxos.tracing.listener import Listener
 from redpaxos.transport.base import Transport
+from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
 
@@ -131,11 +133,12 @@ class Recording:
         """Return the events so far as a ladder: a column for each actor, and an arrow for each message."""
         return draw_events(self.events, self._listener.decoder.audiences)
 
-    def wait_for(self, kind: EventKind, *, timeout: float = 10.0) -> ProtocolEvent:
+    def wait_for(self, kind: EventKind, *, timeout: float | timedelta = 10.0) -> ProtocolEvent:
         """Return the first event of a kind, such as "chosen".
 
         Raises TimeoutError if there is none within `timeout` seconds.
         """
+        timeout = to_seconds(timeout)
         deadline = time.monotonic() + timeout
         while True:
             for event in self.events:
@@ -253,7 +256,7 @@ class Proposer(_MemberWithClient):
 
     role = "proposer"
 
-    def propose(self, value: Any, *, timeout: float = 10.0) -> Decision:
+    def propose(self, value: Any, *, timeout: float | timedelta = 10.0) -> Decision:
         """Propose a JSON value, and return the value that was chosen. `mine` of the result says whether it is this one.
 
         Raises NotDoneError if the proposal failed, mostly for lack of a quorum, and OutcomeUnknownError if the value
@@ -269,7 +272,7 @@ class Learner(_MemberWithClient):
 
     role = "learner"
 
-    def value(self, *, timeout: float = 0.0) -> Any:
+    def value(self, *, timeout: float | timedelta = 0.0) -> Any:
         """Return the chosen value. Raises UndecidedError if this learner knows none within `timeout` seconds.
 
         No timeout is needed once a propose() on the same network object has returned: a learner that started late or
@@ -277,7 +280,7 @@ class Learner(_MemberWithClient):
         """
         return self.decision(timeout=timeout).value
 
-    def decision(self, *, timeout: float = 0.0) -> Decision:
+    def decision(self, *, timeout: float | timedelta = 0.0) -> Decision:
         """Return the chosen value with its ballot. Raises UndecidedError as value() does."""
         budget = TimeBudget(timeout)
         decision = self._catch_up() if self._decided.is_set() else None

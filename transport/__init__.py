@@ -13,6 +13,7 @@ A transport knows nothing of Paxos. It may lose, duplicate, delay and reorder pa
     folding        reaches subscribers that cannot use PSUBSCRIBE
     shared         one transport for several users
     threads        makes every thread of the library; none goes on in a forked child
+    durations      converts a timedelta to seconds, for this layer and all above it
     memory         within one process
     channel_names  names of channels as bytes
     redis/         over Redis or Valkey

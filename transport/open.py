@@ -2,10 +2,12 @@
 
 import os
 from collections.abc import Sequence
+from datetime import timedelta
 from typing import TYPE_CHECKING, TypeAlias
 
 from redpaxos.transport.base import ServerTransport
 from redpaxos.transport.credentials import WithLogin
+from redpaxos.transport.durations import to_seconds
 
 if TYPE_CHECKING:
     from redis import Redis, RedisCluster
@@ -16,7 +18,7 @@ Servers: TypeAlias = "Server | Sequence[Server] | WithLogin"
 """A URL, several with spaces between them, a client of redis-py or valkey-py, or a list of these."""
 
 
-def open_transport(servers: Servers, *, wait_seconds: float = 0.0) -> ServerTransport:
+def open_transport(servers: Servers, *, wait_seconds: float | timedelta = 0.0) -> ServerTransport:
     """Open a transport over these servers, any one of which suffices. They may be unreachable at first::
 
         transport = open_transport("redis://localhost:6379")
@@ -28,7 +30,7 @@ def open_transport(servers: Servers, *, wait_seconds: float = 0.0) -> ServerTran
     from redpaxos.transport.redis.threaded import open_servers
 
     fill_standard_descriptors()
-    return open_servers(servers, wait_seconds)
+    return open_servers(servers, to_seconds(wait_seconds))
 
 
 def fill_standard_descriptors() -> None:

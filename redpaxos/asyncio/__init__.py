@@ -17,9 +17,10 @@ queue for a lock, and any other request of it may be done, now or later.
 
 from asyncio import CancelledError
 from collections.abc import Awaitable, Callable, Generator
+from datetime import timedelta
 from functools import partial
 from operator import methodcaller
-from typing import TYPE_CHECKING, Any, NoReturn, Self, Unpack
+from typing import TYPE_CHECKING, Any, Never, NoReturn, Self, Unpack
 
 import redpaxos
 from redpaxos import client, kv, locks, machine
@@ -41,6 +42,7 @@ from redpaxos.asyncio.recipes import RecipeFactories
 from redpaxos.client.ephemeral import check_callback
 from redpaxos.errors import NotAwaitedError, RejectedError
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
+from redpaxos.rpc.keywords import hides_unknown, unknown_keyword
 from redpaxos.rpc.reads import Consistency
 from redpaxos.transport.custom import OwnTransport
 from redpaxos.transport.open import Servers
@@ -74,7 +76,12 @@ class KeyValueStore(AsyncWrapper[kv.KeyValueStore], kv.AdvisesOnNames):
     _watch = AsyncIteration(kv.KeyValueStore.watch)
 
     def watch(
-        self, prefix: str = "", from_revision: int | None = None, *, node: str = "", timeout: float | None = None
+        self,
+        prefix: str = "",
+        from_revision: int | None = None,
+        *,
+        node: str = "",
+        timeout: float | timedelta | None = None,
     ) -> AsyncItems[kv.Change]:
         """Yield every change to keys that begin with `prefix`, in order, with none missing and none twice.
 
@@ -96,7 +103,7 @@ class MachineClient(AsyncWrapper[machine.MachineClient]):
     ask = AsyncMethod(machine.MachineClient.ask)
 
     def proxy(
-        self, kind: type[S], *, consistency: Consistency = "linearizable", timeout: float = CLIENT_TIMEOUT
+        self, kind: type[S], *, consistency: Consistency = "linearizable", timeout: float | timedelta = CLIENT_TIMEOUT
     ) -> AsyncProxy[S]:
         """Return an object with the public methods of a replicated class, to be awaited."""
         return AsyncProxy(self._wrapped.proxy(kind, consistency=consistency, timeout=timeout))
@@ -157,17 +164,28 @@ class Client(RecipeFactories):
         check_callback(callback)
         return self._wrapped.on_ephemeral_lost(_Tasks().bind(callback))
 
-    def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[locks.LockOptions]) -> Lock:
+    def lock(
+        self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0, **options: Unpack[locks.LockOptions]
+    ) -> Lock:
         """Return the lock of this name, not acquired yet. See client.Client.lock()."""
         return Lock(self._wrapped.lock(name, holder=holder, ttl=ttl, **options))
 
+    @hides_unknown
     def lead(
-        self, name: str, work: Callable[[Term], Awaitable[object]], *, holder: str = "", ttl: float = 10.0
+        self,
+        name: str,
+        work: Callable[[Term], Awaitable[object]],
+        *,
+        holder: str = "",
+        ttl: float | timedelta = 10.0,
+        **unknown: Never,
     ) -> Leader:
         """Campaign for leadership in a task, and run `work(term)` whenever this process leads.
 
         At a loss the work is cancelled.
         """
+        if unknown:
+            raise unknown_keyword(Client.lead, next(iter(unknown)))
         return Leader(self._wrapped._store(ttl), name, work, holder)  # noqa: SLF001 - the client that this wraps.
 
     def machine(self, name: str) -> MachineClient:
@@ -237,7 +255,7 @@ def connect(
     *,
     cluster: str | None = None,
     secret: bytes | None = None,
-    timeout: float | None = None,
+    timeout: float | timedelta | None = None,
     cluster_id: str | None = None,
     second_secret: bytes | None = None,
     login_file: "str | PathLike[str] | None" = None,

@@ -17,6 +17,8 @@ from types import AsyncGeneratorType, MethodType
 from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, TypeVar, cast
 from weakref import WeakKeyDictionary, ref
 
+from redpaxos.rpc.reprs import repr_of
+
 try:
     from greenlet import getcurrent, greenlet
 except ImportError as error:
@@ -245,6 +247,9 @@ class AsyncWrapper(Generic[S]):
 
     def __init__(self, behind: S) -> None:
         self._wrapped = behind
+
+    def __repr__(self) -> str:
+        return repr_of(self, vars(self).get("_wrapped"), "async ")
 
 
 class AsyncMethod(Generic[S, P, T]):

@@ -5,11 +5,13 @@ import math
 import threading
 import time
 from collections.abc import Callable, Generator
+from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from redpaxos.client import Client
 from redpaxos.errors import NodeFailedError, NotAwaitedError
+from redpaxos.transport.durations import to_seconds
 
 if TYPE_CHECKING:
     from redpaxos import node
@@ -51,16 +53,17 @@ class Node(Generic[Connecting]):
         """Return whether the node waits for a directory that another process has."""
         return self._node.is_standing_by
 
-    def connect(self, *, timeout: float | None = None) -> Connecting:
+    def connect(self, *, timeout: float | timedelta | None = None) -> Connecting:
         """Connect to the node's cluster: `await node.connect()` or `async with node.connect() as cluster`."""
         return self._connecting(partial(self._node.connect, timeout=timeout))
 
-    async def wait(self, timeout_seconds: float | None = None) -> bool:
+    async def wait(self, timeout_seconds: float | timedelta | None = None) -> bool:
         """Wait until the node has stopped or failed.
 
         Returns False if the time is over. Raises NodeFailedError if the node fails meanwhile, or has failed and does
         not run again yet.
         """
+        timeout_seconds = to_seconds(timeout_seconds)
         # The node's own wait would block the event loop, so this only asks it, again and again.
         deadline = math.inf if timeout_seconds is None else time.monotonic() + timeout_seconds
         known = self._node.last_failure

@@ -1,7 +1,8 @@
 """Let tasks use the recipes of `redpaxos.recipes`. Each class has the methods of the one with its name there."""
 
+from datetime import timedelta
 from functools import partial
-from typing import Any, Self, Unpack
+from typing import Any, Never, Self, Unpack
 
 from redpaxos import client, recipes
 from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, run_in_greenlet
@@ -10,6 +11,7 @@ from redpaxos.kv import Condition
 from redpaxos.locks import Claim, LockOptions
 from redpaxos.locks.callers import Block, aenter_held, ends_block
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
+from redpaxos.rpc.keywords import checks_keywords, hides_unknown, unknown_keyword
 
 __all__ = ["Barrier", "Counter", "Ids", "Party", "Queue", "QueueItem", "ReadWriteLock", "Semaphore", "SharedLock"]
 
@@ -24,7 +26,7 @@ class SharedLock(Lock):
 
     _wrapped: recipes.Semaphore | recipes.ReadLock | recipes.WriteLock
 
-    async def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
+    async def holders(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that hold it, the oldest first. claims() also has those that wait."""
         return await run_in_greenlet(partial(self._wrapped.holders, timeout=timeout))
 
@@ -114,8 +116,11 @@ class Queue(AsyncWrapper[recipes.Queue]):
         super().__init__(behind)
         self.name = behind.name
 
-    async def get(self, *, timeout: float | None = None) -> QueueItem:
+    @hides_unknown
+    async def get(self, *, timeout: float | timedelta | None = None, **unknown: Never) -> QueueItem:
         """Claim the first free item, and return it. Raises EmptyError if none was free within `timeout` seconds."""
+        if unknown:
+            raise unknown_keyword(Queue.get, next(iter(unknown)))
         return await run_in_greenlet(lambda: QueueItem(self._wrapped.get(timeout=timeout)))
 
 
@@ -211,19 +216,27 @@ class Party(AsyncWrapper[recipes.Party]):
 class RecipeFactories(AsyncWrapper[client.Client]):
     """The methods by which a client for tasks makes recipes. They have the arguments of the client for threads."""
 
+    @checks_keywords(*LockOptions.__annotations__)
     def semaphore(
-        self, name: str, permits: int, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]
+        self,
+        name: str,
+        permits: int,
+        *,
+        holder: str = "",
+        ttl: float | timedelta = 10.0,
+        **options: Unpack[LockOptions],
     ) -> Semaphore:
         """Return the semaphore of this name, which admits `permits` holders at a time."""
         return Semaphore(self._wrapped.semaphore(name, permits, holder=holder, ttl=ttl, **options))
 
     def read_write_lock(
-        self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]
+        self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0, **options: Unpack[LockOptions]
     ) -> ReadWriteLock:
         """Return the lock of this name for many readers or one writer."""
         return ReadWriteLock(self._wrapped.read_write_lock(name, holder=holder, ttl=ttl, **options))
 
-    def queue(self, name: str, *, ttl: float = 10.0) -> Queue:
+    @checks_keywords()
+    def queue(self, name: str, *, ttl: float | timedelta = 10.0) -> Queue:
         """Return the queue of this name."""
         return Queue(self._wrapped.queue(name, ttl=ttl))
 
@@ -235,10 +248,12 @@ class RecipeFactories(AsyncWrapper[client.Client]):
         """Return the source of ids with this name."""
         return Ids(self._wrapped.ids(name))
 
-    def barrier(self, name: str, parties: int, *, ttl: float = 10.0) -> Barrier:
+    @checks_keywords()
+    def barrier(self, name: str, parties: int, *, ttl: float | timedelta = 10.0) -> Barrier:
         """Return the barrier of this name for `parties` callers."""
         return Barrier(self._wrapped.barrier(name, parties, ttl=ttl))
 
-    def party(self, name: str, *, holder: str = "", ttl: float = 10.0) -> Party:
+    @checks_keywords()
+    def party(self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0) -> Party:
         """Return the party of this name, not joined yet."""
         return Party(self._wrapped.party(name, holder=holder, ttl=ttl))

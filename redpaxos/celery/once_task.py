@@ -7,6 +7,7 @@ import inspect
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from datetime import timedelta
 from functools import cached_property, partial
 from logging import getLogger
 from math import ceil
@@ -31,6 +32,7 @@ from redpaxos.once.note import Note
 from redpaxos.once.results import ResultCodec, result_classes
 from redpaxos.rpc.futures import FOREVER_SECONDS
 from redpaxos.text import printable
+from redpaxos.transport.durations import to_seconds
 
 _PAUSE_SECONDS = 1.0
 """A delivery that goes back into its queue takes at least this long, because the broker delivers it again at once."""
@@ -68,21 +70,23 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     once_cluster: Cluster = None
     once_key: Any = None
     once_if_died: IfDied = "repeat"
-    once_keep: float | None = 7 * 24 * 60 * 60
-    once_wait: float = FOREVER_SECONDS
-    once_ttl: float = 10.0
+    once_keep: float | timedelta | None = 7 * 24 * 60 * 60
+    once_wait: float | timedelta = FOREVER_SECONDS
+    once_ttl: float | timedelta = 10.0
 
     def __init__(self) -> None:
         """Check the options, so that a worker with a wrong one does not start."""
         super().__init__()
         options = type(self)  # Read from the instance, an option that is a function would become a method.
         self._cluster = checked_cluster(options.once_cluster)
-        self._rules = Rules(self.once_if_died, self.once_keep, self.once_wait, self.once_ttl)
+        self._rules = Rules(
+            self.once_if_died, to_seconds(self.once_keep), to_seconds(self.once_wait), to_seconds(self.once_ttl)
+        )
         # Makes a job's key from the arguments. None means that the id of the message is the key.
         self._key_of: Callable[..., Key] | None = None
         if options.once_key is not None:
             self._key_of = key_function(options.once_key, self.run)
-        elif self.once_keep == 0:
+        elif self._rules.keep == 0:
             self._key_of = key_of_all_arguments(f"celery/{self.name}/", self.run)
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:

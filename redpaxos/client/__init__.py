@@ -9,14 +9,15 @@ shared       keeps the clients that the parts of a process share
 
 import secrets
 from collections.abc import Callable, Iterator
+from datetime import timedelta
 from functools import partial
-from typing import Any, Self, Unpack
+from typing import Any, Never, Self, Unpack
 
 from redpaxos.channels.names import check_name
 from redpaxos.client.ephemeral import add_callback
 from redpaxos.client.forgetting import forget_decrees, list_decrees, trim_log
 from redpaxos.decisions import Decision
-from redpaxos.errors import AddressError, ForgottenError, IdUsedError, RejectedError
+from redpaxos.errors import AddressError, ForgottenError, IdUsedError
 from redpaxos.iteration import Iteration, never_ends_silently
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks import Claim, Event, Leader, Lock, LockOptions, Term, guard_of
@@ -37,10 +38,13 @@ from redpaxos.rpc.arguments import to_json as to_json
 from redpaxos.rpc.commands import is_proposed, to_decision
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, TIMEOUT_SECONDS, TimeBudget, checked_seconds
 from redpaxos.rpc.handles import QueryClient, RollCall, SessionHandle
+from redpaxos.rpc.keywords import checks_keywords, hides_unknown, unknown_keyword
 from redpaxos.rpc.log_reader import LoggedSlot, LogReader
+from redpaxos.rpc.reprs import Described
 from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
 from redpaxos.rpc.thread import ClientThread
 from redpaxos.transport.custom import IncompleteTransportError, PubSub, completed
+from redpaxos.transport.durations import to_seconds
 
 __all__ = ["Client"]
 
@@ -48,7 +52,7 @@ _STATUS_SECONDS = 3.0
 """How long forget() waits for the actors' reports, which tell whether every member is up."""
 
 
-class Client:
+class Client(Described):
     """A client of one cluster; `redpaxos.connect` makes one. Close it when done, or use it in a `with`.
 
     >>> cluster.decide("colour", "blue").value
@@ -69,7 +73,7 @@ class Client:
         *,
         secret: Secret = b"",
         node: str = "",
-        timeout: float = TIMEOUT_SECONDS,
+        timeout: float | timedelta = TIMEOUT_SECONDS,
         cluster_id: str = "",
     ) -> None:
         try:
@@ -83,6 +87,9 @@ class Client:
         self._kv = self._store(CALL_SETTINGS.expiry_seconds)
         self._ephemeral_keys = EphemeralKeys(self._kv.session.ttl)
         self._thread.engine.sessions.ephemeral_keys[self._kv.session.ttl] = self._ephemeral_keys
+
+    def _describe(self) -> str:
+        return f"{self.name}, {self._thread.state}, {self._thread.where}"
 
     @property
     def name(self) -> str:
@@ -113,8 +120,9 @@ class Client:
         """
         self._thread.close()
 
-    def _store(self, ttl: float) -> KeyValueStore:
+    def _store(self, ttl: float | timedelta) -> KeyValueStore:
         """Return the key-value store, with the session whose ephemeral keys last for `ttl` seconds."""
+        ttl = to_seconds(ttl)
         return KeyValueStore(SessionHandle(self._thread, ttl), self._query_client)
 
     # ---- keys, locks and recipes -------------------------------------------------------------------------------------
@@ -145,7 +153,10 @@ class Client:
         self._thread.check_process()
         return add_callback(self._ephemeral_keys, callback)
 
-    def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]) -> Lock:
+    @checks_keywords(*LockOptions.__annotations__)
+    def lock(
+        self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0, **options: Unpack[LockOptions]
+    ) -> Lock:
         """Return the lock of this name, not acquired yet.
 
         - `holder` is what others see as the lock's holder, by default HOST:PID.
@@ -158,12 +169,9 @@ class Client:
 
         Raises RejectedError if an argument is invalid.
         """
-        if "timeout" in options:
-            advice = "write ttl= for how long it outlasts a dead holder, or wait= for how long to wait"
-            raise RejectedError(f"a lock has no timeout: {advice}")
         return Lock(self._store(ttl), name, holder, **options)
 
-    def guard(self, name: str, token: int, *, timeout: float = CLIENT_TIMEOUT) -> Condition:
+    def guard(self, name: str, token: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Condition:
         """Return a condition for `kv.txn()` that is true while a lock is held with this token.
 
         Use it if another process holds the lock, as `redpaxos lock run` does for its command; the holder itself has
@@ -172,7 +180,16 @@ class Client:
         """
         return guard_of(self.kv, name, token, timeout=timeout)
 
-    def lead(self, name: str, work: Callable[[Term], object], *, holder: str = "", ttl: float = 10.0) -> Leader:
+    @hides_unknown
+    def lead(
+        self,
+        name: str,
+        work: Callable[[Term], object],
+        *,
+        holder: str = "",
+        ttl: float | timedelta = 10.0,
+        **unknown: Never,
+    ) -> Leader:
         """Campaign for leadership in the background, and run `work(term)` on a thread whenever this process leads.
 
         Returns at once.
@@ -180,9 +197,11 @@ class Client:
         `work` has to return soon after `term.stop` is set. The leader holds the lock `name`; `holder` and `ttl` are as
         in lock(). Raises RejectedError if an argument is invalid.
         """
+        if unknown:
+            raise unknown_keyword(Client.lead, next(iter(unknown)))
         return Leader(self._store(ttl), name, work, holder).start()
 
-    def observe(self, name: str, *, timeout: float = CLIENT_TIMEOUT) -> Iteration[Claim | None]:
+    def observe(self, name: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iteration[Claim | None]:
         """Yield the claim of the leader or lock holder of this name, or None if there is none.
 
         The present claim comes first, and then each change. Raises NotDoneError if the first answer takes `timeout`
@@ -198,8 +217,15 @@ class Client:
         """
         return MachineClient(checked(check_machine, name), self.kv.session, self._query_client)
 
+    @checks_keywords(*LockOptions.__annotations__)
     def semaphore(
-        self, name: str, permits: int, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]
+        self,
+        name: str,
+        permits: int,
+        *,
+        holder: str = "",
+        ttl: float | timedelta = 10.0,
+        **options: Unpack[LockOptions],
     ) -> Semaphore:
         """Return the semaphore of this name, which admits `permits` holders at a time.
 
@@ -207,8 +233,9 @@ class Client:
         """
         return Semaphore(self._store(ttl), name, permits, holder, **options)
 
+    @checks_keywords(*LockOptions.__annotations__)
     def read_write_lock(
-        self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Unpack[LockOptions]
+        self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0, **options: Unpack[LockOptions]
     ) -> ReadWriteLock:
         """Return the lock of this name for many readers or one writer.
 
@@ -216,7 +243,8 @@ class Client:
         """
         return ReadWriteLock(self._store(ttl), name, holder, **options)
 
-    def queue(self, name: str, *, ttl: float = 10.0) -> Queue:
+    @checks_keywords()
+    def queue(self, name: str, *, ttl: float | timedelta = 10.0) -> Queue:
         """Return the queue of this name.
 
         Claimed items return to the queue if this client is silent for `ttl` seconds.
@@ -231,14 +259,16 @@ class Client:
         """Return the source of ids with this name, which gives each number to only one caller."""
         return Ids(self.kv, name)
 
-    def barrier(self, name: str, parties: int, *, ttl: float = 10.0) -> Barrier:
+    @checks_keywords()
+    def barrier(self, name: str, parties: int, *, ttl: float | timedelta = 10.0) -> Barrier:
         """Return the barrier of this name for `parties` callers.
 
         A caller that is silent for `ttl` seconds stops counting.
         """
         return Barrier(self._store(ttl), name, parties)
 
-    def party(self, name: str, *, holder: str = "", ttl: float = 10.0) -> Party:
+    @checks_keywords()
+    def party(self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0) -> Party:
         """Return the party of this name, not joined yet.
 
         `holder` is what the others see of this member, by default HOST:PID.
@@ -247,7 +277,7 @@ class Client:
 
     # ---- proposing, deciding and reading the log ---------------------------------------------------------------------
 
-    def propose(self, value: Any, *, id: str | None = None, timeout: float = CLIENT_TIMEOUT) -> Decision:
+    def propose(self, value: Any, *, id: str | None = None, timeout: float | timedelta = CLIENT_TIMEOUT) -> Decision:
         """Append a JSON value to the log, and return its entry.
 
         With an `id`, it is appended only once, however often it is proposed.
@@ -267,7 +297,9 @@ class Client:
             raise IdUsedError(f"{problem}: the log has that, and nothing was appended", decision)
         return decision
 
-    def decide(self, name: str, value: Any, *, id: str | None = None, timeout: float = CLIENT_TIMEOUT) -> Decision:
+    def decide(
+        self, name: str, value: Any, *, id: str | None = None, timeout: float | timedelta = CLIENT_TIMEOUT
+    ) -> Decision:
         """Propose a JSON value for a decree, and return the value that was chosen.
 
         A decree is a name that gets one value, once and for all. So every caller gets the same value, and `mine` says
@@ -277,7 +309,7 @@ class Client:
         command = Command(request_id, to_json(value))
         return self.carry_out(checked(check_decree, name), request_id, command, timeout)
 
-    def decision(self, name: str, *, timeout: float = CLIENT_TIMEOUT) -> Decision:
+    def decision(self, name: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Decision:
         """Ask a quorum for the value of a decree, and return it.
 
         Raises UndecidedError if the decree has no value yet, RejectedError if the name is invalid, and NotDoneError if
@@ -294,7 +326,7 @@ class Client:
         follow: bool = False,
         node: str = "",
         needs_quorum: bool = False,
-        timeout: float = CLIENT_TIMEOUT,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Iterator[Decision]:
         """Yield the log from a revision on, in order, with nothing missing and nothing twice.
 
@@ -321,7 +353,7 @@ class Client:
         follow: bool = False,
         node: str = "",
         needs_quorum: bool = False,
-        timeout: float = CLIENT_TIMEOUT,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Iterator[Entry]:
         """Yield the log as log() does, but each value as the JSON text that was proposed."""
         # A generator of its own keeps a reference to the client, which would otherwise be closed during the reading.
@@ -338,7 +370,7 @@ class Client:
         follow: bool = False,
         node: str = "",
         needs_quorum: bool = False,
-        timeout: float = CLIENT_TIMEOUT,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Iterator[LoggedSlot]:
         """Yield every slot that is still kept, from a slot on.
 
@@ -350,19 +382,23 @@ class Client:
             from_slot, follow=follow, node=node, needs_quorum=needs_quorum, timeout=seconds
         )
 
-    def end_slot(self, *, node: str = "", needs_quorum: bool = False, timeout: float = CLIENT_TIMEOUT) -> int:
+    def end_slot(
+        self, *, node: str = "", needs_quorum: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT
+    ) -> int:
         """Return the first slot that the cluster, or `node`, has not executed yet. Warns and raises as log() does."""
         return self._log_reader.end_slot(node=node, needs_quorum=needs_quorum, timeout=self._thread.seconds(timeout))
 
-    def learned(self, name: str, *, timeout: float = 0.0) -> Decision | None:
+    def learned(self, name: str, *, timeout: float | timedelta = 0.0) -> Decision | None:
         """Return the value of a decree as one learner knows it, or None if it learns none within `timeout` seconds.
 
         This asks no quorum, so a decree with a value may give None. Raises NotDoneError if no node answers.
         """
-        entry = self._log_reader.learned(checked(check_decree, name), timeout)
+        entry = self._log_reader.learned(checked(check_decree, name), to_seconds(timeout))
         return to_decision(entry, mine=False) if entry is not None else None
 
-    def end_revision(self, *, node: str = "", needs_quorum: bool = False, timeout: float = CLIENT_TIMEOUT) -> int:
+    def end_revision(
+        self, *, node: str = "", needs_quorum: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT
+    ) -> int:
         """Return the revision of the next entry to come, as a quorum confirms it, or as `node` knows it.
 
         Warns and raises as log() does.
@@ -371,7 +407,7 @@ class Client:
             node=node, needs_quorum=needs_quorum, timeout=self._thread.seconds(timeout)
         )
 
-    def transfer_lead(self, node: str, *, timeout: float = CLIENT_TIMEOUT) -> None:
+    def transfer_lead(self, node: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Make a node the leader of the log, and return once it leads.
 
         Raises RejectedError if the node can never lead, NotDoneError if the present leader stays, and
@@ -383,7 +419,7 @@ class Client:
             raise AddressError(str(error)) from error
         self._thread.run(self._thread.engine.leaders.transfer, node, self._thread.seconds(timeout))
 
-    def status(self, *, timeout: float = 1.0) -> list[dict[str, Any]]:
+    def status(self, *, timeout: float | timedelta = 1.0) -> list[dict[str, Any]]:
         """Return the reports of all actors of the cluster that answer within `timeout` seconds, ordered by node.
 
         Raises NotDoneError if there is no connection to Redis.
@@ -394,7 +430,7 @@ class Client:
                 break
         return [present.reports[actor] for actor in sorted(present.reports)]
 
-    def reports(self, *, node: str = "", timeout: float = 1.0) -> Iterator[dict[str, Any]]:
+    def reports(self, *, node: str = "", timeout: float | timedelta = 1.0) -> Iterator[dict[str, Any]]:
         """Yield the reports of the actors of `node`, or of all nodes, as they arrive within `timeout` seconds.
 
         Raises NotDoneError if there is no connection to Redis.
@@ -403,13 +439,15 @@ class Client:
 
     # ---- letting go --------------------------------------------------------------------------------------------------
 
-    def first_revision(self, *, node: str = "", needs_quorum: bool = False, timeout: float = CLIENT_TIMEOUT) -> int:
+    def first_revision(
+        self, *, node: str = "", needs_quorum: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT
+    ) -> int:
         """Return the revision at which the log begins: 1 unless it is trimmed. Warns and raises as log() does."""
         return self._log_reader.first_revision(
             node=node, needs_quorum=needs_quorum, timeout=self._thread.seconds(timeout)
         )
 
-    def trim(self, before: int, *, timeout: float = CLIENT_TIMEOUT) -> int:
+    def trim(self, before: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Forget the values of the entries below a revision, on every node and for good. Return where the log begins.
 
         Their ids stay used for `kept_id_days`, a setting of the nodes. Raises RejectedError if the log has not reached
@@ -419,7 +457,7 @@ class Client:
         self._log_reader.trimmed_end = first  # So this client's reads see the trim even at a node that lags.
         return first
 
-    def begin_log_at(self, revision: int, *, timeout: float = CLIENT_TIMEOUT) -> None:
+    def begin_log_at(self, revision: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Let a log that has no entry yet begin at this revision, as a restore does.
 
         Raises RejectedError if it has one.
@@ -429,7 +467,9 @@ class Client:
         self._log_reader.trimmed_end = first_revision
 
     @never_ends_silently
-    def decrees(self, prefix: str = "", *, forgotten: bool = False, timeout: float = CLIENT_TIMEOUT) -> Iterator[str]:
+    def decrees(
+        self, prefix: str = "", *, forgotten: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT
+    ) -> Iterator[str]:
         """Yield the names of the decrees that have a value, or of the `forgotten` ones, in order.
 
         A quorum answers for each page.
@@ -441,7 +481,7 @@ class Client:
         listed = list_decrees(self._thread, prefix, self.decision, timeout)
         yield from (name for name, is_forgotten in listed if is_forgotten == forgotten)
 
-    def forget(self, name: str, *, prefix: bool = False, timeout: float = CLIENT_TIMEOUT) -> int:
+    def forget(self, name: str, *, prefix: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Forget the value of a decree for good, and return how many decrees lost their value.
 
         A forgotten name is never decided again, and raises ForgottenError. With `prefix`, this forgets every decree
@@ -475,7 +515,7 @@ class Client:
         forget_decrees(self._thread, list(was_forgotten), reports, budget)
         return list(was_forgotten.values()).count(False)
 
-    def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Decision:
+    def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float | timedelta) -> Decision:
         """Have a command chosen in a group, which is the log or a decree. Without a command, return what was chosen.
 
         Callers check the arguments.

@@ -5,6 +5,7 @@ Arguments come first, then the environment, then the configuration file, and las
 
 from collections.abc import Callable
 from contextlib import ExitStack, closing
+from datetime import timedelta
 from functools import partial
 from typing import Any, NamedTuple, Self
 
@@ -39,7 +40,7 @@ class Target(NamedTuple):
         url: "Servers | None",
         cluster: str | None,
         secret: bytes | None,
-        timeout: float | None,
+        timeout: float | timedelta | None,
     ) -> Self:
         """Complete and check the arguments of connect(), with the options that config.read_options() returns."""
         try:
@@ -64,7 +65,7 @@ class Target(NamedTuple):
 
 
 def connect_over(
-    open_transport: Callable[[], Transport], cluster: str, secret: Secret, timeout: float, cluster_id: str
+    open_transport: Callable[[], Transport], cluster: str, secret: Secret, timeout: float | timedelta, cluster_id: str
 ) -> Client:
     """Return a client over a new transport.
 

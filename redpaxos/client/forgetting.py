@@ -61,7 +61,7 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
         if not sent.done():
             raise
         problem = f"the log did not begin at revision {before} within {timeout} s, and may yet; ask again"
-        raise OutcomeUnknownError(problem, request_id="") from error
+        raise OutcomeUnknownError(f"{problem} ({connection.where})", request_id="") from error
     return start.first_revision
 
 
@@ -161,7 +161,7 @@ def forget_decrees(
             raise
         problem = f"no answer from {_shown({node for node, _ in silent})} within {budget.timeout} s"
         raise OutcomeUnknownError(
-            f"{problem}: some nodes may have forgotten the value; ask again", request_id=""
+            f"{problem}: some nodes may have forgotten the value; ask again ({thread.where})", request_id=""
         ) from error
 
 

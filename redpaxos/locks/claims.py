@@ -10,6 +10,7 @@ import os
 import reprlib
 import socket
 from collections.abc import Callable, Iterator, Sequence
+from datetime import timedelta
 
 from msgspec import Struct
 
@@ -108,7 +109,7 @@ class ClaimQueue:
         self._store = store
         self.line = Line(self._prefix, holder_value(holder))
 
-    def locked(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
+    def locked(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> bool:
         """Return whether a new caller would have to wait: for a lock, whether any caller holds it.
 
         It first waits up to `timeout` seconds for unlocks of this client that are under way.
@@ -117,12 +118,12 @@ class ClaimQueue:
         seconds = self._store.seconds(timeout)
         return thread.run(lambda: self.line.is_blocked(thread, thread.engine.loop.now + seconds))
 
-    def claims(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
+    def claims(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims: first the holder's, then those of the callers that wait, in order."""
         return list(map(self._to_claim, self._store.items(self._prefix, timeout=timeout)))
 
     @never_ends_silently
-    def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
+    def observe(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
         """Yield the holder's claim, or None if there is none: first the present one, and then at each change.
 
         A holder that came and went between two reads is left out. Raises NotDoneError if the first answer takes
@@ -154,7 +155,7 @@ class ClaimQueue:
 
 
 def locks_of(
-    store: KeyValueStore, prefix: str = "", *, timeout: float = CLIENT_TIMEOUT
+    store: KeyValueStore, prefix: str = "", *, timeout: float | timedelta = CLIENT_TIMEOUT
 ) -> Iterator[tuple[str, list[Claim]]]:
     """Yield each held lock whose name begins with `prefix`, with its claims: first the holder's, then those that wait.
 
@@ -170,7 +171,7 @@ def locks_of(
     yield from claims.items()
 
 
-def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float = CLIENT_TIMEOUT) -> Condition:
+def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Condition:
     """Return a condition that is true while the lock is held with this token. Raises LockLostError if it is not.
 
     >>> with cluster.lock("report") as lock:

@@ -1,6 +1,9 @@
 """Tell a holder that its lock is lost. Unlike `threading.Event`, this event is safe to set in a signal handler."""
 
+from datetime import timedelta
+
 from redpaxos.rpc.futures import Reply, wait_for
+from redpaxos.transport.durations import to_seconds
 
 
 class Event:
@@ -18,8 +21,9 @@ class Event:
         """Return whether the event is set."""
         return bool(self.future.outcomes)
 
-    def wait(self, timeout: float | None = None) -> bool:
+    def wait(self, timeout: float | timedelta | None = None) -> bool:
         """Wait until the event is set, but at most `timeout` seconds, and return whether it is set."""
+        timeout = to_seconds(timeout)
         if self.is_set() or wait_for(self.future, timeout):
             return True
         return self.is_set()  # A subclass reads the clock here, and may find a loss that no thread has noted yet.

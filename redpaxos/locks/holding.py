@@ -107,6 +107,14 @@ class Holding(Event):
         return 0 if self._thread.is_forked else self.claim.created
 
     @property
+    def state(self) -> str:
+        """Return the state in words, for a repr. Unlike is_set(), this starts no callback."""
+        if not (token := self.token):
+            return "not held"
+        is_lost = self.future.done() or time.monotonic() >= self.sure_until()
+        return f"{'lost' if is_lost else 'held'} with token {token}"
+
+    @property
     def guard(self) -> Condition:
         """Return a condition that is true only while the claim is held. Raises RejectedError if there is no token."""
         if not self.token or self.claim is None:
@@ -256,7 +264,7 @@ class Holding(Event):
                 self.future.finish()  # Sets the event without calling `on_lost`, since the error tells the caller.
                 raise LockLostError(f"{self.what} was lost while it was needed: others may have held it since")
         problem = f"no answer in time whether {self.what} was held until now; it is free after its ttl at the latest"
-        raise OutcomeUnknownError(problem, request_id="")
+        raise OutcomeUnknownError(f"{problem} ({self._thread.where})", request_id="")
 
     # ---- on the client's thread: waiting until the claim is first ----------------------------------------------------
 

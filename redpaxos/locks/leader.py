@@ -12,6 +12,7 @@ import reprlib
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import timedelta
 from functools import partial
 from typing import Self
 
@@ -25,7 +26,9 @@ from redpaxos.locks.claims import Claim, ClaimQueue, guard_for
 from redpaxos.locks.event import Event
 from redpaxos.locks.holding import Holding, log
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, Reply
+from redpaxos.rpc.reprs import Described
 from redpaxos.rpc.sessions import SURE_PART
+from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.threads import start_thread
 
 _PAUSE_SECONDS = 1.0
@@ -49,7 +52,7 @@ class Term(Struct, frozen=True):
     stop: Event  # Set when leadership is lost, as `lock.lost` is, and when the leader is stopped.
 
 
-class Leader:
+class Leader(Described):
     """A campaign for leadership, which `client.lead` starts. Stop it when done, or use it in a `with`.
 
     >>> with cluster.lead("indexer", lambda term: print("leading")) as leader:
@@ -83,27 +86,39 @@ class Leader:
         self._grace_seconds = (1 - SURE_PART) * self._session.ttl
         self._client.locks.campaigns[self._stop_in_time] = None  # A client that closes runs the keys of this dict.
 
+    def _describe(self) -> str:
+        if self._ended.is_set() or self._client.is_forked:
+            state = "ended"
+        elif self._stopped.is_set():
+            state = "stopping"
+        elif self._term is None:
+            state = "campaigning"
+        else:
+            state = f"leadership {self._holding.state}"
+        return f"{self.name!r}, {state}, {self._client.where}"
+
     @property
     def is_leading(self) -> bool:
         """Return whether the work runs in this process, and was not told to stop."""
         term = self._term  # Read once, because the campaign's thread may clear it.
         return term is not None and not term.stop.is_set()
 
-    def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iteration[Claim | None]:
+    def observe(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iteration[Claim | None]:
         """Yield who leads, as `client.observe` does."""
         return self._queue.observe(timeout=timeout)
 
-    def wait(self, timeout: float | None = None) -> bool:
+    def wait(self, timeout: float | timedelta | None = None) -> bool:
         """Wait until the campaign has ended, but at most `timeout` seconds, and return whether it has."""
         return self._client.is_forked or self._ended.wait(timeout)  # A forked process has no campaign.
 
-    def stop(self, timeout: float | None = None) -> bool:
+    def stop(self, timeout: float | timedelta | None = None) -> bool:
         """End the campaign.
 
         Tell the work to stop, wait at most `timeout` seconds for it, and return whether it has ended.
 
         The next candidate leads when the work has ended. In a forked process this does nothing.
         """
+        timeout = to_seconds(timeout)
         if self._client.is_forked:
             return True
         if not self._tell_to_stop():

@@ -14,9 +14,10 @@ undoes it, and each step that gives up may be repeated.
 import inspect
 import reprlib
 from collections.abc import Callable
+from datetime import timedelta
 from functools import partial, wraps
 from types import TracebackType
-from typing import ParamSpec, Self, TypedDict, TypeVar
+from typing import Never, ParamSpec, Self, TypedDict, TypeVar
 from weakref import WeakKeyDictionary
 
 from msgspec import UNSET, UnsetType
@@ -29,6 +30,9 @@ from redpaxos.locks.event import Event
 from redpaxos.locks.holding import Holding, log
 from redpaxos.locks.losses import Losses
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, checked_seconds
+from redpaxos.rpc.keywords import hides_unknown, unknown_keyword
+from redpaxos.rpc.reprs import Described
+from redpaxos.transport.durations import to_seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -51,15 +55,15 @@ class LockOptions(TypedDict, total=False):
     >>> lock = cluster.lock("report", wait=5, on_lost=lambda: print("stop!"), reentrant=True)
     """
 
-    wait: float | None
+    wait: float | timedelta | None
     blocking: bool
-    blocking_timeout: float | None
+    blocking_timeout: float | timedelta | None
     on_lost: Callable[[], object] | None
     reentrant: bool
     confirm_release: bool
 
 
-class Lock(ClaimQueue):
+class Lock(ClaimQueue, Described):
     """A lock, which `client.lock` makes. Threads may share it, as they share one of `threading`.
 
     >>> from redpaxos.kv import Put
@@ -114,9 +118,9 @@ class Lock(ClaimQueue):
         name: str,
         holder: str = "",
         *,
-        wait: float | None = None,
+        wait: float | timedelta | None = None,
         blocking: bool = True,
-        blocking_timeout: float | None = None,
+        blocking_timeout: float | timedelta | None = None,
         on_lost: Callable[[], object] | None = None,
         reentrant: bool = False,
         confirm_release: bool = True,
@@ -141,6 +145,10 @@ class Lock(ClaimQueue):
         self._last: WeakKeyDictionary[Flow, Holding] = WeakKeyDictionary()
         self._latest: Holding | None = None  # The last holding that any caller has entered through this object.
         self._losses = Losses()  # Chooses the event that `lost` returns.
+
+    def _describe(self) -> str:
+        state = " and ".join(holding.state for holding in self._unreleased()) or "not held"
+        return f"{self.name!r}, {state}, ttl {self._store.session.ttl:g} s, {self._client_thread.where}"
 
     @property
     def token(self) -> int:
@@ -178,13 +186,15 @@ class Lock(ClaimQueue):
         """
         return self._losses.of(self._holding())
 
+    @hides_unknown
     def acquire(
         self,
-        wait: bool | float | UnsetType | None = UNSET,
+        wait: bool | float | timedelta | UnsetType | None = UNSET,
         *,
         blocking: bool | None = None,
-        blocking_timeout: float | None = None,
-        timeout: float = CLIENT_TIMEOUT,
+        blocking_timeout: float | timedelta | None = None,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
+        **unknown: Never,
     ) -> bool:
         """Acquire the lock, and return True. Returns False if other callers held it for `wait` seconds.
 
@@ -193,6 +203,8 @@ class Lock(ClaimQueue):
         cluster, not the wait for other callers. Raises NotDoneError if an answer is too late, and RejectedError if the
         caller would wait for itself.
         """
+        if unknown:
+            raise unknown_keyword(Lock.acquire, next(iter(unknown)))
         if isinstance(wait, bool):  # The first argument of `threading` is `blocking`.
             blocking = wait if blocking is None else blocking
             wait = UNSET
@@ -205,7 +217,7 @@ class Lock(ClaimQueue):
         if not blocking:
             seconds = 0.0
         elif waits_for_ever_by_default and timeout is not CLIENT_TIMEOUT:
-            self._advise(timeout)
+            self._advise(to_seconds(timeout))
         begin_flow()  # Gives the caller's context a flow, by which later calls recognise the caller.
         timeout = self._store.seconds(timeout)
         caller = self.callers.current()
@@ -228,7 +240,7 @@ class Lock(ClaimQueue):
             self._drop(mine)  # The caller has lost the lock, and queues again.
         return self._acquire_anew(caller, seconds, timeout)
 
-    def holds(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
+    def holds(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> bool:
         """Return whether the lock is still held.
 
         If so, it stays held for its whole `ttl`, counted from the beginning of this call.
@@ -241,11 +253,11 @@ class Lock(ClaimQueue):
         holding = self._holding()
         return holding is not None and holding.holds(timeout)
 
-    def owned(self, *, timeout: float = CLIENT_TIMEOUT) -> bool:
+    def owned(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> bool:
         """Return whether this caller has acquired the lock and still holds it, as holds() checks."""
         return self._own(self.callers.current()) is not None and self.holds(timeout=timeout)
 
-    def release(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
+    def release(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Release the lock. Even if this fails, the lock is free after its `ttl` at the latest.
 
         - Any caller may release a lock that is not reentrant. If it has not acquired the lock, it releases the oldest
@@ -340,7 +352,7 @@ class Lock(ClaimQueue):
 
     def _timeout_error(self) -> LockTimeoutError:
         when = f" within {self._wait:g} s" if self._is_blocking and self._wait else ""
-        return LockTimeoutError(f"{self._what} was not free{when}")
+        return LockTimeoutError(f"{self._what} was not free{when} ({self._client_thread.where})")
 
     # ---- which holding is the caller's -------------------------------------------------------------------------------
 
@@ -566,7 +578,9 @@ def _last_entry(holding: Holding) -> object:
     return next(reversed(holding.entries), None)
 
 
-def _seconds_to_wait(wait: float | UnsetType, blocking_timeout: float | None, default: float) -> float:
+def _seconds_to_wait(
+    wait: float | timedelta | UnsetType, blocking_timeout: float | timedelta | None, default: float
+) -> float:
     """Return how long to wait for other callers, under either of its names."""
     if wait is UNSET:
         return default if blocking_timeout is None else checked_seconds("blocking_timeout", blocking_timeout)

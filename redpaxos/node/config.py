@@ -1,7 +1,11 @@
 """The configuration of one node, and its checks."""
 
+from collections.abc import Mapping
+from datetime import timedelta
+from typing import Any
+
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
@@ -12,6 +16,7 @@ from redpaxos.paxos.members import first_members
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.cluster_id import checked_cluster_id
+from redpaxos.transport.durations import to_seconds
 
 ROLES = ("acceptor", "proposer", "learner")
 STORAGES: dict[str, type[SqliteStorage]] = {"journal": JournalStorage, "sqlite": SqliteStorage}
@@ -91,9 +96,10 @@ class NodeConfig(Struct, frozen=True):
             raise ConfigurationError(
                 f"--http: cannot listen on {self.http!r}, which is not HOST:PORT, such as 127.0.0.1:9400"
             )
-        self.settings.checked()
+        settings = replace(self.settings, **settings_as_numbers(asdict(self.settings))).checked()
         cluster_id = checked_cluster_id(self.cluster_id)
-        return self if cluster_id == self.cluster_id else replace(self, cluster_id=cluster_id)
+        checked = replace(self, cluster_id=cluster_id, settings=settings)
+        return self if checked == self else checked
 
 
 def with_standard_machines(machines: Machines) -> Machines:
@@ -105,3 +111,14 @@ def with_standard_machines(machines: Machines) -> Machines:
     if len(set(names)) < len(names):
         raise ConfigurationError(f"two of the state machines {', '.join(names)} have the same name")
     return (*(standard for standard in STANDARD_MACHINES if standard[0] not in names), *machines)
+
+
+def settings_as_numbers(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings, with each timedelta in the unit that ends the setting's name."""
+    numbers = dict(settings)
+    for name, value in settings.items():
+        if name.endswith("_seconds"):
+            numbers[name] = to_seconds(value)
+        elif name.endswith("_days") and isinstance(value, timedelta):
+            numbers[name] = value / timedelta(days=1)
+    return numbers

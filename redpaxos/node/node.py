@@ -15,6 +15,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from datetime import timedelta
 from functools import partial
 from random import Random
 from typing import Any, Self
@@ -36,6 +37,7 @@ from redpaxos.paxos.members import Membership
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.rpc.futures import SLICE_SECONDS, TIMEOUT_SECONDS
 from redpaxos.transport.custom import OwnTransport, completed, open_own
+from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.open import fill_standard_descriptors
 from redpaxos.transport.shared import SharedTransport
 from redpaxos.transport.threads import start_thread
@@ -80,7 +82,7 @@ class Node:
         former: Replica | None = None,
         stands_by: bool = False,
         retries: bool = False,
-        timeout: float = TIMEOUT_SECONDS,
+        timeout: float | timedelta = TIMEOUT_SECONDS,
     ) -> None:
         """Check the configuration. start() does everything else.
 
@@ -118,7 +120,7 @@ class Node:
         self._has_seen_stores = False
         self._timeout = timeout
         self._process = os.getpid()
-        self._seat = SeatFinder(config, self._open_store_for_seat, self.connect, self._open_transport)
+        self._seat = SeatFinder(self.config, self._open_store_for_seat, self.connect, self._open_transport)
         self._held: ExitStack | None = None  # The directory, the monitor and the port.
         self._incarnation: Incarnation | None = None
         self._thread: threading.Thread | None = None
@@ -172,7 +174,7 @@ class Node:
         self._fail(error)
         return True
 
-    def connect(self, *, timeout: float | None = None) -> Client:
+    def connect(self, *, timeout: float | timedelta | None = None) -> Client:
         """Return a new client of the node's cluster, also while the node stands by.
 
         Close it when done, or use it in a `with`.
@@ -197,11 +199,12 @@ class Node:
         """Return whether the node waits for a directory that another process has."""
         return bool(self._standby.reason) and not self._is_forked
 
-    def reports(self, timeout_seconds: float) -> list[dict[str, Any]]:
+    def reports(self, timeout_seconds: float | timedelta) -> list[dict[str, Any]]:
         """Return what `status` would get from each actor, without Redis; nothing while none runs.
 
         Raises TimeoutError if one hangs.
         """
+        timeout_seconds = to_seconds(timeout_seconds)
         incarnation = self._running()
         try:
             return incarnation.reports(timeout_seconds) if incarnation else []
@@ -211,12 +214,13 @@ class Node:
                 raise
             return []
 
-    def wait(self, timeout_seconds: float | None = None) -> bool:
+    def wait(self, timeout_seconds: float | timedelta | None = None) -> bool:
         """Wait until the node has stopped or failed.
 
         Returns False if the time is over. Raises NodeFailedError if the node fails meanwhile, or has failed and does
         not run again yet.
         """
+        timeout_seconds = to_seconds(timeout_seconds)
         if self._is_forked:
             raise NodeFailedError(
                 f"node {self.config.name} belongs to process {self._process}, and does not run in a forked child"

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable, Mapping, Sequence
+from datetime import timedelta
 from functools import partial
 from importlib import import_module
 from pathlib import Path
@@ -16,7 +17,7 @@ from redpaxos.client.environment import Target
 from redpaxos.config import expand_home, parsed_option, read_options, with_arguments
 from redpaxos.errors import AddressError, NodeFailedError, RejectedError
 from redpaxos.invalid import why_invalid
-from redpaxos.node.config import NodeConfig
+from redpaxos.node.config import NodeConfig, settings_as_numbers
 from redpaxos.node.node import Node
 from redpaxos.node.retries import is_fault_of_host
 from redpaxos.node.stores import disk_stores, usable
@@ -30,6 +31,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.thread import AFTER_LAST_UNLOCK
 from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.custom import OwnTransport, open_own
+from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.open import Servers, open_transport
 
 # The directory of each node that serve() has started in this process.
@@ -56,7 +58,7 @@ class NodeOptions(TypedDict, total=False):
     second_secret_file: str | os.PathLike[str] | None
     login_file: str | os.PathLike[str] | None
     login_command: str | Sequence[str] | None
-    timeout: float | None  # Of the clients that connect() of the node returns.
+    timeout: float | timedelta | None  # Of the clients that connect() of the node returns.
     members: Sequence[str] | None  # A list, or text with commas.
     roles: Sequence[str] | None
     data_dir: str | os.PathLike[str] | None
@@ -68,7 +70,7 @@ class NodeOptions(TypedDict, total=False):
     waits: bool | None
     rejoins: bool | None
     http: str | None
-    settings: Settings | Mapping[str, float] | None  # A mapping changes only these of the file's settings.
+    settings: Settings | Mapping[str, float | timedelta] | None  # A mapping changes only these of the file's settings.
 
 
 def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
@@ -259,11 +261,13 @@ def _gather(name: str | None, arguments: Mapping[str, Any]) -> dict[str, Any]:
     given = {key: value for key, value in {**arguments, "name": name}.items() if value is not None}
     if given.keys() >= {"redis", "transport"}:
         raise ConfigurationError("give either redis or transport")
+    if "timeout" in given:
+        given["timeout"] = to_seconds(given["timeout"])
     found = read_options(given.get("config"))
     changes = given.get("settings")
     # A mapping changes only the settings that it names, while a Settings object replaces them all.
     if isinstance(changes, Mapping):
         if unknown := sorted(changes.keys() - set(Settings.__struct_fields__)):
             raise ConfigurationError(f"there is no setting {unknown[0]!r}")
-        given["settings"] = msgspec.structs.asdict(found["settings"]) | dict(changes)
+        given["settings"] = msgspec.structs.asdict(found["settings"]) | settings_as_numbers(changes)
     return with_arguments(found, given)

@@ -2,6 +2,7 @@
 
 import inspect
 from collections.abc import Awaitable, Callable
+from datetime import timedelta
 from functools import partial, wraps
 from typing import Any, ParamSpec, TypeVar, cast
 
@@ -13,19 +14,22 @@ from redpaxos.once.job import IfDied, Job, Rules
 from redpaxos.once.keys import Key, key_function
 from redpaxos.once.results import ResultCodec, codec_of
 from redpaxos.rpc.futures import FOREVER_SECONDS
+from redpaxos.rpc.keywords import checks_keywords
+from redpaxos.transport.durations import to_seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
+@checks_keywords()
 def once(
     cluster: Cluster = None,
     *,
     key: str | Callable[..., str],
     if_died: IfDied = "repeat",
-    keep: float | None = None,
-    wait: float = FOREVER_SECONDS,
-    ttl: float = 10.0,
+    keep: float | timedelta | None = None,
+    wait: float | timedelta = FOREVER_SECONDS,
+    ttl: float | timedelta = 10.0,
 ) -> Callable[[Callable[P, T]], Callable[P, T]]:
     """Let a function or a coroutine function run once for each key. Other callers wait, and get the stored result::
 
@@ -49,7 +53,7 @@ def once(
     return annotation that cannot be stored raises RejectedError before the work. An exception is not stored: the next
     caller tries again. A worker that was replaced during a pause raises LockLostError, and its result is dropped.
     """
-    rules = Rules(if_died, keep, wait, ttl)
+    rules = Rules(if_died, to_seconds(keep), to_seconds(wait), to_seconds(ttl))
     checked_cluster(cluster)
 
     def decorate(function: Callable[P, T]) -> Callable[P, T]:

@@ -192,7 +192,7 @@ class Job:
         # turn sees what the last holder of the lock has left.
         while not _is_done(note.known) or note.known == outdated:
             if not note.acquire(self._rules.wait):
-                raise NotDoneError(f"another caller still runs {self._key!r} after {self._rules.wait} s")
+                raise NotDoneError(f"another caller still runs {self._key!r} after {self._rules.wait} s ({note.where})")
             if self._try_to_start():
                 return None
         note.release()

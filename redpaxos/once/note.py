@@ -78,6 +78,7 @@ class LockedNote:
         self._values = dict.fromkeys(self.keys, b"")  # The bytes of that note under each key; empty for no note.
         self._client = client
         self.may_block = True  # False in a task of asyncio, whose thread must not wait at the end of the `with`.
+        self.where = self._store.session.thread.where  # The cluster and its servers, for errors.
 
     def __enter__(self) -> None:
         Block.of(self).end = self._give_up  # Is called even if a signal keeps `__exit__` from running.

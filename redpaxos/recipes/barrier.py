@@ -9,6 +9,7 @@ are beyond it anyway.
 """
 
 from contextlib import suppress
+from datetime import timedelta
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import Condition, Delete, Found, Get, Item, KeyValueStore, Operation, Put, Range, Subject
@@ -16,11 +17,13 @@ from redpaxos.locks.claims import Line
 from redpaxos.locks.holding import ROUND_TRIP_SECONDS, Holding
 from redpaxos.recipes.keys import Deadline, checked_count, prefix_of
 from redpaxos.rpc.kv_messages import expect
+from redpaxos.rpc.reprs import Described
+from redpaxos.transport.durations import to_seconds
 
 _LOST = "the caller lost its place"
 
 
-class Barrier:
+class Barrier(Described):
     """A point that `parties` callers pass together, again and again; `client.barrier` makes one. Threads may share it.
 
     >>> from concurrent.futures import ThreadPoolExecutor
@@ -40,13 +43,17 @@ class Barrier:
         self.name = name
         self.parties = checked_count("parties", parties)
 
-    def wait(self, timeout: float | None = None) -> None:
+    def _describe(self) -> str:
+        return f"{self.name!r}, {self.parties} parties, {self._store.session.thread.where}"
+
+    def wait(self, timeout: float | timedelta | None = None) -> None:
         """Return when `parties` callers wait, this one included.
 
         `timeout` limits the wait for them; by default there is no limit. Raises NotDoneError if the caller has left and
         was not counted. Raises OutcomeUnknownError if it may have been counted: the cluster did not hear from it for
         `ttl` seconds, or did not answer when `timeout` ended.
         """
+        timeout = to_seconds(timeout)
         deadline = Deadline(self._store, timeout)
         # The holding keeps the place, and the line says which key to write. A caller that loses its place takes no
         # second one, because it could then be counted twice.
@@ -66,7 +73,8 @@ class Barrier:
         finally:
             place.give_up()
         if not has_passed:
-            raise NotDoneError(f"fewer than {self.parties} callers came to barrier {self.name!r} within {timeout} s")
+            problem = f"fewer than {self.parties} callers came to barrier {self.name!r} within {timeout} s"
+            raise NotDoneError(f"{problem} ({self._store.session.thread.where})")
 
     def _has_passed(self, place: Holding, deadline: Deadline) -> bool:
         """Wait until the gate is behind the place. Return False if the caller has left before that."""

@@ -5,6 +5,7 @@ A client takes its cluster for release 1 until the first answer.
 
 import reprlib
 import time
+from datetime import timedelta
 from random import SystemRandom
 
 from redpaxos.errors import NotDoneError, RejectedError
@@ -15,12 +16,13 @@ from redpaxos.paxos.releases import CLAIM_RELEASE, FIRST_RELEASE
 from redpaxos.recipes.keys import is_whole, prefix_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.kv_messages import expect
+from redpaxos.rpc.reprs import Described
 
 SYSTEM_RANDOM = SystemRandom()
 """It has no state, so forked processes pause differently, and the program's own `random` is left alone."""
 
 
-class Counter:
+class Counter(Described):
     """A whole number that starts at 0; `client.counter` makes one. Threads may share it.
 
     >>> seats = cluster.counter("seats")
@@ -33,11 +35,14 @@ class Counter:
         self._store = store
         self.name = name
 
-    def value(self, *, timeout: float = CLIENT_TIMEOUT) -> int:
+    def _describe(self) -> str:
+        return f"{self.name!r}, {self._store.session.thread.where}"
+
+    def value(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Return the sum of all additions that were done before the call."""
         return _number(self._store.get(self._key, timeout=timeout))
 
-    def add(self, amount: int = 1, *, timeout: float = CLIENT_TIMEOUT) -> int:
+    def add(self, amount: int = 1, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Add `amount`, which may be negative, and return the new value.
 
         It takes one command, however many callers there are. Raises NotDoneError if nothing was added within `timeout`
@@ -74,7 +79,8 @@ class Counter:
                 return value
             if time.monotonic() >= deadline:
                 raise NotDoneError(
-                    f"nothing was added to counter {self.name!r}: for {seconds} s other callers changed it first"
+                    f"nothing was added to counter {self.name!r}: for {seconds} s other callers changed it first "
+                    f"({self._store.session.thread.where})"
                 )
             # Each addition fails all callers that have read before it. So they pause for a random time, which grows
             # with each failure and with the time that the answers take.
@@ -83,7 +89,7 @@ class Counter:
             self._store.session.thread.pause(min(drawn_seconds, deadline - time.monotonic()))
 
 
-class Ids:
+class Ids(Described):
     """The numbers 1, 2, 3 and so on, each for one caller; `client.ids` makes them. Threads may share them.
 
     >>> invoices = cluster.ids("invoices")
@@ -96,7 +102,10 @@ class Ids:
         self._store = store
         self.name = name
 
-    def next(self, *, timeout: float = CLIENT_TIMEOUT) -> int:
+    def _describe(self) -> str:
+        return f"{self.name!r}, {self._store.session.thread.where}"
+
+    def next(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Return an id that is higher than every id given before the call.
 
         It takes one command, however many callers there are.

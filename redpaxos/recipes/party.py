@@ -6,6 +6,7 @@ A member has a *place*: a claim that never has to wait, and that ends with the m
 
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import timedelta
 from types import TracebackType
 from typing import Self
 
@@ -20,9 +21,10 @@ from redpaxos.locks.losses import Losses
 from redpaxos.recipes.keys import Deadline, prefix_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.outages import read_within
+from redpaxos.rpc.reprs import Described
 
 
-class Party:
+class Party(Described):
     """A group of live processes, which this one may join; `client.party` makes one.
 
     >>> with cluster.party("workers", holder="10.0.0.7:8000") as party:
@@ -44,6 +46,9 @@ class Party:
         self._losses = Losses()
         self.name = name
 
+    def _describe(self) -> str:
+        return f"{self.name!r}, membership {self._place().state}, {self._store.session.thread.where}"
+
     @property
     def lost(self) -> Event:
         """Return an event that is set before the others can see this member go, as `Lock.lost` is.
@@ -60,14 +65,14 @@ class Party:
         """
         return self._place().guard
 
-    def join(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
+    def join(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Become a member, unless this object is one.
 
         Raises NotDoneError if there is no answer within `timeout` seconds.
         """
         self._join(timeout, Block())  # A placeholder: no `with` will end this membership.
 
-    def leave(self, *, timeout: float = CLIENT_TIMEOUT) -> None:
+    def leave(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Stop being a member, if this object is one.
 
         After OutcomeUnknownError it is gone when `ttl` is over at the latest.
@@ -76,12 +81,12 @@ class Party:
             with suppress(LockLostError):  # A member that has lost its place is gone too.
                 place.release(self._store.seconds(timeout))
 
-    def members(self, *, timeout: float = CLIENT_TIMEOUT) -> list[str]:
+    def members(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[str]:
         """Return the `holder` of each member, the oldest first. The caller need not be a member."""
         return [item.value.decode(errors="replace") for item in self._store.items(self._line.prefix, timeout=timeout)]
 
     @never_ends_silently
-    def observe(self, *, timeout: float = CLIENT_TIMEOUT) -> Iterator[list[str]]:
+    def observe(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iterator[list[str]]:
         """Yield the members now, and then whenever they differ.
 
         Raises NotDoneError if the cluster is away for `timeout` seconds, by default the client's timeout. With
@@ -123,7 +128,7 @@ class Party:
         places = list(self._places.copy())  # Other threads may change the dict meanwhile.
         return next((place for place in places if place.token), places[-1])
 
-    def _join(self, timeout: float, block: Block) -> None:
+    def _join(self, timeout: float | timedelta, block: Block) -> None:
         """Take a place unless this object has one, and let the end of the `with` in `block` give the new place up."""
         former = self._place()
         seconds = self._store.seconds(timeout)

@@ -18,6 +18,7 @@ from contextlib import suppress
 from datetime import timedelta
 from itertools import chain, pairwise
 from types import TracebackType
+from typing import Never
 
 from redpaxos.errors import LockLostError, NotDoneError, OtherClusterError, RedpaxosError, RejectedError
 from redpaxos.kv import (
@@ -43,7 +44,10 @@ from redpaxos.paxos.machines.kv.messages import CLAIM_MARK, ClaimFree, Free
 from redpaxos.paxos.releases import CLAIM_RELEASE
 from redpaxos.recipes.keys import Deadline, is_whole, prefix_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, can_wait
+from redpaxos.rpc.keywords import hides_unknown, unknown_keyword
 from redpaxos.rpc.kv_messages import checked_value, expect, with_ttl
+from redpaxos.rpc.reprs import Described
+from redpaxos.transport.durations import to_seconds
 
 _PAGE_COUNT = 64
 """How many keys a worker that races reads at first."""
@@ -64,7 +68,7 @@ class EmptyError(NotDoneError, queue.Empty):
     """
 
 
-class QueueItem:
+class QueueItem(Described):
     """An item that this worker has claimed.
 
     A `with` calls done() at its end, or gives the item back after an exception. Unless it is done or given back, the
@@ -90,12 +94,15 @@ class QueueItem:
         self.token = lock.token  #: The fencing token, which is higher than that of every earlier claim to the item.
         self.guard = lock.guard  #: A condition for `kv.txn()` that is true only while the claim lasts.
 
+    def _describe(self) -> str:
+        return f"{self.id}, attempt {self.attempt}, {self._holding.state}, {self._store.session.thread.where}"
+
     @property
     def lost(self) -> Event:
         """Return an event that is set before another worker can claim the item, as `Lock.lost` is."""
         return self._holding.watch()
 
-    def done(self, then: Sequence[Operation] = (), *, timeout: float = CLIENT_TIMEOUT) -> None:
+    def done(self, then: Sequence[Operation] = (), *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Remove the item from the queue, and carry out `then` in the same transaction.
 
         So these writes are done once for each item. Raises LockLostError if the claim has ended, and nothing was done.
@@ -104,13 +111,13 @@ class QueueItem:
         # The claim's key begins with the entry's key, so deleting that prefix removes both.
         self._end_claim([Delete(self._entry_key, prefix=True), Delete(self._value_key)], then, timeout)
 
-    def release(self, *, delay: float | timedelta = 0, timeout: float = CLIENT_TIMEOUT) -> None:
+    def release(self, *, delay: float | timedelta = 0, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Give the item back to the queue, at its former place.
 
         With a `delay`, no worker gets it for that many seconds. Raises the errors of `Lock.release`, or with a delay
         those of done(). After an error the item comes back all the same, but perhaps without the delay.
         """
-        if delay in (0, timedelta(0)):
+        if to_seconds(delay) == 0:
             self._check_claimed()
             self._holding.release(self._store.seconds(timeout))
         else:
@@ -118,7 +125,7 @@ class QueueItem:
             delaying = with_ttl(Append(self._entry_key + CLAIM_MARK, b"delayed"), delay, "delay")
             self._end_claim([delaying, Delete(self.guard.key)], (), timeout)
 
-    def _end_claim(self, removing: Sequence[Operation], then: Sequence[Operation], timeout: float) -> None:
+    def _end_claim(self, removing: Sequence[Operation], then: Sequence[Operation], timeout: float | timedelta) -> None:
         """Carry out operations that remove the claim, and `then`, if the claim still holds.
 
         If that fails, give the claim up.
@@ -157,7 +164,7 @@ class QueueItem:
             self._holding.leave(error)
 
 
-class Queue:
+class Queue(Described):
     """A queue of items, first in and first out for each priority; `client.queue` makes one. Threads may share it.
 
     >>> mails = cluster.queue("mails")
@@ -179,7 +186,10 @@ class Queue:
         self._had_item = True
         self.name = name
 
-    def put(self, value: bytes | str, *, priority: int = 100, timeout: float = CLIENT_TIMEOUT) -> int:
+    def _describe(self) -> str:
+        return f"{self.name!r}, {self._store.session.thread.where}"
+
+    def put(self, value: bytes | str, *, priority: int = 100, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Add an item, and return its id.
 
         `priority` is from 0 to 999, and lower ones come first. Raises the errors of `kv.put`.
@@ -190,7 +200,8 @@ class Queue:
         writes = [Append(f"{self._order}{priority:03}/", b""), Append(self._values, checked_value(value))]
         return self._store.txn([], writes, timeout=timeout).revision
 
-    def get(self, *, timeout: float | None = None) -> QueueItem:
+    @hides_unknown
+    def get(self, *, timeout: float | timedelta | None = None, **unknown: Never) -> QueueItem:
         """Claim the first free item, and return it. `timeout` limits the wait for one; by default there is no limit.
 
         Without a limit, it also waits for a cluster that is away. It then raises NotDoneError only when the client is
@@ -199,6 +210,9 @@ class Queue:
         With a limit, it raises EmptyError if no item was free in time. It raises NotDoneError if the cluster does not
         answer within the client's timeout, or is silent when a `timeout` above 0 ends.
         """
+        if unknown:
+            raise unknown_keyword(Queue.get, next(iter(unknown)))
+        timeout = to_seconds(timeout)
         thread = self._store.session.thread
         has_warned = False
         while True:
@@ -234,7 +248,7 @@ class Queue:
             was_late |= holding.was_late
         raise EmptyError(f"queue {self.name!r} had no free item within {timeout} s")
 
-    def size(self, *, timeout: float = CLIENT_TIMEOUT) -> int:
+    def size(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Return how many items are not done, the claimed ones included. This reads a key for each."""
         return sum(1 for item in self._store.items(self._order, timeout=timeout) if _is_entry(item))
 

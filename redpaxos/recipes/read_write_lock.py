@@ -6,12 +6,14 @@ So a reader that comes later does not pass a waiting writer, and neither kind st
 """
 
 from collections.abc import Sequence
+from datetime import timedelta
 from typing import Unpack
 
 from redpaxos.kv import Item, KeyValueStore
 from redpaxos.locks import Claim, Lock, LockOptions
 from redpaxos.locks.claims import Line, nearest
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
+from redpaxos.rpc.reprs import Described
 
 
 class _Side(Lock):
@@ -26,7 +28,7 @@ class _Side(Lock):
         obstacle = _nearest_writer if self.MODE == ReadLock.MODE else nearest
         self.line = Line(self.line.prefix, self.MODE + self.line.value, obstacle)
 
-    def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
+    def holders(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that hold the lock: those of readers, or that of one writer.
 
         claims() also has those that wait.
@@ -69,7 +71,7 @@ class WriteLock(_Side):
     MODE = b"write "
 
 
-class ReadWriteLock:
+class ReadWriteLock(Described):
     """Two locks, `read` and `write`; `client.read_write_lock` makes them. Threads may share them.
 
     >>> prices = cluster.read_write_lock("prices")
@@ -85,7 +87,10 @@ class ReadWriteLock:
         self.write = WriteLock(store, name, holder, **options)
         self.name = name
 
-    def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
+    def _describe(self) -> str:
+        return f"read={self.read!r}, write={self.write!r}"
+
+    def holders(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that hold the lock: those of readers, or that of one writer."""
         return self.read.holders(timeout=timeout)
 

@@ -7,6 +7,7 @@ holders than it allows.
 
 import math
 from collections.abc import Sequence
+from datetime import timedelta
 from functools import partial
 from os.path import commonprefix
 from typing import Unpack
@@ -44,7 +45,10 @@ class Semaphore(Lock):
         value = b"%d %b" % (permits, self.line.value)
         self.line = Line(self.line.prefix, value, partial(_obstacle, permits), lookahead=permits)
 
-    def holders(self, *, timeout: float = CLIENT_TIMEOUT) -> list[Claim]:
+    def _describe(self) -> str:
+        return f"of {self.permits} {super()._describe()}"
+
+    def holders(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that have a permit, the oldest first. claims() also has those that wait."""
         holders: list[Claim] = []
         allowed = math.inf  # The smallest number of permits among the claims so far.

@@ -10,6 +10,7 @@ import socket
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import timedelta
 from typing import Any, Literal
 
 from redis import exceptions
@@ -25,13 +26,15 @@ from redpaxos.redis.acquisition import Acquisition, to_bytes
 from redpaxos.redis.clients import client_for, login_of
 from redpaxos.redis.local import Local, ThreadLocal
 from redpaxos.rpc.futures import FOREVER_SECONDS, can_wait
+from redpaxos.rpc.reprs import Described
+from redpaxos.transport.durations import to_seconds
 
 _UNLOCKED = "a lock that's not owned or is already unlocked."
 
 _log = logging.getLogger("redpaxos.locks")
 
 
-class OnCluster:
+class OnCluster(Described):
     """A mixin for a lock of redis-py, which replaces its Lua scripts by calls to the cluster.
 
     Its errors have redis-py's words, because programs may look for those. An *acquisition* is one time of holding the
@@ -44,10 +47,10 @@ class OnCluster:
         self,
         redis: Any,
         name: str | bytes | memoryview,
-        timeout: float | None = None,
-        sleep: float = 0.1,
+        timeout: float | timedelta | None = None,
+        sleep: float | timedelta = 0.1,
         blocking: bool = True,
-        blocking_timeout: float | None = None,
+        blocking_timeout: float | timedelta | None = None,
         thread_local: bool = True,
         raise_on_release_error: bool = True,
         *,
@@ -57,14 +60,25 @@ class OnCluster:
         self._cluster: Client | str | None = getattr(cluster, "_wrapped", cluster)  # type: ignore[arg-type]
         self.redis = redis
         self.name = name
-        self.timeout = timeout
-        self.sleep = sleep
+        self.timeout = to_seconds(timeout)
+        self.sleep = to_seconds(sleep)
         self.blocking = blocking
-        self.blocking_timeout = blocking_timeout
+        self.blocking_timeout = to_seconds(blocking_timeout)
         self.thread_local = bool(thread_local)
         self.raise_on_release_error = raise_on_release_error
         self.local = ThreadLocal() if thread_local else Local()
         self.register_scripts()
+
+    def _describe(self) -> str:
+        # Whoever knows redis-py's `token` can release the lock, so only the fencing token is shown.
+        found = self.local.latest
+        claim = found.claim if found is not None and found.is_open else None
+        state = "not acquired" if claim is None else f"acquired with fencing token {claim.created}"
+        cluster = self._cluster if found is None or found.client is None else found.client
+        text = f"{self.name!r}, {state}, timeout {self.timeout}"
+        if isinstance(cluster, Client):
+            return f"{text}, {cluster.kv.session.thread.where}"
+        return f"{text}, cluster {cluster!r}" if cluster else text
 
     @property
     def local(self) -> Local:
@@ -122,7 +136,13 @@ class OnCluster:
             acquisition.bind(client, login, self.name)
         return acquisition
 
-    def _acquire(self, token: Any, blocking: bool | None, blocking_timeout: float | None, sleep: float | None) -> bool:
+    def _acquire(
+        self,
+        token: Any,
+        blocking: bool | None,
+        blocking_timeout: float | timedelta | None,
+        sleep: float | timedelta | None,
+    ) -> bool:
         """Acquire the lock, and note the attempt as the caller's latest. An argument that is None has its default."""
         wait = self._wait_seconds(blocking, blocking_timeout, sleep)
         if token is None:
@@ -132,7 +152,7 @@ class OnCluster:
         new = Acquisition(to_bytes(token), current_flows()[0])
         try:
             with _errors_of_redis():
-                is_acquired = self._bound(new).acquire(wait, self.timeout)
+                is_acquired = self._bound(new).acquire(wait, to_seconds(self.timeout))
                 if not is_acquired:
                     new.forget()
             self.local.add(new)
@@ -142,7 +162,9 @@ class OnCluster:
             raise
         return is_acquired
 
-    def _wait_seconds(self, blocking: bool | None, blocking_timeout: float | None, sleep: float | None) -> float:
+    def _wait_seconds(
+        self, blocking: bool | None, blocking_timeout: float | timedelta | None, sleep: float | timedelta | None
+    ) -> float:
         """Return how long redis-py would wait for the lock, with these arguments or else those of the lock object."""
         if blocking is None:
             blocking = self.blocking
@@ -150,10 +172,10 @@ class OnCluster:
             blocking_timeout = self.blocking_timeout
         if sleep is None:
             sleep = self.sleep
-        wait = FOREVER_SECONDS if blocking_timeout is None else min(blocking_timeout, FOREVER_SECONDS)
+        wait = FOREVER_SECONDS if blocking_timeout is None else min(to_seconds(blocking_timeout), FOREVER_SECONDS)
         if not blocking:
             return 0.0
-        if wait < FOREVER_SECONDS and sleep > wait:
+        if wait < FOREVER_SECONDS and to_seconds(sleep) > wait:
             return 0.0  # redis-py tries only once if it would sleep longer than it may wait.
         return wait
 
@@ -181,11 +203,12 @@ class OnCluster:
         with _errors_of_redis():
             self._require(self._bound(acquisition).release(), "release")
 
-    def _renew(self, verb: str, seconds: float, *, adds: bool = False) -> Literal[True]:
+    def _renew(self, verb: str, seconds: float | timedelta, *, adds: bool = False) -> Literal[True]:
         """Let the lock end after `seconds`, or with `adds` that much later than it would. `verb` is for errors."""
+        seconds = to_seconds(seconds)
         with _errors_of_redis():
             found = self._bound(self._acquired(verb))
-            is_owned = found.extend(seconds, self.timeout or 0) if adds else found.renew(seconds)
+            is_owned = found.extend(seconds, to_seconds(self.timeout or 0)) if adds else found.renew(seconds)
             return self._require(is_owned, verb)
 
     def _require(self, is_owned: bool, verb: str) -> Literal[True]:

@@ -3,11 +3,13 @@
 Use `redpaxos.redis.client.Redis` in place of `redis.client.Redis`.
 """
 
+from datetime import timedelta
 from typing import Any
 
 import redis
 
 from redpaxos.redis.lock import Lock
+from redpaxos.transport.durations import to_seconds
 
 __all__ = ["Redis"]
 
@@ -23,13 +25,16 @@ class Redis(redis.Redis):
     def lock(  # noqa: PLR0917 - those of redis-py.
         self,
         name: str,
-        timeout: float | None = None,
-        sleep: float = 0.1,
+        timeout: float | timedelta | None = None,
+        sleep: float | timedelta = 0.1,
         blocking: bool = True,
-        blocking_timeout: float | None = None,
+        blocking_timeout: float | timedelta | None = None,
         lock_class: Any = None,
         *others: Any,
         **options: Any,
     ) -> Any:
         """Return a `redpaxos.redis.lock.Lock`, unless `lock_class` names another class."""
+        timeout = to_seconds(timeout)
+        sleep = to_seconds(sleep)
+        blocking_timeout = to_seconds(blocking_timeout)
         return super().lock(name, timeout, sleep, blocking, blocking_timeout, lock_class or Lock, *others, **options)

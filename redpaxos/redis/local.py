@@ -69,6 +69,11 @@ class Local:
         if acquisition.is_open:
             self._latest = acquisition
 
+    @property
+    def latest(self) -> Acquisition | None:
+        """Return the last acquisition that has got the lock, whichever caller has made it."""
+        return self._latest
+
     def own(self) -> Acquisition | None:
         """Return the last acquisition of the caller, or else of a caller that started it, even if that is not open."""
         for key in (_task_or_thread(), *current_flows()):

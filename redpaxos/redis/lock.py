@@ -1,5 +1,6 @@
 """Use `from redpaxos.redis.lock import Lock` in place of `from redis.lock import Lock`; see docs/migration.md."""
 
+from datetime import timedelta
 from types import TracebackType
 from typing import Literal, Self
 
@@ -34,9 +35,9 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
 
     def acquire(
         self,
-        sleep: float | None = None,
+        sleep: float | timedelta | None = None,
         blocking: bool | None = None,
-        blocking_timeout: float | None = None,
+        blocking_timeout: float | timedelta | None = None,
         token: str | bytes | None = None,
     ) -> bool:
         """Acquire the lock, and return whether that worked in time.
@@ -62,7 +63,7 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         with self._releasing(acquisition):
             self.do_release(acquisition.token)
 
-    def extend(self, additional_time: float, replace_ttl: bool = False) -> Literal[True]:
+    def extend(self, additional_time: float | timedelta, replace_ttl: bool = False) -> Literal[True]:
         """Add to the time that the lock has left, or replace it."""
         return self.do_extend(additional_time, replace_ttl)
 
@@ -79,7 +80,7 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         """Release the lock of this token, which another process may have acquired."""
         self._release(self.local.with_token(expected_token))
 
-    def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
+    def do_extend(self, additional_time: float | timedelta, replace_ttl: bool) -> Literal[True]:
         """Do the work of extend()."""
         return self._renew("extend", additional_time, adds=not replace_ttl)
 

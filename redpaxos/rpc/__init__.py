@@ -9,6 +9,8 @@ The caller's side
     futures      replies, and how a caller waits for one
     handles      what the parts of a client hold: a session, and the ways to queries and reports
     arguments    checks proposed values, ids and names
+    keywords     gives advice on an unknown keyword argument
+    reprs        gives clients, locks and recipes their repr
     kv_messages  checks and encodes what users pass to the key-value store
     log_reader   reads the log, page by page
     outages      retries a read that has no time limit

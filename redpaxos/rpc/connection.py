@@ -84,6 +84,7 @@ class Connection:
         self.loop = loop
         self.name = name
         self.random = random
+        self.where = _where(cluster, transport)  # For errors and reprs.
         self.channel = Channels(cluster).incoming(name)
         self.numbers = count(random.getrandbits(48))  # For questions and attempts; each is used once.
         self.release = 1  # The cluster's release by its last answer, but no newer than this client's.
@@ -200,7 +201,7 @@ class Connection:
     def silence(self, what: str) -> NotDoneError:
         """Return the error of a call that is not done for want of an answer."""
         kind = NotDoneError if self.other_cluster is None else OtherClusterError
-        return kind(f"{what}: {self.why_silent()}")
+        return kind(f"{what}: {self.why_silent()} ({self.where})")
 
     def crowding(self, timeout: float) -> NotDoneError:
         """Return the error of a call that found no room in the client's window in time."""
@@ -209,7 +210,8 @@ class Connection:
 
     def doubt(self, what: str, request_id: str = "") -> OutcomeUnknownError:
         """Return the error of a call that may have reached the cluster, and has no answer."""
-        return OutcomeUnknownError(what if self.other_cluster is None else f"{what}; {self.why_silent()}", request_id)
+        problem = what if self.other_cluster is None else f"{what}; {self.why_silent()}"
+        return OutcomeUnknownError(f"{problem} ({self.where})", request_id)
 
     def listen(self, topic: Hashable, listener: Listener) -> None:
         """Pass the answers on a topic to this listener, after the listeners that came earlier."""
@@ -250,6 +252,15 @@ class Connection:
             topic = topic_of(letter.group, letter.message)
             for listener in tuple(self._listeners.get(topic, ())):  # A copy, because a listener may stop listening.
                 listener(envelope.source, letter.message)
+
+
+def _where(cluster: str, transport: Transport) -> str:
+    """Return the cluster's name, and the addresses of the transport's servers, which have no credentials."""
+    stats = getattr(transport, "stats", None)
+    # In a program's own transport, that name may mean anything.
+    if stats is None or not str(getattr(stats, "__module__", "")).startswith("redpaxos.transport."):
+        return f"cluster {cluster!r}"
+    return f"cluster {cluster!r} on {' and '.join(server.address for server in stats().servers)}"
 
 
 def _is_report_of_new_node(envelope: Envelope) -> bool:

@@ -15,9 +15,11 @@ from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from concurrent.futures._base import FINISHED, RUNNING
 from contextvars import ContextVar
+from datetime import timedelta
 from typing import Any, Generic, TypeVar
 
 from redpaxos.errors import RejectedError
+from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.threads import OWN_FLAG
 
 T = TypeVar("T")
@@ -63,8 +65,12 @@ def log_failure(error: BaseException) -> None:
     logging.getLogger("redpaxos").error("a task or callback has failed, and the client goes on", exc_info=error)
 
 
-def checked_seconds(argument: str, seconds: object) -> float:
-    """Return the seconds, at most FOREVER_SECONDS. Raises RejectedError unless they are a number from 0 on."""
+def checked_seconds(argument: str, duration: object) -> float:
+    """Return a duration as seconds, at most FOREVER_SECONDS. Raises RejectedError unless it is from 0 on."""
+    # The exact types come first, so that a plain number costs no call.
+    if (type(duration) is float or type(duration) is int) and duration >= 0:
+        return min(duration, FOREVER_SECONDS)
+    seconds = to_seconds(duration)
     if isinstance(seconds, bool) or not (isinstance(seconds, (int, float)) and seconds >= 0):
         raise RejectedError(f"{argument} must be a number of seconds, at least 0, found {reprlib.repr(seconds)}")
     return min(seconds, FOREVER_SECONDS)
@@ -73,7 +79,7 @@ def checked_seconds(argument: str, seconds: object) -> float:
 class TimeBudget:
     """The time of a call, which all its requests share."""
 
-    def __init__(self, timeout: float) -> None:
+    def __init__(self, timeout: float | timedelta) -> None:
         self.timeout = checked_seconds("timeout", timeout)
         self.renew()
 
@@ -178,15 +184,15 @@ class InterruptibleFuture(Reply[T], Future[T]):
         self._waiters = []
         self._done_callbacks: list[object] = []
 
-    def result(self, timeout: float | None = None) -> T:
+    def result(self, timeout: float | timedelta | None = None) -> T:
         if not self.outcomes:
             self.exception(timeout)  # Only to wait, or to raise TimeoutError.
         return self.take()
 
-    def exception(self, timeout: float | None = None) -> BaseException | None:
+    def exception(self, timeout: float | timedelta | None = None) -> BaseException | None:
         """Wait until the reply is done, and return its error or None. Raises TimeoutError after `timeout` seconds."""
         if not self.outcomes:
-            self.sleep(timeout)
+            self.sleep(to_seconds(timeout))
         if not self.outcomes:
             raise TimeoutError
         return self.outcomes[0][1]

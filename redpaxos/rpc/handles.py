@@ -7,6 +7,7 @@ import json
 import time
 import warnings
 from collections.abc import Iterable, Iterator
+from datetime import timedelta
 from typing import Any, TypeAlias, get_args
 from weakref import finalize
 
@@ -70,7 +71,9 @@ class SessionHandle:
                 return
             left = deadline - time.monotonic()
             if left <= 0:
-                raise NotDoneError(f"too many operations wait, and none has ended within {timeout} s")
+                raise NotDoneError(
+                    f"too many operations wait, and none has ended within {timeout} s ({self.thread.where})"
+                )
             thread.pause(min(left, PAUSE_SECONDS))
 
 
@@ -86,7 +89,9 @@ class QueryClient:
         # Not at the exit, where the program's exit handlers may still use the client.
         finalize(self, _close_unreferenced, thread).atexit = False
 
-    def ask(self, machine: str, question: bytes, consistency: Consistency, *, node: str = "", timeout: float) -> bytes:
+    def ask(
+        self, machine: str, question: bytes, consistency: Consistency, *, node: str = "", timeout: float | timedelta
+    ) -> bytes:
         """Return the machine's answer.
 
         Raises NotDoneError if no node could answer, and RejectedError if the query is not allowed.

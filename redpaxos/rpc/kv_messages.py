@@ -1,7 +1,6 @@
 """Check and encode what users pass to the key-value store, and decode what it answers."""
 
 import reprlib
-from datetime import timedelta
 from typing import Any, TypeVar, assert_never, cast
 
 import msgspec
@@ -38,6 +37,7 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.machines.kv.traits import Traits, traits_of
 from redpaxos.rpc.arguments import WrongTypeError, check_type
+from redpaxos.transport.durations import to_seconds
 
 KEY_LENGTH = 1024
 
@@ -79,7 +79,7 @@ def with_ttl(write: Put | Append | CompareAndSet, ttl: object, argument: str = "
 
     Raises RejectedError if that is no number of seconds that a key can have.
     """
-    ttl = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+    ttl = to_seconds(ttl)
     match ttl:
         case bool():
             pass  # Python takes a bool for a number, but no caller means one second by True.
@@ -117,8 +117,8 @@ def encode_command(command: KeyValueCommand) -> tuple[bytes, Traits]:
     try:
         decoded = command_decoder.decode(body)  # Only decoding checks the types and limits of the fields.
     except msgspec.ValidationError as error:
-        # The cause may be a value that is text. That is rare, so only a command that has failed is converted.
-        plain = _with_bytes(command)
+        # The cause may be text or a timedelta. That is rare, so only a command that has failed is converted.
+        plain = _normalized(command)
         if plain != command:
             return encode_command(plain)
         raise RejectedError(f"the command is invalid: {_why_refused(command)}") from error
@@ -132,20 +132,22 @@ def _why_refused(message: object) -> str:
     return why_invalid("a command", message, Operation | CompareAndSet | Transaction)
 
 
-def _with_bytes(command: object) -> Any:
-    """Return the same command, with text values as UTF-8. Anything malformed is left for the caller to report."""
+def _normalized(command: object) -> Any:
+    """Return the same command, with text as UTF-8 and durations as seconds. The caller reports what is malformed."""
     if not isinstance(command, KeyValueCommand):
         return command
     match command:
         case Put() | Append() | CompareAndSet():
             return command if command.value is None else replace(command, value=checked_value(command.value))
-        case Expiring() | KeepTtl():
-            return replace(command, write=_with_bytes(command.write))
+        case Expiring():
+            return Expiring(_normalized(command.write), to_seconds(command.ttl))
+        case KeepTtl():
+            return replace(command, write=_normalized(command.write))
         case Transaction():
             if not all(isinstance(part, list | tuple) for part in astuple(command)):
                 return command
-            then = tuple(map(_with_bytes, command.then))
-            otherwise = tuple(map(_with_bytes, command.otherwise))
+            then = tuple(map(_normalized, command.then))
+            otherwise = tuple(map(_normalized, command.otherwise))
             conditions = tuple(map(_condition_with_bytes, command.conditions))
             return replace(command, conditions=conditions, then=then, otherwise=otherwise)
         case Delete() | Get() | GetTtl() | Range() | Add() | ClaimFree() | Restore() | SetQuota():

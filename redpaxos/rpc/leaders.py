@@ -175,7 +175,7 @@ class LeaderFinder:
             if not open_attempts:
                 raise
             problem = f"{error}; {transferee} may still take over, and redpaxos status shows who leads"
-            raise OutcomeUnknownError(problem, request_id="") from error
+            raise OutcomeUnknownError(f"{problem} ({connection.where})", request_id="") from error
 
     async def _hand_over(self, leader: ProposerId, transferee: str, deadline: float, open_attempts: set[int]) -> bool:
         """Ask one leader to hand over, and return whether the transferee leads.

@@ -185,7 +185,7 @@ class LogReader:
         self._thread.run(self._reads.leave_for_leader, source)
         if not left:
             problem = f"node {source} has not learned {missing} within {budget.timeout} s"
-            raise NotDoneError(f"{problem}, though another node has; try again")
+            raise NotDoneError(f"{problem}, though another node has; try again ({self._thread.where})")
 
     def slots(
         self, from_slot: int, *, follow: bool, node: str, needs_quorum: bool, timeout: float
@@ -297,7 +297,8 @@ class LogReader:
         page = self._thread.run(self._reads.confirmed_page, question, node, seconds)
         self._unconfirmed_at = time.monotonic() if page is None else -math.inf
         if page is None and needs_quorum:
-            raise NotDoneError(f"{_NO_QUORUM} within {timeout} s: redpaxos status shows which nodes are down")
+            advice = "redpaxos status shows which nodes are down"
+            raise NotDoneError(f"{_NO_QUORUM} within {timeout} s: {advice} ({self._thread.where})")
         return page
 
     def _entries(self, group: str, revision: int, node: str, timeout: float) -> tuple[str, LogPage]:

@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable
+from datetime import timedelta
 from typing import TypeVar
 
 from redpaxos.errors import NotDoneError
@@ -14,7 +15,7 @@ T = TypeVar("T")
 log = logging.getLogger("redpaxos")
 
 
-def read_within(thread: ClientThread, timeout: float, read: Callable[[float], T]) -> T:
+def read_within(thread: ClientThread, timeout: float | timedelta, read: Callable[[float], T]) -> T:
     """Return `read(seconds)`. If `timeout` is infinite, retry until the cluster answers, and warn once.
 
     The retries end with NotDoneError when the client is closed, or when only another cluster answers.

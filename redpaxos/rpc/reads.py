@@ -139,15 +139,16 @@ class Reads:
             patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
             has_failed = True
         if delay:
-            raise NotDoneError(f"no answer within {timeout} s, because {delay}: redpaxos status shows if it still is")
+            problem = f"no answer within {timeout} s, because {delay}"
+            raise NotDoneError(f"{problem}: redpaxos status shows if it still is ({self._connection.where})")
         if was_declined:
             asked = f"node {node} could not" if node else "no node could"
             advice = "redpaxos status shows the leader, and which nodes have no state"
-            raise NotDoneError(f"{asked} answer within {timeout} s: {advice}")
+            raise NotDoneError(f"{asked} answer within {timeout} s: {advice} ({self._connection.where})")
         # A proposer has answered during this call, so the connection works, and only a leader is missing.
         if needs_leader and leaders.last_heard_at >= began:
             problem = f"no quorum answered within {timeout} s, though node {leaders.last_heard_node} is up"
-            raise NotDoneError(f"{problem}: redpaxos status shows which are not")
+            raise NotDoneError(f"{problem}: redpaxos status shows which are not ({self._connection.where})")
         raise self._silence(f"node {node}" if node else "any node", timeout)
 
     async def _search(

@@ -15,6 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from datetime import timedelta
 from functools import partial
 from random import Random
 from typing import Any, NamedTuple, NoReturn, TypeVar
@@ -66,7 +67,14 @@ class ClientThread:
     """The thread of one client. If the transport has a thread to share, the client runs there, as its *guest*."""
 
     def __init__(
-        self, transport: Transport, cluster: str, secret: Secret, only_node: str, timeout: float, *, cluster_id: str
+        self,
+        transport: Transport,
+        cluster: str,
+        secret: Secret,
+        only_node: str,
+        timeout: float | timedelta,
+        *,
+        cluster_id: str,
     ) -> None:
         self._timeout = checked_seconds("timeout", timeout)
         self.name = CLIENT_PREFIX + secrets.token_hex(6)
@@ -77,6 +85,7 @@ class ClientThread:
         self.engine.reads.patience_seconds = self._timeout
         self.locks = ClientLocks(self.engine.loop)
         self.transport = transport
+        self.where = self.engine.connection.where  # The cluster and its servers, for errors and reprs.
         self._process = os.getpid()
 
         self.must_be_closed = True  # Whether a program that drops the client without closing it is warned.
@@ -117,12 +126,19 @@ class ClientThread:
         """Whether this process is a fork of the client's process. A fork has a copy of the client, but no thread."""
         return os.getpid() != self._process
 
+    @property
+    def state(self) -> str:
+        """Whether the client can be used, in words."""
+        if self.is_forked:
+            return "of the parent process"
+        return "closed" if self.is_closing else "open"
+
     def check_process(self) -> None:
         """Raise RejectedError in a fork."""
         if os.getpid() != self._process:
             raise RejectedError(FORKED)
 
-    def seconds(self, timeout: float) -> float:
+    def seconds(self, timeout: float | timedelta) -> float:
         """Return a call's time limit: its own `timeout`, or else the client's.
 
         Raises RejectedError if it is no number of seconds.

@@ -5,6 +5,7 @@ import secrets
 import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
+from datetime import timedelta
 from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, Self, TypeVar
@@ -22,6 +23,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.futures import TIMEOUT_SECONDS
 from redpaxos.transport.base import Deliver, ServerTransport, Transport, TransportDownError, TransportUrlError
 from redpaxos.transport.custom import open_own
+from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
 
@@ -109,7 +111,7 @@ class LocalCluster:
         """
         self._held.close()
 
-    def connect(self, *, timeout: float = TIMEOUT_SECONDS) -> Client:
+    def connect(self, *, timeout: float | timedelta = TIMEOUT_SECONDS) -> Client:
         """Return a new client, as redpaxos.connect() does. It is closed with the cluster."""
         link = _Link(self._open)
         client = self._held.enter_context(
@@ -130,23 +132,23 @@ class LocalCluster:
         """Publish a proposal such as `{"value": 1}` on the JSON channel `propose`, over any transport."""
         self._transport.publish(Channels(self.name).json_channel("propose"), json.dumps(proposal).encode())
 
-    def chosen(self, *, timeout: float = _DEADLINE_SECONDS) -> Any:
+    def chosen(self, *, timeout: float | timedelta = _DEADLINE_SECONDS) -> Any:
         """Return the next message of the JSON channel `chosen`, from the cluster's start on.
 
         Raises TimeoutError if none comes.
         """
-        return self._next("chosen", timeout)
+        return self._next("chosen", to_seconds(timeout))
 
-    def rejected(self, *, timeout: float = _DEADLINE_SECONDS) -> Any:
+    def rejected(self, *, timeout: float | timedelta = _DEADLINE_SECONDS) -> Any:
         """Return the next message of the JSON channel `rejected`, as chosen() does."""
-        return self._next("rejected", timeout)
+        return self._next("rejected", to_seconds(timeout))
 
-    def leader(self, *, timeout: float = _DEADLINE_SECONDS) -> str:
+    def leader(self, *, timeout: float | timedelta = _DEADLINE_SECONDS) -> str:
         """Wait until all nodes that run and are not cut off follow one of them, and return its name.
 
         Raises TimeoutError.
         """
-        return self._wait_for(self._common_leader, "the nodes have no leader", timeout)
+        return self._wait_for(self._common_leader, "the nodes have no leader", to_seconds(timeout))
 
     def stop(self, node: str) -> None:
         """Stop a node as a crash would: it hands nothing over, and keeps its stores.
@@ -268,6 +270,7 @@ class _Cuttable:
     def __init__(self, transport: Transport, link: _Link) -> None:
         self._transport = transport
         self._link = link
+        self.stats = getattr(transport, "stats", None)  # A client's messages name the servers.
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
         def deliver_unless_cut(name: str, payload: bytes) -> None:

@@ -4,8 +4,9 @@ Replicas execute commands once each, in the log's order, and answer questions fr
 unknown fields is refused: to skip them the decoder recurses, and replicas may differ in how deep it gets.
 """
 
+from datetime import timedelta
 from enum import IntEnum
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from msgspec import Meta, Struct
@@ -129,6 +130,10 @@ class Expiring(Struct, frozen=True, array_like=True, tag=9, forbid_unknown_field
 
     write: Put | Append | CompareAndSet
     ttl: Annotated[float, Meta(gt=0, le=LONGEST_TTL_SECONDS)]
+
+    if TYPE_CHECKING:  # pragma: no cover - the client converts a timedelta, so replicas see only seconds.
+
+        def __init__(self, write: Put | Append | CompareAndSet, ttl: float | timedelta) -> None: ...
 
 
 class KeepTtl(Struct, frozen=True, array_like=True, tag=15, forbid_unknown_fields=True, gc=False):

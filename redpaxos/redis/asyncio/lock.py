@@ -4,6 +4,7 @@ The mixin `OnCluster` does the work in blocking calls, which run in a greenlet h
 """
 
 from collections.abc import Callable, Coroutine
+from datetime import timedelta
 from functools import partial, update_wrapper
 from types import TracebackType
 from typing import Any, Literal, Self, TypeVar, cast
@@ -56,10 +57,10 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
     async def acquire(
         self,
         blocking: bool | None = None,
-        blocking_timeout: float | None = None,
+        blocking_timeout: float | timedelta | None = None,
         token: str | bytes | None = None,
         *,
-        sleep: float | None = None,
+        sleep: float | timedelta | None = None,
     ) -> bool:
         """Acquire the lock, and return whether that worked in time.
 
@@ -83,7 +84,9 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         with self._releasing(acquisition):
             await self.do_release(acquisition.token)
 
-    def extend(self, additional_time: float, replace_ttl: bool = False) -> Coroutine[Any, Any, Literal[True]]:
+    def extend(
+        self, additional_time: float | timedelta, replace_ttl: bool = False
+    ) -> Coroutine[Any, Any, Literal[True]]:
         """Add to the time that the lock has left, or replace it."""
         self._acquired("extend")  # As in redis-py, this raises before it is awaited.
         return self.do_extend(additional_time, replace_ttl)
@@ -102,7 +105,7 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         """Release the lock of this token, which another process may have acquired."""
         await run_in_greenlet(partial(self._release, self.local.with_token(expected_token)))
 
-    async def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
+    async def do_extend(self, additional_time: float | timedelta, replace_ttl: bool) -> Literal[True]:
         """Do the work of extend()."""
         return await run_in_greenlet(partial(self._renew, "extend", additional_time, adds=not replace_ttl))
 

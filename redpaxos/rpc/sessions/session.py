@@ -414,7 +414,7 @@ class ClientSession:
         elif self._backlog.lacks_room and not (self._refusal or self._sessions.is_closed):
             self._end(pending, self._connection.crowding(pending.timeout))
         else:
-            reason = f"the last answer was: {self._refusal}" if self._refusal else ""
+            reason = f"the last answer was: {self._refusal} ({self._connection.where})" if self._refusal else ""
             self._end(pending, self._not_done(pending, reason))
 
     def _not_done(self, pending: PendingOperation, reason: str) -> NotDoneError:

@@ -251,7 +251,10 @@ def test_not_done_has_the_reason_for_which_the_leader_declined():
     rig = idle()
     rig.decline(rig.submit(2, timeout=1.0), reason="overloaded, try later", leader="p1")
     rig.after(1.0)
-    assert (rig.outcomes(), str(rig.error(2))) == ([(2, NOT_DONE)], "the last answer was: overloaded, try later")
+    assert (rig.outcomes(), str(rig.error(2))) == (
+        [(2, NOT_DONE)],
+        "the last answer was: overloaded, try later (cluster 'test')",
+    )
 
 
 def test_not_done_has_no_reason_of_nodes_that_do_not_lead():

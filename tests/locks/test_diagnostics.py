@@ -1,0 +1,102 @@
+"""Reprs, timeouts and wrong keywords tell a developer what is going on, and show no secret."""
+
+import re
+
+import pytest
+
+import redpaxos
+import redpaxos.asyncio
+from redpaxos.client import Client
+from redpaxos.once import once
+from redpaxos.redis.lock import Lock as DropIn
+from redpaxos.testing import LocalCluster
+from tests.servers import free_port
+
+
+@pytest.fixture
+def client(cable):
+    with Client(cable, "test") as client:
+        yield client
+
+
+def test_a_repr_shows_the_state_without_the_cluster(client, cable):
+    lock = client.lock("shown", ttl=600)
+    assert repr(lock) == f"<Lock 'shown', not held, ttl 600 s, cluster 'test' at {id(lock):#x}>"
+    lock.acquire()
+    cable.is_cut = True
+    assert f"held with token {lock.token}," in repr(lock)
+    assert repr(redpaxos.asyncio.Client(client)).startswith(f"<async Client {client.name}, open, cluster 'test'")
+    client.close()
+    assert "lost with token" in repr(lock)
+    assert ", closed," in repr(client)
+
+
+def test_each_part_of_a_client_has_a_repr_without_secrets(client):
+    client.queue("part").put("hunter2")
+    drop_in = DropIn(None, "part/drop-in", cluster=client)
+    drop_in.acquire(token="hunter2")
+    parts = [
+        getattr(client, kind)("part") for kind in ("read_write_lock", "queue", "counter", "ids", "party", "machine")
+    ]
+    parts += [client.semaphore("part", 2), client.barrier("part", 2), client.lead("part", repr), drop_in]
+    assert all("'part" in repr(part) for part in parts)
+    for part in (*parts, client.kv, client.queue("part").get()):
+        assert "cluster 'test'" in repr(part)
+        assert "hunter2" not in repr(part)
+        assert "object at" in repr(object.__new__(type(part)))  # As after a failed constructor.
+
+
+def test_a_client_is_no_key_of_a_job(client):
+    with pytest.raises(redpaxos.RejectedError, match="address"):
+        once(client, key="job/{owner}")(lambda owner: None)(client)
+
+
+@pytest.mark.slow
+def test_a_timeout_names_the_server_without_its_password():
+    address = f"127.0.0.1:{free_port()}"
+    with redpaxos.connect(f"redis://ann:hunter2@{address}", cluster="shop", secret=b"hunter2" * 5) as client:
+        with pytest.raises(redpaxos.NotDoneError) as raised:
+            client.kv.get("a", timeout=0.01)
+        for text in (str(raised.value), repr(client), repr(client.lock("job"))):
+            assert f"cluster 'shop' on {address}" in text
+            assert "hunter2" not in text
+
+
+@pytest.mark.slow
+def test_each_timeout_names_the_cluster_and_the_server():
+    with LocalCluster("fakeredis", name="shop") as nodes:
+        client = nodes.connect()
+        held = client.lock("held")
+        held.acquire()
+        nodes.cut_off(client)
+        calls = [(client.kv.put, "a", "1"), (client.kv.get, "a"), (client.propose, 1), (client.decide, "a", 1)]
+        calls += [(client.end_revision,), (client.trim, 1), (client.transfer_lead, "n2"), (client.forget, "a")]
+        calls += [(held.holds,), (held.release,), (client.lock("job").acquire, 1), (client.counter("a").add,)]
+        for call, *arguments in calls:
+            with pytest.raises(redpaxos.RedpaxosError, match=r"\(cluster 'shop' on fakeredis\)"):
+                call(*arguments, timeout=0.02)
+        nodes.reconnect(client)
+
+
+@pytest.mark.parametrize(
+    ("call", "advice"),
+    [
+        (lambda client: client.lock("a", timeout=5), "dead holder, or wait="),
+        (lambda client: client.semaphore("a", 2, timeout=5), "dead holder, or wait="),
+        (lambda client: client.read_write_lock("a", timeout=5), "dead holder, or wait="),
+        (lambda client: client.semaphore("a", max_leases=2), "write permits="),
+        (lambda client: client.lock("a", sleep=1), "leave it out"),
+        (lambda client: client.lock("a", rentrant=True), "did you mean reentrant=?"),
+        (lambda client: client.lock("a").acquire(ttl=5), "pass ttl= to the client's method"),
+        (lambda client: client.lead("a", repr, timeout=5), "write ttl="),
+        (lambda client: client.party("a", identifier="b"), "write holder="),
+        (lambda client: client.barrier("a", 2, timeout=5), "timeout= in the call that waits"),
+        (lambda client: client.queue("a", colour=5), "it takes name, ttl"),
+        (lambda client: client.queue("a").get(block=False), "pass timeout="),
+        (lambda _: once(key="a", expire=5), "write keep="),
+    ],
+)
+def test_a_wrong_keyword_gets_advice(connect, call, advice):
+    with pytest.raises(TypeError, match=re.escape(advice)) as raised:
+        call(connect())
+    assert isinstance(raised.value, redpaxos.RejectedError)

@@ -1,0 +1,15 @@
+"""Convert a duration that a program passes to seconds. Every public function does so, and all others take seconds."""
+
+from datetime import timedelta
+from typing import TypeVar, overload
+
+T = TypeVar("T")
+
+
+@overload
+def to_seconds(duration: float | timedelta) -> float: ...
+@overload
+def to_seconds(duration: T | timedelta) -> T | float: ...
+def to_seconds(duration: object) -> object:
+    """Return a timedelta as seconds, and anything else unchanged, for the caller to check."""
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
