@@ -256,6 +256,7 @@ def connections(*, rounds: int, seconds: float, json_path: Path | None, data_dir
 @click.option("--rounds", default=10, show_default=True, type=click.IntRange(1), help="Each starts new clusters.")
 @click.option("--seconds", default=0.4, show_default=True, type=click.FloatRange(0.1), help="For each case and round.")
 @click.option("--entries", default=1_000_000, show_default=True, type=click.IntRange(10), help="For `growth`.")
+@click.option("--delay", metavar="MS", default=0.0, type=click.FloatRange(0, 50), help="Delay every link; needs root.")
 @click.option(
     "--json",
     "json_path",
@@ -274,6 +275,7 @@ def published(
     rounds: int,
     seconds: float,
     entries: int,
+    delay: float,
     json_path: Path | None,
     data_dir: Path | None,
 ) -> None:
@@ -287,7 +289,7 @@ def published(
     growth                       the rate and the leader's writes, as a log with random ids grows
     growth-before                the same for the baseline; only if named, since it takes minutes
     """
-    plan = Published(rows or DEFAULT_ROWS, rounds, seconds, entries)
+    plan = Published(rows or DEFAULT_ROWS, rounds, seconds, entries, delay / 1000)
     baseline = _older_checkout(before) if before else None
     console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
     with console.status("starting") as status:

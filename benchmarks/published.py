@@ -12,7 +12,7 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 from statistics import median
 
@@ -20,12 +20,13 @@ from msgspec import Struct
 
 import redpaxos
 from benchmarks.conditions import gather, is_memory
+from benchmarks.links import RelayProcess
 from benchmarks.load.publisher import publish, published_rate
 from benchmarks.measuring import Job
 from benchmarks.peers.roster import ETCD, OURS, ROSTER, Setting
 from benchmarks.report import markdown
 from benchmarks.rounds import opened
-from benchmarks.systems.base import System, direct, measure
+from benchmarks.systems.base import Route, System, direct, measure
 from benchmarks.systems.checkout import BASELINE_WHEEL, THIS_CHECKOUT, Checkout, unpack_wheel
 from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
 from redpaxos.admin.health import Health
@@ -68,6 +69,7 @@ class Plan(Struct, frozen=True):
     round_count: int
     seconds: float
     entry_count: int
+    delay_seconds: float = 0.0  # Added to every link in each direction, except for `growth`.
 
 
 class Step(Struct, frozen=True):
@@ -99,20 +101,31 @@ def run_published(
         if is_memory(directory):
             outcome.conditions["WARNING"] = "the data is in memory: name a directory on a disk with --data-dir"
         checkouts = {OURS: THIS_CHECKOUT, _BASELINE: baseline or unpack_wheel(BASELINE_WHEEL, directory / "wheel")}
-        _compare(plan, checkouts, directory, note, outcome)
+        outcome.conditions["link delay"] = f"{plan.delay_seconds * 1000:g} ms"
+        with _links(plan.delay_seconds, directory) as route:
+            _compare(plan, checkouts, Setting(directory, route=route), note, outcome)
         for row, name in (("growth", OURS), ("growth-before", _BASELINE)):
             if row in plan.rows:
                 note(f"{name}: {plan.entry_count:,} random ids")
-                with _clusters({name: checkouts[name]}, directory / row) as (cluster,):
+                with _clusters({name: checkouts[name]}, directory / row, direct) as (cluster,):
                     outcome.growth[name] = list(_grow(cluster, plan.entry_count // _STEP_COUNT))
         return outcome
 
 
 @contextmanager
-def _clusters(checkouts: dict[str, Checkout], directory: Path) -> Iterator[list[RedpaxosCluster]]:
+def _links(delay_seconds: float, directory: Path) -> Iterator[Route]:
+    if not delay_seconds:
+        yield direct
+        return
+    with closing(RelayProcess(delay_seconds, directory / "relay.log")) as relay:
+        yield relay.route
+
+
+@contextmanager
+def _clusters(checkouts: dict[str, Checkout], directory: Path, route: Route | None) -> Iterator[list[RedpaxosCluster]]:
     """Run a new cluster of each checkout, and delete the data afterwards."""
     clusters = [
-        RedpaxosCluster(directory / name, route=direct, checkout=checkout, client_count=1, name=name)
+        RedpaxosCluster(directory / name, route=route, checkout=checkout, client_count=1, name=name)
         for name, checkout in checkouts.items()
     ]
     with opened(clusters):
@@ -121,14 +134,14 @@ def _clusters(checkouts: dict[str, Checkout], directory: Path) -> Iterator[list[
 
 
 def _compare(
-    plan: Plan, checkouts: dict[str, Checkout], directory: Path, note: Callable[[str], None], outcome: Outcome
+    plan: Plan, checkouts: dict[str, Checkout], place: Setting, note: Callable[[str], None], outcome: Outcome
 ) -> None:
     """Run the rounds, and add their rates to the outcome."""
     rows = [row for name, row in _ROWS.items() if name in plan.rows]
     if not rows:
         return
     peers = []
-    setting = Setting(directory / ETCD)
+    setting = Setting(place.directory / ETCD, route=place.route)
     if lacking := ROSTER[ETCD].lacks(setting):
         outcome.conditions[ETCD] = f"left out: {lacking}"
     elif any(row.is_published for row in rows):
@@ -137,7 +150,7 @@ def _compare(
     with opened(peers):
         for number in range(plan.round_count):
             note(f"round {number + 1} of {plan.round_count}")
-            with _clusters(checkouts, directory / "round") as clusters:
+            with _clusters(checkouts, place.directory / "round", place.route) as clusters:
                 outcome.conditions.update({f"{each.name} runs as": each.about()["release"] for each in clusters})
                 for row in rows:
                     systems: list[System] = [*clusters, *(peers if row.is_published else ())]
