@@ -102,7 +102,10 @@ class LearnerCycle(Cycle):
         quota = replica.executor.quota
         # A new cluster shows its quota already before the first write, which sets it.
         coming_bytes = 0 if replica.next_slot else first_quota_bytes(self._wiring.context.releases)
-        return {"state_bytes": quota.used_bytes, "quota_bytes": quota.limit_bytes or coming_bytes}
+        report = {"state_bytes": quota.used_bytes, "quota_bytes": quota.limit_bytes or coming_bytes}
+        if quota.is_rejecting:
+            report["quota_rejecting"] = True
+        return report
 
     def _class_troubles(self) -> dict[str, str]:
         handlers = [role for role in self._log.roles if isinstance(role, ClassHandler)]

@@ -95,6 +95,7 @@ class ServerStats:
     # The shortest round trip of a heartbeat: of the last few, and of this connection. None while there were too few.
     round_trip_seconds: float | None = None
     best_round_trip_seconds: float | None = None
+    connect_problem: str = ""  # Why new connections keep failing while the open one works; empty if they do not.
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,17 @@ from redpaxos.errors import CHECK_NAME_AND_SECRET
 from redpaxos.paxos.errors import AFRESH_ADVICE
 from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE
 
-TROUBLE_KINDS = ("disk_low", "memory_low", "sync_slow", "clock_apart", "redis_lost", "class_impaired", "quota_near")
+TROUBLE_KINDS = (
+    "disk_low",
+    "memory_low",
+    "sync_slow",
+    "clock_apart",
+    "redis_lost",
+    "class_impaired",
+    "quota_near",
+    "quota_full",
+    "redis_connect_failing",
+)
 HALF_RESTORED = (
     "a restore is not finished, so writes are rejected and reads see a part: wait for it, or run redpaxos restore again"
 )
@@ -49,7 +59,8 @@ class Trouble(NamedTuple):
 class Health:
     """The verdict on the reports that one question to the nodes brought.
 
-    `well` says whether a write would be done now, and `line` says why.
+    `well` says whether a write that fits the quota would succeed now, and `line` says why. A full cluster is still well
+    and its nodes are ready, because it must stay reachable for deletions.
     """
 
     def __init__(self, answers: Iterable[RawReport]) -> None:
@@ -73,10 +84,14 @@ class Health:
         voters = [report for report in self._acceptors if not report.awaits_admission]
         # How many more acceptors vote than a quorum needs.
         self._spare_count = len(voters) - self._needed_count
-        self.quorum = self._spare_count >= 0 and not self._different_members()
+        self._has_majority = self._spare_count >= 0
+        self.quorum = self._has_majority and not self._different_members()
         can_choose = self.quorum and bool(self.leader)
         is_hindered = self.is_half_restored or bool(self._other_clusters())
         self.well = can_choose and not is_hindered
+        self._usage = usage_in(reports)
+        self.full_warning = self._usage.full_warning if self._usage else ""
+        self.is_full = bool(self.full_warning)
 
     # ---- the cluster -------------------------------------------------------------------------------------------------
 
@@ -87,6 +102,7 @@ class Health:
             return f"no node answers: check that one is running, and {CHECK_NAME_AND_SECRET}"
         notes = (
             self._summary(),
+            "the cluster is full" if self.is_full else "",
             self.awaiting_admission(self.reports),
             _other_versions(self.reports),
             self.last_reserve(),
@@ -236,8 +252,10 @@ class Health:
         """
         own = self.nodes[name]
         refusing = [report for report in self.reports if report is not own and name in report.refused_members]
+        if own.stalled_actors:
+            return f"no answer from its {own.stalled_actors[0]} in time: its disk may be stalled"
         if own.silent_actors:
-            return f"no answer from its {own.silent_actors[0]} in time: its disk may be stalled"
+            return f"its {own.silent_actors[0]} is still starting"
         if own.release < self.release:
             return f"it is of release {own.release}, and the cluster runs as release {self.release}: upgrade it"
         refusing_members = [report for report in refusing if report.node in self.members]
@@ -298,7 +316,14 @@ class Health:
         store = next((report.old_copies[name] for report in self.reports if name in report.old_copies), "")
         if not store:
             return ""
-        return f"its {store} store is an old copy, so it has stopped; start it with --rejoins, or replace it"
+        advice = "start it with --rejoins, or replace it" if self._has_majority else "start the other members first"
+        return f"its {store} store is an old copy, so it has stopped; {advice}"
+
+    def _if_disk_lost(self, name: str) -> str:
+        """Say what to do about a member whose data is lost. Only a majority can replace it."""
+        if self._has_majority:
+            return f"if that is lost, run member replace {name}"
+        return "if too few data directories remain for a quorum, restore a backup into a new cluster"
 
     def slots_behind(self, report: Report) -> int | None:
         """Return how many chosen slots a node has not learned; None if it has no learner."""
@@ -315,7 +340,7 @@ class Health:
         _, members = max(counts, key=lambda key: (key[0], counts[key]), default=(0, ()))
         reasons = {name: self._why_missing(name, members) for name in members}
         reasons |= {
-            name: f"it waits on a new disk; start it on the old one, or if that is gone, run member replace {name}"
+            name: f"it waits on a new disk; start it on the old one, or {self._if_disk_lost(name)}"
             for name in waiting
             if name not in self.nodes or not self.nodes[name].has_acceptor
         }
@@ -326,7 +351,7 @@ class Health:
         others = [report for report in self.reports if report.members == members]
         own = self.nodes.get(name)
         if own is None:
-            return self._why_stopped(name) or _why_silent(name, others)
+            return self._why_stopped(name) or _why_silent(name, others, self._if_disk_lost(name))
         if "acceptor" not in own.actors:
             return "it runs without the role acceptor"
         if "acceptor" in own.silent_actors:
@@ -347,7 +372,8 @@ class Health:
     def absences(self, waiting: Collection[str] = ()) -> list[str]:
         """Return a line for each node that is missing, is not ready, or waits to become a member."""
         newcomers = [name for name in waiting if self.members and name not in self.members]
-        lines = {name: f"{name} waits to become a member: run member add {name}" for name in newcomers}
+        when = "" if self._has_majority else " once the cluster has a quorum"
+        lines = {name: f"{name} waits to become a member: run member add {name}{when}" for name in newcomers}
         lines |= {name: f"{name} is not ready: {why}" for name in self.nodes if (why := self.why_not_ready(name))}
         lines |= {name: f"{name} is missing: {why}" for name, why in self.missing(waiting).items()}
         return [lines[name] for name in sorted(lines)]
@@ -371,12 +397,23 @@ class Health:
         return of_nodes + self._quota_troubles()
 
     def _quota_troubles(self) -> list[Trouble]:
-        """Return the warning of the quota, if there is one. All nodes have the same state, so one speaks for them."""
-        usage = usage_in(self.reports)
-        return [Trouble(usage.node, "quota_near", usage.warning)] if usage and usage.warning else []
+        """Return the quota warnings. All nodes have the same state, so one speaks for them."""
+        usage = self._usage
+        if usage is None:
+            return []
+        texts = {"quota_near": usage.warning}
+        if usage.is_full:
+            texts["quota_full"] = f"the cluster is full: {usage.full_warning}"
+        return [Trouble(usage.node, kind, text) for kind, text in texts.items() if text]
 
 
-def _why_silent(name: str, others: list[Report]) -> str:
+def without_superseded(troubles: list[Trouble]) -> list[Trouble]:
+    """Return the warnings to show to a person, who need not read that a full cluster is also nearly full."""
+    is_full = any(trouble.kind == "quota_full" for trouble in troubles)
+    return [trouble for trouble in troubles if not (is_full and trouble.kind == "quota_near")]
+
+
+def _why_silent(name: str, others: list[Report], if_disk_lost: str) -> str:
     """Say what the other members' reports tell of a member that does not answer."""
     if refusals := [report.refused_members[name] for report in others if name in report.refused_members]:
         return f"it does not answer, and its last message was refused: {refusals[0]}"
@@ -384,7 +421,7 @@ def _why_silent(name: str, others: list[Report]) -> str:
     # A report without `stores` is of an older release, which does not tell whose stores it knows.
     may_have_run = any(report.stores is None or name in report.stores for report in acceptors)
     if may_have_run:
-        return "it does not answer; start it on its directory, or replace it if its disk is lost"
+        return f"it does not answer; start it on its data directory, or {if_disk_lost}"
     return "no member has heard from it; start it, and check its name, --cluster and --redis"
 
 
@@ -409,6 +446,9 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
         yield "memory_low", _memory_warning(report.memory_used_bytes, report.memory_limit_bytes)
     if report.reconnected_lately:
         yield "redis_lost", f"it lost a connection to Redis lately: {report.loss or 'its log says why'}"
+    failing = "; ".join(f"{each.address}: {each.connect_problem}" for each in report.servers if each.connect_problem)
+    if failing:
+        yield "redis_connect_failing", f"its open connections to Redis work, but new ones fail: {failing}"
     if report.classes:
         yield "class_impaired", "; ".join(f"its class {name!r} {text}" for name, text in report.classes.items())
     usual = max((syncs.median_seconds for syncs in report.syncs.values()), default=0)

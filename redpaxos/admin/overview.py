@@ -5,13 +5,14 @@ Every cell of a table is text, which the page and `status` show as it is.
 The *page* is the web page that a node serves with `--http`.
 """
 
+import math
 import time
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec import to_builtins
 
-from redpaxos.admin.health import Health
+from redpaxos.admin.health import Health, without_superseded
 from redpaxos.admin.members.waiting import waiting_stores, waiting_troubles
 from redpaxos.admin.report import Report, Syncs
 from redpaxos.client import Client
@@ -22,6 +23,10 @@ Table = dict[str, Any]
 
 _READ_SECONDS = 2.0
 _WAITING_SECONDS = 0.1
+# A lock's age is known if it was acquired between two reads that are at most this far apart.
+_WATCHED_SECONDS = 5.0
+# Otherwise there is only a lower bound, and a shorter one than this would make an old lock look new.
+_USEFUL_BOUND_SECONDS = 60.0
 # The tables show at most so many changes of leader, locks, and waiters of each lock.
 _CHANGE_COUNT = 8
 _LOCK_COUNT = 2000
@@ -34,13 +39,28 @@ _NODE_NOTE = (
 )
 
 
+class _Sighting(NamedTuple):
+    """When a lock's holder was first seen, and whether it had only just acquired the lock."""
+
+    at: float
+    is_acquisition: bool
+
+    def age_text(self, now: float) -> str:
+        """Return how long the lock has been held; empty if too little is known."""
+        seconds = now - self.at
+        if self.is_acquisition:
+            return _duration(seconds)
+        return f"≥ {_duration(seconds)}" if seconds >= _USEFUL_BOUND_SECONDS else ""
+
+
 class Observer:
     """Looks at one cluster again and again. One thread at a time uses it."""
 
     def __init__(self, cluster: str) -> None:
         self._cluster = cluster
-        # When each holder of a lock was first seen. The cluster keeps no such time, so the table shows a lower bound.
-        self._first_seen: dict[tuple[str, int], float] = {}
+        # The cluster does not record when a lock was acquired, so this notes when each holder was first seen.
+        self._first_seen: dict[tuple[str, int], _Sighting] = {}
+        self._locks_read_at = -math.inf
 
     def overview(self, client: Client, timeout: float = 0.5) -> dict[str, Any]:
         """Return a verdict, warnings, figures, and tables of nodes, leaders and locks.
@@ -63,6 +83,7 @@ class Observer:
         return {
             "cluster": self._cluster,
             "well": health.well,
+            "full": health.is_full,
             "line": health.line,
             "leader": health.leader,
             "facts": facts,
@@ -70,7 +91,7 @@ class Observer:
             "warnings": [
                 *health.absences(waiting),
                 *_unreachable(health.reports),
-                *(f"{trouble.node}: {trouble.text}" for trouble in troubles),
+                *(f"{trouble.node}: {trouble.text}" for trouble in without_superseded(troubles)),
             ],
             "nodes": [
                 {
@@ -99,15 +120,17 @@ class Observer:
         ordered = sorted(locks, key=_lock_order)
         holders = [(name, claims[0].token) for name, claims in ordered]
         # A holder keeps the time at which it was first seen, and holders that are gone are forgotten.
-        self._first_seen = {holder: self._first_seen.get(holder, now) for holder in holders}
+        sighting = _Sighting(now, is_acquisition=now - self._locks_read_at <= _WATCHED_SECONDS)
+        self._locks_read_at = now
+        self._first_seen = {holder: self._first_seen.get(holder, sighting) for holder in holders}
         rows = [
-            _lock_row(name, claims, now - self._first_seen[name, claims[0].token])
+            _lock_row(name, claims, self._first_seen[name, claims[0].token].age_text(now))
             for name, claims in ordered[:_LOCK_COUNT]
         ]
         shown = f", of which {_LOCK_COUNT:,} are listed" if len(ordered) > _LOCK_COUNT else ""
         note = (
             f"{len(ordered):,} held{shown}. Those with the most waiters come first. "
-            "If one is held for too long, its holder may hang."
+            "A lock acquired before this view was opened shows no age at first, and a lower bound after a minute."
         )
         return _table("Locks", note if ordered else "None is held.", _LOCK_COLUMNS, rows)
 
@@ -153,8 +176,10 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
 
 def _hindrance(report: Report) -> str:
     """Say in one word what keeps a node from taking part; empty if nothing does."""
-    if report.silent_actors:
+    if report.stalled_actors:
         return "stalled"
+    if report.silent_actors:
+        return "starting"
     if report.awaits_admission:
         return "waiting"
     if report.lacks_state:
@@ -202,12 +227,12 @@ def _lock_order(lock: tuple[str, list[Claim]]) -> tuple[int, int]:
     return -len(claims), claims[0].token
 
 
-def _lock_row(name: str, claims: list[Claim], seconds: float) -> list[str]:
-    """Return the row of a lock, whose holder has been seen for `seconds`. The first claim is the holder's."""
+def _lock_row(name: str, claims: list[Claim], age: str) -> list[str]:
+    """Return the row of a lock. The first claim is the holder's."""
     holder, *waiters = claims
     more = f" and {len(waiters) - _WAITER_COUNT} more" if len(waiters) > _WAITER_COUNT else ""
     names = ", ".join(waiter.holder for waiter in waiters[:_WAITER_COUNT])
-    return [name, holder.holder, str(holder.token), names + more, f"≥ {_duration(seconds)}" if seconds >= 1 else ""]
+    return [name, holder.holder, str(holder.token), names + more, age]
 
 
 def _unreachable(reports: list[Report]) -> Iterator[str]:

@@ -20,6 +20,8 @@ RawReport = dict[str, Any]
 
 # A server with less than this share of what the busiest one gets is on standby: heartbeats and probes go everywhere.
 _CARRYING_SHARE = 0.5
+# On a node that started this recently, a silent actor may have subscribed just after the request was published.
+_STARTING_SECONDS = 1.0
 # The keys of an answer that as_json() shows once for the node, and not for each actor.
 _OF_NODE = ("node", "kind", "actors", "members")
 
@@ -37,6 +39,8 @@ class Server(Struct, frozen=True):
     """The shortest round trip of the last 20 heartbeats, or `null`. Text output and the metric show this value."""
     best_round_trip_seconds: float | None = None
     """The shortest round trip since the node connected, or `null` before the sixth heartbeat."""
+    connect_problem: str = ""
+    """Why new connections to the server fail while the open ones still work, or `""`."""
 
 
 class NodeStatus(TypedDict):
@@ -76,6 +80,8 @@ class Report(Struct, frozen=True):
     """The node's name."""
     actors: tuple[str, ...] = ()
     """The kinds of actor that the node runs."""
+    starting_actors: tuple[str, ...] = ()
+    """The node's actors that are still starting. It is absent once all have started."""
     answers: dict[str, RawReport] = {}
     """The raw report of each actor that responded."""
     members: tuple[str, ...] = ()
@@ -167,6 +173,8 @@ class Report(Struct, frozen=True):
     """The size of the learner's state, as counted for the quota."""
     quota_bytes: int | None = None
     """The cluster's quota as the learner knows it, or 0 if there is none."""
+    quota_rejecting: bool = False
+    """Whether there is still too little space for the last write that the quota rejected. It is absent if false."""
     classes: dict[str, str] = {}
     """The problem with each replicated class that is impaired on this learner."""
     leader_change_count: int | None = None
@@ -237,6 +245,13 @@ class Report(Struct, frozen=True):
         """The node's actors that have not answered."""
         return [kind for kind in self.actors if kind not in self.answers]
 
+    @property
+    def stalled_actors(self) -> list[str]:
+        """The node's actors that have started, but have not answered."""
+        if self.up_seconds < _STARTING_SECONDS:
+            return []
+        return [kind for kind in self.silent_actors if kind not in self.starting_actors]
+
     def as_json(self) -> NodeStatus:
         """Return the node as `status -o json` shows it. An actor that did not answer is None."""
         actors = {
@@ -303,7 +318,8 @@ def _servers(of_actors: list[list[dict[str, Any]]]) -> list[Server]:
             continue
         recent = _shortest(views, address, "round_trip_seconds")
         best = _shortest(views, address, "best_round_trip_seconds")
-        found.append(Server(address, states[address], "", recent, best))
+        connect_problem = max(view.get("connect_problem", "") for view in views if view["address"] == address)
+        found.append(Server(address, states[address], "", recent, best, printable(connect_problem)))
     return found
 
 

@@ -38,6 +38,7 @@ def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool
                 overview = {
                     "cluster": cluster,
                     "well": False,
+                    "full": False,
                     "line": str(error),
                     "facts": [],
                     "warnings": [],
@@ -55,7 +56,8 @@ def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool
 
 def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableType]:
     """Yield the parts of the screen from the top: the verdict, the facts, the warnings and the tables."""
-    yield _text(f"{overview['cluster']}: {overview['line']}", "bold green" if overview["well"] else "bold red")
+    is_writable = overview["well"] and not overview.get("full")
+    yield _text(f"{overview['cluster']}: {overview['line']}", "bold green" if is_writable else "bold red")
     yield _text("; ".join((time.strftime("%X"), *overview["facts"])), "dim")
     yield from (_text(warning, "yellow") for warning in overview["warnings"])
     for found in overview["tables"]:

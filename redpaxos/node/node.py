@@ -42,6 +42,10 @@ from redpaxos.transport.open import fill_standard_descriptors
 from redpaxos.transport.shared import SharedTransport
 from redpaxos.transport.threads import start_thread
 
+_DAY_SECONDS = 86_400
+# A client may well retry a proposal this much later, for example after an outage.
+_RETRY_WINDOW_SECONDS = 3600
+
 _log = logging.getLogger("redpaxos")
 
 # How often the node's thread looks whether an actor that waits for its disk has ended.
@@ -148,6 +152,7 @@ class Node:
             # The node has started or was stopped already. A `with` calls this also for a node that serve() has started.
             if self._thread is not None or self._stopping.is_set():
                 return
+            self._warn_of_short_id_retention()
             try:
                 fill_standard_descriptors()
                 self._take_place()
@@ -163,6 +168,15 @@ class Node:
             except RuntimeError:
                 self.stop()  # Without its thread, nothing would watch the actors.
                 raise
+
+    def _warn_of_short_id_retention(self) -> None:
+        seconds = self.config.settings.kept_id_days * _DAY_SECONDS
+        if 0 < seconds < _RETRY_WINDOW_SECONDS:
+            line = (
+                "node %s: kept_id_days is only %g s, so a later retry of a trimmed proposal is committed twice; "
+                "keep ids for longer than any client retries, and for at least an hour"
+            )
+            _log.warning(line, self.config.name, seconds, extra={"event": "short_id_retention"})
 
     def _outlives_first_start(self, error: BaseException) -> bool:
         """Let the node stand by or fail after this error. Return False if start() has to raise it instead."""

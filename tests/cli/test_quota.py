@@ -96,6 +96,32 @@ def test_a_cluster_that_is_full_says_so_and_can_be_emptied(start):
 
 
 @pytest.mark.server
+@pytest.mark.slow
+def test_status_and_health_report_a_full_cluster_and_still_pass_as_probes(start):
+    one = start("reported")
+
+    def is_full():
+        results = [one.run(command, "-o", "json") for command in ("status", "health")]
+        assert [result.exit_code for result in results] == [0, 0]
+        status, health = (json.loads(result.stdout) for result in results)
+        assert (status["well"], health["well"], status["not_ready"]) == (True, True, {})
+        assert status["full"] == health["full"] == any(each["kind"] == "quota_full" for each in status["warnings"])
+        return status["full"]
+
+    one.run("quota", "set", "100KB")
+    one.client.kv.put("old", bytes(85_000))
+    assert not is_full()
+    with pytest.raises(RejectedError):
+        one.client.kv.put("new", bytes(20_000))
+    one.client.kv.put("small", b"")
+    assert is_full()
+    assert one.run("health").stdout.startswith("cluster reported is full: ")
+    assert one.run("status", "--check", "--node", "n1").exit_code == 0
+    one.client.kv.put("old", b"")
+    assert not is_full()
+
+
+@pytest.mark.server
 def test_a_job_during_which_the_quota_is_reached_is_not_done_again(start):
     one = start("jobs")
 
@@ -160,10 +186,18 @@ def test_a_wrong_size_is_a_usage_error(redpaxos, text):
 
 
 @pytest.mark.parametrize(
-    ("state_bytes", "quota_bytes", "is_warned"), [(799, 1000, False), (800, 1000, True), (5000, 0, False)]
+    ("state_bytes", "quota_bytes", "is_warned"), [(7999, 10_000, False), (8000, 10_000, True), (5000, 0, False)]
 )
 def test_the_node_that_has_learned_the_most_warns_from_80_percent(state_bytes, quota_bytes, is_warned):
     behind = answer("n1", slots=1, state_bytes=900, quota_bytes=1000)
     ahead = answer("n2", slots=2, state_bytes=state_bytes, quota_bytes=quota_bytes)
     troubles = Health([behind, ahead, answer("n3")]).troubles()
     assert [trouble[:2] for trouble in troubles] == [("n2", "quota_near")] * is_warned
+
+
+@pytest.mark.server
+@pytest.mark.slow
+@pytest.mark.parametrize(("days", "count"), [(0, 0), (0.0001, 1), (1 / 24, 0)])
+def test_a_node_warns_if_it_keeps_ids_for_less_than_an_hour(start, caplog, days, count):
+    start(f"ids{count}", kept_id_days=days)
+    assert caplog.text.count("kept_id_days") == count

@@ -125,3 +125,32 @@ def test_a_cluster_that_has_not_begun_names_no_release(reports):
 def test_an_upgraded_cluster_without_a_leader_promises_no_turn_in_a_moment(past):
     health = Health(answer(node, **NEW | past, admitted=True) for node in ("n1", "n2", "n3"))
     assert health.release_line() == "the cluster runs as release 1, and turns to 5 when it has a leader and a quorum"
+
+
+@pytest.mark.parametrize("state", [{"starting_actors": ["proposer"], "up_seconds": 90}, {"up_seconds": 0.1}])
+def test_a_starting_actor_is_not_called_stalled(state):
+    health = Health([*ALL[:4], ALL[4] | state])
+    assert health.absences() == ["n3 is not ready: its proposer is still starting"]
+    assert node_row(health, "n3", ("state", "phase")) == ["starting", "starting"]
+
+
+@pytest.mark.parametrize("waiting", [(), ("n3",)])
+def test_replacing_a_member_is_advised_only_while_a_majority_votes(waiting):
+    known = [each | {"stores": {"n2": "b", "n3": "c"}} for each in ALL]
+    assert "member replace n3" in Health(known[:4]).missing(waiting)["n3"]
+    reasons = Health(known[:2]).missing(waiting).values()
+    assert [("replace" in reason, "restore a backup" in reason) for reason in reasons] == [(False, True)] * 2
+
+
+@pytest.mark.parametrize(("state_bytes", "is_full"), [(9743, False), (9744, True), (20_000, True)])
+def test_a_cluster_without_space_for_any_key_is_full_before_the_first_rejection(state_bytes, is_full):
+    health = Health(each | {"state_bytes": state_bytes, "quota_bytes": 10_000} for each in ALL)
+    assert (health.is_full, "is full" in health.line, health.well, health.absences()) == (is_full, is_full, True, [])
+
+
+def test_failing_trial_connections_of_one_actor_are_a_warning():
+    acceptor, proposer = answers("n1", servers=[{"address": "a:1"}])
+    health = Health([acceptor | {"servers": [{"address": "a:1", "connect_problem": "expired"}]}, proposer])
+    (trouble,) = health.troubles()
+    assert (trouble.kind, trouble.text.endswith("a:1: expired")) == ("redis_connect_failing", True)
+    assert not health.why_not_ready("n1")

@@ -149,7 +149,8 @@ def test_a_lock_is_held_for_as_long_as_its_token_was_seen(monkeypatch):
         monkeypatch.setattr("redpaxos.admin.overview.time", SimpleNamespace(monotonic=lambda: now))
         return observer.lock_table([("job", [Claim("a", token)])])["rows"][0][-1]
 
-    assert [held_for(0, 1), held_for(239, 1), held_for(240, 2), held_for(245, 2)] == ["", "≥ 3 min", "", "≥ 5 s"]
+    assert [held_for(0, 1), held_for(239, 1), held_for(240, 2), held_for(245, 2)] == ["", "≥ 3 min", "0 s", "5 s"]
+    assert [held_for(300, 3), held_for(301, 3), held_for(360, 3)] == ["", "", "≥ 60 s"]
 
 
 def test_a_monitor_connects_only_if_it_can_borrow_no_client_and_only_for_a_while():

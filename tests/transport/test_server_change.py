@@ -1,5 +1,7 @@
 """Test that transports on a former primary follow their address to the new one, after a planned fail-over."""
 
+import re
+
 import pytest
 import redis
 
@@ -106,3 +108,23 @@ def test_a_server_that_refuses_info_and_patterns_is_asked_once_and_still_checked
     wait_until(lambda: check_count(server) > seen + 1, "it checks twice")
     assert server.cli("INFO", "commandstats")["cmdstat_info"]["rejected_calls"] == 1
     assert transport.stats().reconnects == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("setting", "broken", "fixed", "reason"),
+    [("requirepass", "changed", "", "(?i)auth"), ("maxclients", "1", "1000", "maxclients")],
+)
+def test_failing_trial_connections_are_reported_until_one_succeeds(
+    connect, monkeypatch, setting, broken, fixed, reason
+):
+    check_often(monkeypatch)
+    with RedisServer() as server, redis.Redis.from_url(server.url) as admin:
+        transport = connect(server.url)
+        transport.subscribe("x", Inbox().deliver)
+        admin.config_set(setting, broken)
+        wait_until(lambda: re.search(reason, transport.stats().servers[0].connect_problem), "it reports the reason")
+        assert transport.stats().connected
+        admin.config_set(setting, fixed)
+        wait_until(lambda: not transport.stats().servers[0].connect_problem, "it reports the recovery")
+        assert transport.stats().reconnects == 0

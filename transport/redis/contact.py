@@ -51,6 +51,7 @@ class Contact:
         # The dialer sets these two, because its thread must not use the link.
         self.ending = ""  # MOVED or NEW_LOGIN.
         self.errand: Callable[[], None] | None = None  # The next maintain() calls it, to send something for the dialer.
+        self.connect_problem = ""  # The dialer sets this while its trial connections keep failing.
         self.echo_count = 0
         self.sent_count = 0
         self._sent_counts = deque([0], maxlen=3)  # What `sent_count` was at each of the last heartbeats.
@@ -66,7 +67,12 @@ class Contact:
         recent_count = self.sent_count - self._sent_counts[0]
         no_problem = ""
         return ServerStats(
-            address, no_problem, recent_count, self._round_trips.recent_seconds, self._round_trips.best_seconds
+            address,
+            no_problem,
+            recent_count,
+            self._round_trips.recent_seconds,
+            self._round_trips.best_seconds,
+            self.connect_problem,
         )
 
     def maintain(self, subscriptions: Subscriptions, now: float) -> str:

@@ -12,6 +12,9 @@ Both steps need a further connection, which a full server would refuse and count
 one whether there is room. If INFO is forbidden or names no limit, as before Redis 7, the dialer tries anyway: a refusal
 does no harm, but counts in the server's `rejected_connections`. Without room, a new login is taken up at the expiry.
 
+Each check is also a trial connection. If those keep failing, as with an expired certificate, the transport could not
+reconnect, so its stats() report the reason while the open connections still work.
+
 The *polling thread* is the one that reads and writes over the contacts (polled.py). The dialer must not touch a link in
 use, so it leaves that thread an *errand* to send something. An *echo* is a heartbeat that has come back. The *finder*
 (finders.py) says which server the address stands for now.
@@ -26,6 +29,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
+import redis
+
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.credentials import Credentials
 from redpaxos.transport.redis.address import Address
@@ -33,7 +38,7 @@ from redpaxos.transport.redis.contact import MOVED, NEW_LOGIN, Contact
 from redpaxos.transport.redis.finders import make_finder
 from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM, Backoff
 from redpaxos.transport.redis.link import Link
-from redpaxos.transport.redis.login import LoginRefusedError, close, connect
+from redpaxos.transport.redis.login import LoginRefusedError, close, connect, explain_reply
 from redpaxos.transport.redis.subscriptions import Subscription
 from redpaxos.transport.threads import make_thread
 
@@ -52,6 +57,7 @@ _CUT_OFF = (
     "; its subscription was cut, so it may have missed messages"
     "; if Redis was up, raise its client-output-buffer-limit for pubsub"
 )
+_NO_CONNECTIONS = "the server is out of connections (maxclients); raise that limit, or close other clients"
 _EXPIRED = "; the login has changed, so the old one may have expired: have each ready two minutes early"
 
 _log = logging.getLogger(__name__)
@@ -141,6 +147,9 @@ class Dialer:
         self._is_check_asked = False  # Whether another transport has reported a fail-over since the last check.
         self._may_be_full = False  # False once the server has shown this contact plenty of free connections.
         self._moved_at = -math.inf  # When the last fail-over was noticed.
+        self._least_pause_seconds = min(_LEAST_PAUSE_SECONDS, check_seconds / 2)
+        self._failing_since: float | None = None  # When the current series of failed checks began.
+        self._primary_tried_at = -math.inf  # When a Sentinel's primary last got a new connection.
         self.thread = make_thread(f"transport dialer {self.name}", self._run)
         self.thread.start()
 
@@ -253,8 +262,10 @@ class Dialer:
         is_refusal_logged = False
         successor = None
         self._may_be_full = True
+        self._failing_since = None
+        self._primary_tried_at = began_at
         self._check_expiry(address, contact)
-        while not contact.ending and self._await_check():
+        while not contact.ending and self._await_check(contact):
             try:
                 if self._has_moved(address, contact):
                     contact.ending = MOVED
@@ -263,6 +274,7 @@ class Dialer:
                     successor = Link(address, self._heartbeat_channel.key)
                     contact.ending = NEW_LOGIN
             except Exception as error:  # Nothing is known to have changed, and the next check may tell.
+                self._note_trial(contact, _explain(error))
                 if isinstance(error, LoginRefusedError) and not is_refusal_logged:
                     is_refusal_logged = True
                     _user_log.warning(
@@ -275,6 +287,17 @@ class Dialer:
         self._wake()
         self._wait(self._is_contact_over, None)
         return successor
+
+    def _note_trial(self, contact: Contact, problem: str) -> None:
+        """Record why a trial connection failed, or "" if it succeeded. A single failure is not reported."""
+        now = time.monotonic()
+        if not problem:
+            self._failing_since = None
+            contact.connect_problem = ""
+        elif self._failing_since is None:
+            self._failing_since = now
+        elif now - self._failing_since >= self._least_pause_seconds:
+            contact.connect_problem = problem
 
     def _check_expiry(self, address: Address, contact: Contact) -> None:
         """Report an expiry if the server refuses the login of the contact that was lost before this one.
@@ -292,10 +315,12 @@ class Dialer:
             if is_refused:
                 self.report.note_expiry()
 
-    def _await_check(self) -> bool:
+    def _await_check(self, contact: Contact) -> bool:
         """Wait until the next check is due. Return False if the contact is over instead."""
         if self._address.sentinels:
             self._wait(self._is_contact_over, _SENTINEL_SECONDS)
+        elif self._failing_since is not None and not contact.connect_problem:
+            self._wait(self._is_contact_over, self._least_pause_seconds)  # Confirm a first failure soon.
         else:
             self._wait_random_time()
         self._is_check_asked = False
@@ -306,7 +331,7 @@ class Dialer:
 
         The time is random, because many transports connect at once, and should not all check at once.
         """
-        least_seconds = min(_LEAST_PAUSE_SECONDS, self._check_seconds / 2)
+        least_seconds = self._least_pause_seconds
         self._wait(self._is_contact_over, least_seconds)
         rest_seconds = self._check_seconds * SYSTEM_RANDOM.uniform(0.5, 1.5) - least_seconds
         if not rest_seconds:
@@ -320,17 +345,40 @@ class Dialer:
         # A Sentinel's word is final. Any other address may lead to another server under the same name.
         if self._finder.find().name != address.name:
             return True
-        return not self._address.sentinels and self._misses_heartbeats(address, contact)
+        if self._address.sentinels:
+            self._try_primary(address, contact)
+            return False
+        return self._misses_heartbeats(address, contact)
+
+    def _try_primary(self, address: Address, contact: Contact) -> None:
+        """Make a trial connection to a Sentinel's primary, if one is due. Raises TransportDownError if it fails."""
+        pause_seconds = self._check_seconds if self._failing_since is None else self._least_pause_seconds
+        if time.monotonic() - self._primary_tried_at < pause_seconds:
+            return
+        try:
+            if self._is_full(contact):
+                raise TransportDownError(_NO_CONNECTIONS)
+            connection = connect(address)
+            try:
+                connection.send_command("SUBSCRIBE", self._heartbeat_channel.key)
+                connection.read_response()
+            finally:
+                close(connection)
+        finally:
+            self._primary_tried_at = time.monotonic()
+        self._note_trial(contact, "")
 
     def _misses_heartbeats(self, address: Address, contact: Contact) -> bool:
         """Return whether a new connection misses the heartbeats that still come back in the contact."""
         if self._is_full(contact):
             # Without room for a new connection nothing can be learned, and a later check tries again.
+            self._note_trial(contact, _NO_CONNECTIONS)
             return False
         connection = connect(address)
         try:
             connection.send_command("SUBSCRIBE", self._heartbeat_channel.key)
             connection.read_response()
+            self._note_trial(contact, "")
             # A small server has no connection to spare, so this one does not wait for the next regular heartbeat.
             contact.errand = partial(contact.signal, self._heartbeat_channel)
             self._wake()
@@ -374,6 +422,15 @@ class Dialer:
     def _wait(self, is_over: Callable[[], bool], seconds: float | None) -> bool:
         with self._changed:
             return self._changed.wait_for(is_over, seconds)
+
+
+def _explain(error: Exception) -> str:
+    """Return why a check failed. An unexpected error is only named, because its text might contain credentials."""
+    if isinstance(error, TransportDownError):
+        return str(error)
+    if isinstance(error, redis.RedisError):
+        return explain_reply(str(error)) or type(error).__name__
+    return type(error).__name__
 
 
 def _has_newer_login(address: Address, contact: Contact, began_at: float) -> bool:

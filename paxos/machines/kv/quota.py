@@ -48,6 +48,8 @@ NO_ROOM = "the write would grow the state beyond the cluster's quota"
 """Begins the reason of a rejection. Clients recognize it, so it never changes."""
 
 _FREED_COUNT = 100
+# A writer often holds a lock, whose release frees a little space. The margin keeps that from ending the full state.
+_MARGIN_BYTES = 4096
 
 _Step = Put | Append | Delete
 """The quota counts every command as a sequence of these."""
@@ -63,11 +65,18 @@ class Quota:
         # While the items count no more than this, every command fits, so the store need not ask.
         self.safe_bytes = math.inf
         self._class_bytes = 0
+        # The free space that ends the full state after a rejection. Only reports use it, so replicas may disagree.
+        self._needed_bytes = 0
 
     @property
     def used_bytes(self) -> int:
         """The size of the state, with the leftovers."""
         return self.items.used_bytes + self._class_bytes
+
+    @property
+    def is_rejecting(self) -> bool:
+        """Whether a write was rejected under this quota, and there is still too little space for it."""
+        return self._needed_bytes > max(0, self.limit_bytes - self.used_bytes)
 
     @property
     def rejection(self) -> str:
@@ -80,6 +89,7 @@ class Quota:
     def set_limit(self, limit_bytes: int) -> None:
         """Change the quota; 0 removes it."""
         self.limit_bytes = limit_bytes
+        self._needed_bytes = 0
         self._update_safe_bytes()
 
     def count_class_bytes(self, growth_bytes: int) -> None:
@@ -94,11 +104,20 @@ class Quota:
         """Return whether the state may grow by so much. A state that is beyond the quota may stay, or shrink."""
         if growth_bytes <= 0 or not self.limit_bytes:
             return True
+        if self._needed_bytes and not self.is_rejecting:
+            self._needed_bytes = 0
         while self.used_bytes + growth_bytes > self.limit_bytes:
             if not self.items.leftover_count:
+                self._note_rejection(growth_bytes)
                 return False
             self.items.free_leftovers(_FREED_COUNT)
         return True
+
+    def _note_rejection(self, growth_bytes: int) -> None:
+        """Remember how much space a rejected write needs, unless not even an empty store could hold it."""
+        if growth_bytes <= self.limit_bytes:
+            margin_bytes = min(_MARGIN_BYTES, self.limit_bytes // 10)
+            self._needed_bytes = min(self.limit_bytes, growth_bytes + margin_bytes)
 
     def admits(self, command: KeyValueCommand, revision: int) -> bool:
         """Return whether the store has room for a command, which would get this revision."""

@@ -26,7 +26,10 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
 
     Prints one line, and exits with 4 if the cluster is unhealthy. A healthy cluster serves a linearizable read, which
     requires a leader and a quorum, and has no unfinished restore. Nothing is written. With -o json, prints the fields
-    cluster, well, read_seconds and line.
+    cluster, well, full, read_seconds and line.
+
+    A cluster that has reached its quota is reported as full. It exits with 0, so that a probe does not take it out of
+    service while keys have to be deleted.
 
     `redpaxos status` shows every node, and `redpaxos status --check` checks a single node.
     """
@@ -34,6 +37,7 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     from redpaxos.admin.overview import read_seconds
 
     is_well = False
+    is_full = False
     seconds = None
     try:
         with cluster.connect() as client:
@@ -43,12 +47,11 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
             except NotDoneError as error:
                 line = str(error)
             verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
+        is_full = verdict.is_full
         is_well = seconds is not None and not verdict.is_half_restored
         # If the read has failed although the reports show no fault, only the read's error can explain that.
         if is_well or verdict.well:
-            # The read's result comes first. Then come the missing nodes, and a warning if one more loss would stop the
-            # cluster.
-            notes = (line, *verdict.absences(), verdict.last_reserve())
+            notes = (verdict.full_warning, line, *verdict.absences(), verdict.last_reserve())
             line = "; ".join(filter(None, notes))
         else:
             # The reports of the nodes explain more than the error of the read.
@@ -56,11 +59,11 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     except NotDoneError as error:  # There is no connection to Redis.
         line = str(error)
     if as_json:
-        print_json({"cluster": cluster.name, "well": is_well, "read_seconds": seconds, "line": line})
+        print_json({"cluster": cluster.name, "well": is_well, "full": is_full, "read_seconds": seconds, "line": line})
     if not is_well:
         say(f"cluster {cluster.name} is not healthy: {line}")
     elif not as_json:
-        print_line(f"cluster {cluster.name} is healthy: {line}")
+        print_line(f"cluster {cluster.name} is {'full' if is_full else 'healthy'}: {line}")
     return ExitCode.DONE if is_well else ExitCode.NOT_DONE
 
 

@@ -99,7 +99,8 @@ def _change(cluster: Cluster, quota_bytes: int, timeout: float, *, as_json: bool
         thread_of(client).require_release(QUOTA_RELEASE, "a quota", timeout)
         client.kv.call(SetQuota(quota_bytes), timeout)
         try:
-            warning = _usage(client, timeout).warning
+            usage = _usage(client, timeout)
+            warning = usage.full_warning or usage.warning
         except RedpaxosError:
             warning = ""  # The quota is set, so the command must not fail.
     if warning:

@@ -25,7 +25,14 @@ _OTHERS_SECONDS = 0.5
 # How long to listen for nodes that wait to become members.
 _WAITING_SECONDS = 0.1
 _COLUMNS = ("node", "actors", "phase", "leader", "ballot", "slots", "revision", "refused")
-_COLOURS = {"leading": "green", "waiting": "yellow", "restoring": "yellow", "stalled": "red", "no answer": "red"}
+_COLOURS = {
+    "leading": "green",
+    "starting": "yellow",
+    "waiting": "yellow",
+    "restoring": "yellow",
+    "stalled": "red",
+    "no answer": "red",
+}
 
 
 @click.command(cls=CheckedCommand)
@@ -46,7 +53,7 @@ def status(
     """Show the state of every node and of the cluster.
 
     Exits with 4 if there is no leader, no quorum of acceptors responds, nodes disagree on the membership, or a restore
-    is unfinished.
+    is unfinished. A full cluster is reported as such, but exits with 0.
 
     With --check, exits with 4 if the node does not respond, is partitioned from the others, has not been admitted yet,
     or is still catching up.
@@ -86,6 +93,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             "cluster": cluster.name,
             "cluster_id": health.cluster_id,
             "well": health.well,
+            "full": health.is_full,
             "leader": health.leader,
             "ballot": health.ballot,
             "quorum": health.quorum,
@@ -112,7 +120,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             print_line((line, "yellow"))
         if advice:
             print_line(f"advice: {advice}")
-        print_line((health.line, "green" if health.well else "red"))
+        print_line((health.line, "green" if health.well and not health.is_full else "red"))
     if not as_json:
         _print_warnings(of_waiting)
     is_verdict_printed = bool(health.reports) and not as_json
@@ -165,7 +173,9 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
 
 
 def _print_warnings(troubles: "list[Trouble]") -> None:
-    for trouble in troubles:
+    from redpaxos.admin.health import without_superseded
+
+    for trouble in without_superseded(troubles):
         print_line((f"warning: {trouble.node}: {trouble.text}", "yellow"), err=True)
 
 

@@ -4,6 +4,8 @@ const ROW_COUNT = 25;
 const SAMPLE_COUNT = 60;
 const STATE_TONES = { leads: "good", follows: "plain", "no answer": "bad", stalled: "bad" };
 const SERVER_TONES = { carries: "good", standby: "plain", unreachable: "bad" };
+// How the values of /overview are displayed.
+const LABELS = { leads: "leader", follows: "follower", "no answer": "no response", carries: "active" };
 // The figures on a node's card, and the early warning that marks one.
 const FIGURES = ["slots", "behind", "waiting", "sync", "disk free", "memory"];
 const WARNINGS = { sync: "sync_slow", "disk free": "disk_low" };
@@ -64,15 +66,16 @@ function showNodes(table, nodes) {
     const [title, figures, servers] = card.children;
     card.className = STATE_TONES[cell("state")] ?? "warn";
     setText(title.firstChild, cell("node"));
-    setText(title.lastChild, cell("state"));
+    setText(title.lastChild, LABELS[cell("state")] ?? cell("state"));
     fill(figures, "#figure", FIGURES, (figure, column) => {
       setText(figure.firstChild, column);
       setText(figure.lastChild, cell(column) || "–");
       figure.lastChild.className = nodes[place].warnings.includes(WARNINGS[column]) ? "warn" : "";
     });
     fill(servers, "li", nodes[place].servers, (line, server) => {
-      line.className = SERVER_TONES[server.state];
-      setText(line, `Redis ${server.address} · ${server.state}${server.problem && `: ${server.problem}`}`);
+      line.className = server.connect_problem ? "warn" : SERVER_TONES[server.state];
+      const problem = server.connect_problem ? "new connections fail" : server.problem;
+      setText(line, `Redis ${server.address} · ${LABELS[server.state] ?? server.state}${problem && `: ${problem}`}`);
     });
   });
 }
@@ -105,10 +108,11 @@ function showLocks(table) {
 function show(overview) {
   const [nodes, changes, locks] = overview.tables;
   setText(find("#cluster"), overview.cluster);
-  setText(find("#source"), `seen from ${overview.served_by} at ${new Date().toLocaleTimeString()} ·`);
-  if (!overview.well) showVerdict("bad", "Nothing can be written", overview.line);
-  else if (overview.warnings.length) showVerdict("warn", "Working, with warnings", overview.line);
-  else showVerdict("good", "All is well", overview.line);
+  setText(find("#source"), `served by ${overview.served_by} at ${new Date().toLocaleTimeString()} ·`);
+  if (!overview.well) showVerdict("bad", "Unavailable", overview.line);
+  else if (overview.full) showVerdict("bad", "Full", overview.line);
+  else if (overview.warnings.length) showVerdict("warn", "Healthy, with warnings", overview.line);
+  else showVerdict("good", "Healthy", overview.line);
   fill(find("#warnings"), "li", overview.warnings, setText);
   showFigures(overview);
   showNodes(nodes, overview.nodes);
@@ -125,7 +129,7 @@ async function refresh() {
     show(await response.json());
     Object.assign(find("main"), { className: "", hidden: false });
   } catch (error) {
-    showVerdict("bad", "No news from this node", `${error.message.trim().replace(/[.?]$/, "")}. The page of another node may know more.`);
+    showVerdict("bad", "No status from this node", `${error.message.trim().replace(/[.?]$/, "")}. Try another node's status page.`);
     find("main").className = "stale";
   } finally {
     setTimeout(refresh, PAUSE_MILLISECONDS);
