@@ -29,7 +29,7 @@ TROUBLE_KINDS = (
     "redis_connect_failing",
 )
 HALF_RESTORED = (
-    "a restore is not finished, so writes are rejected and reads see a part: wait for it, or run redpaxos restore again"
+    "a restore is not finished, so writes are rejected and reads are incomplete: wait, or run redpaxos restore again"
 )
 
 # A node that lacks more chosen slots than this is not ready.
@@ -99,7 +99,7 @@ class Health:
     def line(self) -> str:
         """The verdict with its reasons."""
         if not self.reports:
-            return f"no node answers: check that one is running, and {CHECK_NAME_AND_SECRET}"
+            return f"no node responds: check that one is running, and {CHECK_NAME_AND_SECRET}"
         notes = (
             self._summary(),
             "the cluster is full" if self.is_full else "",
@@ -111,7 +111,7 @@ class Health:
 
     def _summary(self) -> str:
         """Say whether there is a quorum and a leader."""
-        answers = f"{len(self._acceptors)} of {len(self.members)} acceptors answer"
+        answers = f"{len(self._acceptors)} of {len(self.members)} acceptors respond"
         if not self.quorum:
             if len(self._acceptors) >= self._needed_count:
                 # Enough acceptors answer, but not all of them may vote yet.
@@ -123,17 +123,17 @@ class Health:
             return "; ".join((f"no leader: {answers}, which is a quorum", *filter(None, notes)))
         if self.is_half_restored:
             return HALF_RESTORED
-        return f"{self.leader} leads with ballot {self.ballot[0]}.{self.leader}; {answers}, which is a quorum"
+        return f"{self.leader} is the leader with ballot {self.ballot[0]}.{self.leader}; {answers}, which is a quorum"
 
     def last_reserve(self) -> str:
         """Say that one more loss would stop a cluster of several members; empty if that is not so."""
         if not self.well or len(self.members) == 1:
             return ""
         if self._spare_count == 0:
-            return "one more loss would stop the cluster"
+            return "one more failure would stop the cluster"
         proposers = [report for report in self.reports if "proposer" in report.actors]
         is_alone = len(proposers) == 1
-        return f"the loss of {self.leader} would stop the cluster, since no other proposer answers" if is_alone else ""
+        return f"the loss of {self.leader} would stop the cluster, since no other proposer responds" if is_alone else ""
 
     def _other_clusters(self) -> str:
         """Name the nodes of another cluster that has this cluster's name; empty if none is heard.
@@ -175,7 +175,7 @@ class Health:
             if report.membership.number:
                 continue  # A member that came later founds no cluster.
             if reason := _why_not_founding(report):
-                return f"first start: {report.node} founds no cluster, because {reason}"
+                return f"bootstrap: {report.node} will not create a cluster, because {reason}"
         waiting: dict[str, list[str]] = {}
         for report in unadmitted:
             waiting.setdefault(_awaited_by(report), []).append(report.node)
@@ -183,8 +183,8 @@ class Health:
             f"{_names(nodes)} {'wait' if len(nodes) > 1 else 'waits'} for {awaited}"
             for awaited, nodes in waiting.items()
         ]
-        label = "new member" if any(report.membership.number for report in reports) else "first start"
-        advice = self.without_acceptor() or "if one of these has stopped, its last line says what to do"
+        label = "new member" if any(report.membership.number for report in reports) else "bootstrap"
+        advice = self.without_acceptor() or "if one of these has stopped, check the end of its log"
         return f"{label}: {', and '.join(clauses)}; {advice}" if clauses else ""
 
     def without_acceptor(self) -> str:
@@ -206,22 +206,22 @@ class Health:
     def release_line(self) -> str:
         """Say as which release the cluster runs, and why not as a later one that some node has."""
         if not self.has_begun:
-            return "the cluster has not begun, as far as the nodes that answer know"
+            return "the cluster has not been bootstrapped, according to the nodes that respond"
         line = f"the cluster runs as release {self.release}"
         if old := _names(report.node for report in self.reports if report.release < self.release):
-            return f"{line}, and older nodes take no part: upgrade {old}"
+            return f"{line}, and older nodes cannot participate: upgrade {old}"
         later = min((report.release for report in self.reports if report.release > self.release), default=0)
         # While nodes disagree on the members, it is open which of them a turn has to wait for.
         if not later or self._different_members():
             return line
         if conditions := self._conditions_of_turn():
-            return f"{line}, and turns to {later} when {conditions}"
+            return f"{line}, and will finalise the upgrade to {later} when {conditions}"
         if not (self.leader and self.quorum):
-            return f"{line}, and turns to {later} when it has a leader and a quorum"
+            return f"{line}, and will finalise the upgrade to {later} when it has a leader and a quorum"
         # A cluster with an empty log turns without a write only to get its id.
         gets_its_id = self.release < ID_RELEASE <= later
         soon = "in a moment" if self.end_slot or gets_its_id else "after its first write"
-        return f"{line}, and turns to {later} {soon}"
+        return f"{line}, and will finalise the upgrade to {later} {soon}"
 
     def _conditions_of_turn(self) -> str:
         """Say what has to happen to which nodes before the cluster turns to a later release; empty if nothing."""
@@ -253,17 +253,17 @@ class Health:
         own = self.nodes[name]
         refusing = [report for report in self.reports if report is not own and name in report.refused_members]
         if own.stalled_actors:
-            return f"no answer from its {own.stalled_actors[0]} in time: its disk may be stalled"
+            return f"no response from its {own.stalled_actors[0]} in time: its disk may be stalled"
         if own.silent_actors:
             return f"its {own.silent_actors[0]} is still starting"
         if own.release < self.release:
-            return f"it is of release {own.release}, and the cluster runs as release {self.release}: upgrade it"
+            return f"it runs release {own.release}, and the cluster runs as release {self.release}: upgrade it"
         refusing_members = [report for report in refusing if report.node in self.members]
         if len(refusing_members) >= self._needed_count:  # A quorum could work without this node.
             names = _names(report.node for report in refusing)
-            return f"{names} refuse its messages: {refusing[0].refused_members[name]}"
+            return f"{names} reject its messages: {refusing[0].refused_members[name]}"
         if own.is_mute:
-            return "it hears others, but its own messages do not arrive: check in ACL LOG if it may publish"
+            return "it receives messages, but its own do not arrive: check ACL LOG for denied publishes"
         # Without a leader, the nodes from which it could catch up may be those that wait to be started.
         nobody_leads = own.leader == "" and not self.leader
         is_leaderless = nobody_leads and own.up_seconds >= _LISTEN_SECONDS
@@ -276,25 +276,25 @@ class Health:
         """Say what a node has yet to get from the others; empty if nothing."""
         # At the first start (number 0) all acceptors await admission, and none is behind the others.
         if own.awaits_admission and own.membership.number:
-            return "it is a new member, and reads the votes of the others"
+            return "it is a new member, and is fetching the other members' votes"
         if own.lacks_state:
-            return "it is missing its state, and asks the other nodes for it"
+            return "it is missing its state, and is fetching it from the other nodes"
         behind = self.slots_behind(own) or 0
         return f"it is {behind} slots behind" if behind > _BEHIND_SLOTS else ""
 
     def _why_leaderless(self, own: Report) -> str:
         """Say why a node that knows no leader is not ready; empty if there may be no leader to know."""
         if own.refused_leader:
-            return f"it refuses the messages of the leader {own.refused_leader}"
+            return f"it rejects messages from the leader {own.refused_leader}"
         # The leader is empty if the node's proposer knows none, and None if the node has no proposer.
         if own.leader == "":
             heard = {*own.members} - own.refused_members.keys()
             if own.refused_members and len(heard) < self._needed_count:
                 reason = max(own.refused_members.values())  # Any one reason will do, and max() always picks the same.
-                return f"it has no quorum, because it refuses {_names(own.refused_members)}: {reason}"
+                return f"it has no quorum, because it rejects messages from {_names(own.refused_members)}: {reason}"
             if self.leader:
-                return f"it does not hear the leader {self.leader}: if that lasts, check that they share a Redis server"
-        return "it has just started, and listens for a leader" if own.up_seconds < _LISTEN_SECONDS else ""
+                return f"it receives nothing from the leader {self.leader}: check that they share a Redis server"
+        return "it has just started, and is waiting for a leader" if own.up_seconds < _LISTEN_SECONDS else ""
 
     def why_unhealthy(self, name: str) -> str:
         """Say why a node fails `status --check`; empty if it passes.
@@ -303,7 +303,7 @@ class Health:
         """
         own = self.nodes.get(name)
         if own is None:
-            return self._why_stopped(name) or f"no answer; {CHECK_NAME_AND_SECRET}"
+            return self._why_stopped(name) or f"no response; {CHECK_NAME_AND_SECRET}"
         # A node without a proposer has None as its leader. Then the node of its last promised ballot stands in.
         followed = own.promised[1] if own.leader is None and own.promised else own.leader
         # Another wire version matters only if it is that of the node's leader, or if the node knows no leader.
@@ -317,7 +317,7 @@ class Health:
         if not store:
             return ""
         advice = "start it with --rejoins, or replace it" if self._has_majority else "start the other members first"
-        return f"its {store} store is an old copy, so it has stopped; {advice}"
+        return f"its {store} store is stale, so it has stopped; {advice}"
 
     def _if_disk_lost(self, name: str) -> str:
         """Say what to do about a member whose data is lost. Only a majority can replace it."""
@@ -340,7 +340,7 @@ class Health:
         _, members = max(counts, key=lambda key: (key[0], counts[key]), default=(0, ()))
         reasons = {name: self._why_missing(name, members) for name in members}
         reasons |= {
-            name: f"it waits on a new disk; start it on the old one, or {self._if_disk_lost(name)}"
+            name: f"it is waiting on an empty disk; start it on the old one, or {self._if_disk_lost(name)}"
             for name in waiting
             if name not in self.nodes or not self.nodes[name].has_acceptor
         }
@@ -353,11 +353,11 @@ class Health:
         if own is None:
             return self._why_stopped(name) or _why_silent(name, others, self._if_disk_lost(name))
         if "acceptor" not in own.actors:
-            return "it runs without the role acceptor"
+            return "it runs without the acceptor role"
         if "acceptor" in own.silent_actors:
             return self.why_not_ready(name)
         if own.members != members:
-            return f"it counts the members {','.join(own.members)}, and others {','.join(members)}"
+            return f"its member list is {','.join(own.members)}, but other nodes have {','.join(members)}"
         still_waiting = _names(
             report.node
             for report in others
@@ -365,15 +365,15 @@ class Health:
         )
         # Only a first start waits for the answer of each member.
         if still_waiting and not own.membership.number:
-            advice = "if that lasts, check their Redis servers and ACL LOG"
-            return f"it answers here, but has not answered {still_waiting}; {advice}"
+            advice = "if this persists, check their Redis servers and ACL LOG"
+            return f"it responds to this client, but not to {still_waiting}; {advice}"
         return ""
 
     def absences(self, waiting: Collection[str] = ()) -> list[str]:
         """Return a line for each node that is missing, is not ready, or waits to become a member."""
         newcomers = [name for name in waiting if self.members and name not in self.members]
         when = "" if self._has_majority else " once the cluster has a quorum"
-        lines = {name: f"{name} waits to become a member: run member add {name}{when}" for name in newcomers}
+        lines = {name: f"{name} is waiting to join: run member add {name}{when}" for name in newcomers}
         lines |= {name: f"{name} is not ready: {why}" for name in self.nodes if (why := self.why_not_ready(name))}
         lines |= {name: f"{name} is missing: {why}" for name, why in self.missing(waiting).items()}
         return [lines[name] for name in sorted(lines)]
@@ -384,9 +384,9 @@ class Health:
             if report.queued_proposals:
                 yield f"{report.node} has published proposals queued: {report.queued_proposals:,}"
             if report.overloaded_proposals:
-                yield f"{report.node} refused proposals for overload since its start: {report.overloaded_proposals:,}"
+                yield f"{report.node} rejected proposals due to overload since startup: {report.overloaded_proposals:,}"
             if report.subscriptions_cut:
-                yield f"{report.node} had subscriptions cut by Redis since its start: {report.subscriptions_cut:,}"
+                yield f"{report.node} had subscriptions closed by Redis since startup: {report.subscriptions_cut:,}"
 
     def troubles(self) -> list[Trouble]:
         """Return the early warnings: at most one of each kind for each node."""
@@ -416,12 +416,12 @@ def without_superseded(troubles: list[Trouble]) -> list[Trouble]:
 def _why_silent(name: str, others: list[Report], if_disk_lost: str) -> str:
     """Say what the other members' reports tell of a member that does not answer."""
     if refusals := [report.refused_members[name] for report in others if name in report.refused_members]:
-        return f"it does not answer, and its last message was refused: {refusals[0]}"
+        return f"it does not respond, and its last message was rejected: {refusals[0]}"
     acceptors = [report for report in others if "acceptor" in report.answers]
     # A report without `stores` is of an older release, which does not tell whose stores it knows.
     may_have_run = any(report.stores is None or name in report.stores for report in acceptors)
     if may_have_run:
-        return f"it does not answer; start it on its data directory, or {if_disk_lost}"
+        return f"it does not respond; start it on its data directory, or {if_disk_lost}"
     return "no member has heard from it; start it, and check its name, --cluster and --redis"
 
 
@@ -440,12 +440,12 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
     free = report.disk_free_bytes
     wanted_bytes = max(_FREE_BYTES, (report.disk_bytes or 0) * _FREE_SHARE)
     if free is not None and free < min(_PLENTY_BYTES, wanted_bytes):
-        advice = "make room, or trim the log"
+        advice = "free some space, or trim the log"
         yield "disk_low", f"its disk has {free / 1e6:,.0f} MB left, and the node stops when it is full: {advice}"
     if report.memory_limit_bytes:
         yield "memory_low", _memory_warning(report.memory_used_bytes, report.memory_limit_bytes)
     if report.reconnected_lately:
-        yield "redis_lost", f"it lost a connection to Redis lately: {report.loss or 'its log says why'}"
+        yield "redis_lost", f"it recently lost a connection to Redis: {report.loss or 'see its log'}"
     failing = "; ".join(f"{each.address}: {each.connect_problem}" for each in report.servers if each.connect_problem)
     if failing:
         yield "redis_connect_failing", f"its open connections to Redis work, but new ones fail: {failing}"
@@ -468,14 +468,12 @@ def _memory_warning(used_bytes: int, limit_bytes: int) -> str:
 def _why_not_founding(report: Report) -> str:
     """Say why a node on a new disk founds no cluster even if the members answer; empty if it only waits for them."""
     if report.given_cluster_id and not report.cluster_id:
-        return (
-            f"no cluster with its id {report.given_cluster_id} answers: start that cluster, or leave out --cluster-id"
-        )
+        return f"no cluster with its id {report.given_cluster_id} responds: start that cluster, or omit --cluster-id"
     # Enough members have answered, so only the id that the node has heard keeps it from founding a cluster.
     if report.cluster_id and len(report.acquainted) >= report.acquaintances_needed:
         return (
-            f"it has heard cluster {report.cluster_id}, which has not admitted it: "
-            "to found a new one, empty its directory"
+            f"it has detected cluster {report.cluster_id}, which has not admitted it: "
+            "to bootstrap a new one, empty its directory"
         )
     if report.other_clusters and not report.cluster_id:
         return (
@@ -483,7 +481,7 @@ def _why_not_founding(report: Report) -> str:
             "choose another name, or stop both and empty this node's directory"
         )
     if report.awaits_other_cluster:
-        return f"it has heard one with this name: {AFRESH_ADVICE}"
+        return f"it has detected one with this name: {AFRESH_ADVICE}"
     return ""
 
 
@@ -500,8 +498,8 @@ def _missing_state(reports: list[Report]) -> str:
     if not names:
         return ""
     if len(names) == 1:
-        return f"{_names(names)} is missing its state and asks the other nodes for it"
-    return f"{_names(names)} are missing their state and ask the other nodes for it"
+        return f"{_names(names)} is missing its state and is fetching it from the other nodes"
+    return f"{_names(names)} are missing their state and are fetching it from the other nodes"
 
 
 def _names(nodes: Iterable[str]) -> str:

@@ -34,8 +34,8 @@ _WAITER_COUNT = 5
 _LOCK_COLUMNS = ("lock", "holder", "token", "waiters", "held for")
 _NODE_COLUMNS = ("node", "state", "slots", "behind", "waiting", "sync", "disk free", "memory", "release", "Redis")
 _NODE_NOTE = (
-    "Slots are the steps of the log. Waiting: requests without an outcome. "
-    "Sync: median and longest of the last minute's votes."
+    "Slots: positions in the log. Waiting: requests in flight. "
+    "Sync: median and maximum disk sync time in the last minute."
 )
 
 
@@ -73,7 +73,7 @@ class Observer:
         waiting = waiting_stores(client, _WAITING_SECONDS)
         troubles = health.troubles() + waiting_troubles(health, waiting)
         figures: dict[str, float] = {}
-        locks = _table("Locks", "They are read only while the cluster works.", columns=(), rows=[])
+        locks = _table("Locks", "Locks cannot be listed while the cluster is unavailable.", columns=(), rows=[])
         if health.well:
             figures, locks = self._read(client, max(timeout, _READ_SECONDS))
         facts = [health.release_line()] if health.reports else []
@@ -110,7 +110,7 @@ class Observer:
             seconds = read_seconds(client, timeout)
             locks = list(locks_of(client.kv, timeout=timeout))
         except RedpaxosError as error:
-            return {}, _table("Locks", f"They cannot be read: {error}", columns=(), rows=[])
+            return {}, _table("Locks", f"Locks cannot be listed: {error}", columns=(), rows=[])
         waiter_count = sum(len(claims) - 1 for _, claims in locks)  # A lock's first claim is the holder's.
         return {"read_seconds": seconds, "locks": len(locks), "waiters": waiter_count}, self.lock_table(locks)
 
@@ -132,7 +132,7 @@ class Observer:
             f"{len(ordered):,} held{shown}. Those with the most waiters come first. "
             "A lock acquired before this view was opened shows no age at first, and a lower bound after a minute."
         )
-        return _table("Locks", note if ordered else "None is held.", _LOCK_COLUMNS, rows)
+        return _table("Locks", note if ordered else "No locks are held.", _LOCK_COLUMNS, rows)
 
 
 def read_seconds(client: Client, timeout: float) -> float:
@@ -217,7 +217,7 @@ def _leader_table(reports: list[Report]) -> Table:
     witness = max(reports, key=lambda report: report.leader_change_count or 0, default=Report(""))
     latest = witness.leader_changes[::-1][:_CHANGE_COUNT]
     rows = [[f"{_duration(change.seconds_ago)} ago", change.leader, change.cause] for change in latest]
-    note = f"As {witness.node} has seen them since its start." if rows else "No node has seen a leader."
+    note = f"Observed by {witness.node} since it started." if rows else "No node has seen a leader."
     return _table("Changes of leader", note, ("when", "leader", "why"), rows)
 
 

@@ -35,7 +35,7 @@ class Usage(NamedTuple):
         free = size_text(max(0, self.quota_bytes - self.state_bytes))
         return (
             f"writes that need more space are rejected ({free} free of the {size_text(self.quota_bytes)} quota), "
-            f"but reads, deletions and locks still work: {_ADVICE}"
+            f"but reads, deletions and locks are exempt: {_ADVICE}"
         )
 
     @property

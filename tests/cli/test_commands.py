@@ -227,7 +227,7 @@ def test_control_characters_of_a_value_do_not_reach_the_terminal(cluster: Redpax
 def test_status_shows_every_node_and_who_leads(cluster: Redpaxos) -> None:
     result = cluster(*STATUS)
     assert result.exit_code == 0, result.output
-    assert "leads with ballot" in result.stdout
+    assert "is the leader with ballot" in result.stdout
     assert all(name in result.stdout for name in MEMBERS)
     (record,) = lines_of(cluster(*STATUS, "-o", "json"))
     assert record["leader"] in MEMBERS
@@ -310,18 +310,18 @@ def test_status_reports_acceptors_that_wait_for_others_at_the_first_start() -> N
     health = Health(reports)
     assert not health.quorum
     assert health.line.startswith(
-        "no quorum: 2 of 3 acceptors answer; first start: n1, n2 wait for n3; if one of these has stopped, "
+        "no quorum: 2 of 3 acceptors respond; bootstrap: n1, n2 wait for n3; if one of these has stopped, "
     )
 
 
 def test_status_reports_how_many_more_nodes_a_first_start_of_five_needs() -> None:
     names = ["n1", "n2", "n3", "n4", "n5"]
     reports = [waiting(node, names, other, 3) for node, other in (("n2", "n1"), ("n1", "n2"))]
-    assert "; first start: n1, n2 wait for 2 of n3, n4, n5; if" in Health(reports).line
+    assert "; bootstrap: n1, n2 wait for 2 of n3, n4, n5; if" in Health(reports).line
     reports[0]["acquainted"] = ["n1", "n3"]
-    assert "; first start: n1 waits for 2 of n3, n4, n5, and n2 waits for 1 of n4, n5; if" in Health(reports).line
+    assert "; bootstrap: n1 waits for 2 of n3, n4, n5, and n2 waits for 1 of n4, n5; if" in Health(reports).line
     reports[0]["admitted"] = True
-    assert "; first start: n1 waits for 2 of n3, n4, n5; if" in Health(reports).line
+    assert "; bootstrap: n1 waits for 2 of n3, n4, n5; if" in Health(reports).line
 
 
 def test_status_fits_into_80_columns_and_leaves_no_blanks_at_its_ends(cluster: Redpaxos) -> None:
@@ -346,13 +346,13 @@ def test_status_of_one_node_says_nothing_of_the_others(cluster: Redpaxos) -> Non
     result = cluster(*STATUS, "--node", "n2")
     assert result.exit_code == 0
     assert ("n2" in result.stdout, "no answer" in result.stdout, "quorum" in result.stdout) == (True, False, False)
-    assert "n7 of cluster cli does not answer" in said(cluster("status", "--node", "n7", "--timeout", "0.2"))
+    assert "n7 of cluster cli does not respond" in said(cluster("status", "--node", "n7", "--timeout", "0.2"))
 
 
 def test_status_of_a_cluster_without_nodes_is_exit_code_4(cluster: Redpaxos) -> None:
     result = cluster("status", "--cluster", "ghost")
     assert result.exit_code == 4
-    assert said(result).endswith(f"no node answers: check that one is running, and {CHECK_NAME_AND_SECRET}")
+    assert said(result).endswith(f"no node responds: check that one is running, and {CHECK_NAME_AND_SECRET}")
 
 
 def test_a_health_check_is_about_one_node(cluster: Redpaxos, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -62,7 +62,7 @@ def test_health_reads_and_writes_nothing(cluster):
 
 def test_health_says_what_is_missing(cluster, tmp_path):
     for options, reason in [
-        (("--cluster", "other"), "no node answers"),
+        (("--cluster", "other"), "no node responds"),
         (("--redis", f"unix://{tmp_path}/none"), "Redis is running"),
     ]:
         result = cluster("health", "--timeout", "0.1", "-o", "json", *options)

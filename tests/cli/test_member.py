@@ -83,7 +83,9 @@ def test_a_leader_that_lost_its_disk_comes_back_under_its_name_twice_and_the_old
             assert "n3 is running" in refusal(cluster, "member replace n3")
             first_disk = lose_disk(cluster, "n3")
             cluster.start("n3", options=WAITS)
-            eventually(lambda: "n3 is missing: it waits on a new disk" in run(cluster, "status --timeout 0.3")[1])
+            eventually(
+                lambda: "n3 is missing: it is waiting on an empty disk" in run(cluster, "status --timeout 0.3")[1]
+            )
             assert "use member replace n3" in refusal(cluster, "member add n3")
             for _ in range(2):
                 assert run(cluster, "member replace n3") == (0, "the members are n1,n2,n3")
@@ -153,10 +155,10 @@ def test_a_first_start_survives_a_typo_and_a_crash_and_status_says_who_is_missin
         cluster.start("n2")
         await_missing(n1="no member has heard from it")
         cluster.start("n1", options=("--members", "n1,n2,n33"))
-        await_missing(n1="it counts the members n1,n2,n33, and others n1,n2,n3")
+        await_missing(n1="its member list is n1,n2,n33, but other nodes have n1,n2,n3")
         cluster.kill("n1", "n2")
         cluster.start("n1")
-        await_missing(n2="it does not answer; start it on its directory")
+        await_missing(n2="it does not respond; start it on its data directory")
         cluster.start("n2")
         cluster.settle(client)
         await_missing()

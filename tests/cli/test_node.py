@@ -83,12 +83,12 @@ def test_one_node_of_three_is_no_quorum_and_the_proposal_is_not_done(
     checked = redpaxos("status", *here, "--check", "--name", "n1")
     assert (
         checked.exit_code,
-        "n1 of cluster cli is not healthy: first start: n1 waits for n2, n3" in said(checked),
+        "n1 of cluster cli is not healthy: bootstrap: n1 waits for n2, n3" in said(checked),
     ) == (4, True)
     status = redpaxos("status", *here, "--timeout", "0.3")
     assert status.exit_code == 4
-    assert "no quorum: only 1 of 3 acceptors answer" in status.stdout
-    assert "first start: n1 waits for n2, n3" in status.stdout
+    assert "no quorum: only 1 of 3 acceptors respond" in status.stdout
+    assert "bootstrap: n1 waits for n2, n3" in status.stdout
     (record,) = lines_of(redpaxos("status", *here, "--timeout", "0.3", "-o", "json"))
     assert (record["members"], record["silent"], record["ballot"]) == (list(MEMBERS), ["n2", "n3"], None)
     proposal = redpaxos("propose", "x", *here, "--timeout", "8")
@@ -148,7 +148,7 @@ def test_another_node_takes_the_place_of_one_whose_disk_is_lost(
     nodes["n3"].end(signal.SIGKILL)
     shutil.rmtree(tmp_path / "n3")
     start_node("n4", "--replaces", "n3").log.await_text("n4 restarts with members n1,n2,n4")
-    eventually(lambda: "3 of 3 acceptors answer" in redpaxos("status", *here).stdout)
+    eventually(lambda: "3 of 3 acceptors respond" in redpaxos("status", *here).stdout)
     nodes["n1"].end(signal.SIGKILL)
     # One of the two remaining nodes knows the lost member's votes only from the others.
     assert lines_of(redpaxos("propose", "kept", "--id", "kept", "-o", "json", *here)) == kept
@@ -207,11 +207,11 @@ def test_an_additional_member_stays_one_after_a_restart(
         start_node(name)
     assert redpaxos("propose", "kept", *here).exit_code == 0
     newcomer = start_node("n4", "--joins")
-    eventually(lambda: "4 of 4 acceptors answer" in redpaxos("status", *here).stdout)
+    eventually(lambda: "4 of 4 acceptors respond" in redpaxos("status", *here).stdout)
     newcomer.end(signal.SIGTERM)
     # --members still has the first members, and --joins is not needed again.
     start_node("n4")
-    eventually(lambda: "4 of 4 acceptors answer" in redpaxos("status", *here).stdout)
+    eventually(lambda: "4 of 4 acceptors respond" in redpaxos("status", *here).stdout)
 
 
 def test_a_node_can_only_replace_a_member_that_is_down(start_node: StartNode) -> None:

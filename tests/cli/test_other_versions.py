@@ -63,7 +63,7 @@ def test_a_node_is_refused_if_most_members_say_so() -> None:
     assert (
         Health([own, refusing, refusing | {"node": "n2"}])
         .why_not_ready("n3")
-        .startswith("n1, n2 refuse its messages: wire version")
+        .startswith("n1, n2 reject its messages: wire version")
     )
     stage.play("n3", Heartbeat(Ballot(1, "n3"), 1))
     assert stage.actor.report()["refused_members"] == {}

@@ -44,7 +44,7 @@ def test_without_nodes_it_reports_the_server_and_no_password_or_secret(redpaxos,
         report = report_of(redpaxos("report", *options, "-o", "json"))
     assert report["options"]["secret_file"] == "(left out)"
     assert report["servers"][f"127.0.0.1:{server.port}"]["login"].startswith("ok: accepted, from the URL")
-    assert report["status"]["line"].startswith("no node answers")
+    assert report["status"]["line"].startswith("no node responds")
 
 
 def test_without_redis_it_prints_the_rest_and_why(redpaxos, tmp_path):
@@ -90,4 +90,4 @@ def test_free_text_of_a_node_is_left_out_also_under_a_key_of_a_later_release():
 
 def test_a_node_that_waits_is_among_the_warnings():
     warnings = cluster_status([], waiting=["n2"])["warnings"]
-    assert any(warning.startswith("n2: it waits for a cluster that does not answer") for warning in warnings)
+    assert any(warning.startswith("n2: it is waiting for an unresponsive cluster") for warning in warnings)

@@ -43,7 +43,7 @@ def test_an_old_copy_stops_and_comes_back_with_rejoins(cluster, pattern):
         cluster.start("n2")
         assert cluster.exit_code("n2") == 1
         assert "store of node n2 is an old copy" in cluster.log("n2").read_text().splitlines()[-1]
-        eventually(lambda: "store is an old copy" in Health(client.status()).missing().get("n2", ""))
+        eventually(lambda: "store is stale" in Health(client.status()).missing().get("n2", ""))
         old = {path.name for path in (cluster.directory / "n2").iterdir() if not path.name.endswith("-lock")}
         cluster.start("n2", options=["--rejoins"])
         eventually(lambda: any(report["node"] == "n2" and report.get("admitted") for report in client.status()))

@@ -247,7 +247,7 @@ def test_a_node_without_state_reports_that_and_answers_no_query() -> None:
             asking.kv.get("key", consistency="stale", node="n1", timeout=0.5)
         reports = asking.status(timeout=1.0)
     node.stop()
-    assert Health(reports).line.endswith("n1 is missing its state and asks the other nodes for it")
+    assert Health(reports).line.endswith("n1 is missing its state and is fetching it from the other nodes")
     both = [*reports, reports[-1] | {"node": "n2"}]
-    assert Health(both).line.endswith("n1, n2 are missing their state and ask the other nodes for it")
-    assert "no leader: 1 of 1 acceptors answer, which is a quorum; n1 is missing its state" in Health(reports).line
+    assert Health(both).line.endswith("n1, n2 are missing their state and are fetching it from the other nodes")
+    assert "no leader: 1 of 1 acceptors respond, which is a quorum; n1 is missing its state" in Health(reports).line

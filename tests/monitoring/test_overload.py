@@ -34,7 +34,7 @@ def test_only_a_node_that_reports_load_gets_a_note():
     idle = answers("n2", queued_proposals=0, overloaded_proposals=0)
     assert list(Health([*busy, *idle, *answers("n3")]).load_notes()) == [
         "n1 has published proposals queued: 1,200",
-        "n1 refused proposals for overload since its start: 7",
+        "n1 rejected proposals due to overload since startup: 7",
     ]
 
 
@@ -45,7 +45,7 @@ def test_a_cut_subscription_is_in_the_log_the_metrics_and_status(cluster):
     assert "redpaxos_redis_subscriptions_cut_total 0.0" in ask(cluster, "n1", "/metrics")[1]
     cluster.server.overflow(f"redpaxos:{cluster.name}:propose")
     eventually(lambda: "subscription_cut" in {line["event"] for line in logged(cluster, "n1")})
-    eventually(lambda: "n1 had subscriptions cut by Redis" in status(cluster))
+    eventually(lambda: "n1 had subscriptions closed by Redis" in status(cluster))
     assert "redpaxos_redis_subscriptions_cut_total 0.0" not in ask(cluster, "n1", "/metrics")[1]
 
 
@@ -59,6 +59,6 @@ def test_overload_is_in_the_log_the_metrics_and_status(cluster):
             burst.publish(f"redpaxos:{cluster.name}:propose", json.dumps({"id": str(number), "value": "v" * 500}))
         burst.execute()
     eventually(lambda: "is overloaded" in cluster.log("n1").read_text())
-    eventually(lambda: "n1 refused proposals for overload" in status(cluster))
+    eventually(lambda: "n1 rejected proposals due to overload" in status(cluster))
     eventually(lambda: "redpaxos_proposals_queued 0.0" in ask(cluster, "n1", "/metrics")[1])
     assert "redpaxos_proposals_overloaded_total 0.0" not in ask(cluster, "n1", "/metrics")[1]

@@ -74,12 +74,12 @@ def test_a_rollout_with_another_secret_stops_at_its_first_node_and_the_others_ca
     (tmp_path / "secret").write_text("other")
     secret = ("--secret-file", str(tmp_path / "secret"))
     restart(cluster, "n3", *secret)
-    await_refusal(cluster, "n3", "it refuses the messages of the leader")
+    await_refusal(cluster, "n3", "it rejects messages from the leader")
     assert "redpaxos_ready 0.0" in ask(cluster, "n3", "/metrics")[1]
     assert run(cluster, "status", "--check", "--node", "n3", *secret)[0] == 4
     await_ready(cluster, "n1", "n2")
     code, said = run(cluster, "health")
-    assert (code, "n3 is missing" in said, "one more loss would stop the cluster" in said) == (0, True, True)
+    assert (code, "n3 is missing" in said, "one more failure would stop the cluster" in said) == (0, True, True)
     cluster.kill("n2")
     restart(cluster, "n1")
     await_ready(cluster, "n1")
@@ -96,7 +96,7 @@ def test_a_node_that_may_not_publish_is_not_ready(cluster, redis_server):
         url, cluster.url = cluster.url, cluster.url.replace("unix://", "unix://mute:any@")
         restart(cluster, "n3")
         cluster.url = url
-        await_refusal(cluster, "n3", "its own messages do not arrive")
+        await_refusal(cluster, "n3", "its own do not arrive")
         await_ready(cluster, "n1", "n2")
         restart(cluster, "n3")
         await_ready(cluster, "n3")
@@ -114,7 +114,7 @@ def test_a_member_whose_disk_stalls_is_named_although_its_proposer_answers(clust
 
     def is_named(text):
         cluster.settle(client)
-        return "n3 is missing: no answer from its acceptor in time" in text
+        return "n3 is missing: no response from its acceptor in time" in text
 
     with cluster.client() as client:
         eventually(lambda: is_named(run(cluster, "status", "--timeout", "0.3")[1]))

@@ -34,7 +34,7 @@ def test_a_whole_cluster_is_well_without_remarks():
     assert (health.well, health.absences(), health.line) == (
         True,
         [],
-        "n1 leads with ballot 1.n1; 3 of 3 acceptors answer, which is a quorum",
+        "n1 is the leader with ballot 1.n1; 3 of 3 acceptors respond, which is a quorum",
     )
 
 
@@ -52,9 +52,12 @@ def test_a_whole_cluster_is_well_without_remarks():
             "",
         ),
         (LEADERLESS | {"up_seconds": 0.1}, "it has just started"),
-        (LEADERLESS | {"refused_leader": "n1: \x1b[2J"}, r"it refuses the messages of the leader n1: \x1b[2J"),
-        (LEADERLESS | {"refused_members": {"n1": "tag", "n2": "tag"}}, "it has no quorum, because it refuses n1, n2"),
-        ({"is_mute": True}, "it hears others, but its own messages do not arrive"),
+        (LEADERLESS | {"refused_leader": "n1: \x1b[2J"}, r"it rejects messages from the leader n1: \x1b[2J"),
+        (
+            LEADERLESS | {"refused_members": {"n1": "tag", "n2": "tag"}},
+            "it has no quorum, because it rejects messages from n1, n2",
+        ),
+        ({"is_mute": True}, "it receives messages, but its own do not arrive"),
         ({"known_end": 5010}, "it is 5000 slots behind"),
     ],
     ids=[
@@ -77,12 +80,12 @@ def test_a_node_is_ready_by_its_own_report_unless_a_cluster_works_without_it(sta
 @pytest.mark.parametrize(("silent", "named"), [("acceptor", "n3 is missing"), ("proposer", "n3 is not ready")])
 def test_a_member_with_one_silent_actor_is_named(silent, named):
     health = Health(each for each in ALL if (each["node"], each["kind"]) != ("n3", silent))
-    assert health.absences() == [f"{named}: no answer from its {silent} in time: its disk may be stalled"]
+    assert health.absences() == [f"{named}: no response from its {silent} in time: its disk may be stalled"]
     assert node_row(health, "n3", ("state", "phase")) == ["stalled", "stalled"]
 
 
 def test_the_verdict_says_when_one_more_loss_would_stop_the_cluster():
-    assert Health(ALL[:4]).line.endswith("; one more loss would stop the cluster")
+    assert Health(ALL[:4]).line.endswith("; one more failure would stop the cluster")
     assert (
         Health([*answers("n1"), answer("n2"), answer("n3")])
         .last_reserve()
@@ -118,13 +121,18 @@ NEW = {"release": 5, "highest_release": 5, "slots": 0, "promised": [0, ""]}
     ids=["a member is missing", "a member is no acceptor", "nobody proposes"],
 )
 def test_a_cluster_that_has_not_begun_names_no_release(reports):
-    assert Health(reports).release_line() == "the cluster has not begun, as far as the nodes that answer know"
+    assert (
+        Health(reports).release_line() == "the cluster has not been bootstrapped, according to the nodes that respond"
+    )
 
 
 @pytest.mark.parametrize("past", [{"slots": 3}, {"promised": [1, "n1"]}])
 def test_an_upgraded_cluster_without_a_leader_promises_no_turn_in_a_moment(past):
     health = Health(answer(node, **NEW | past, admitted=True) for node in ("n1", "n2", "n3"))
-    assert health.release_line() == "the cluster runs as release 1, and turns to 5 when it has a leader and a quorum"
+    assert (
+        health.release_line()
+        == "the cluster runs as release 1, and will finalise the upgrade to 5 when it has a leader and a quorum"
+    )
 
 
 @pytest.mark.parametrize("state", [{"starting_actors": ["proposer"], "up_seconds": 90}, {"up_seconds": 0.1}])

@@ -41,7 +41,7 @@ def test_only_the_node_in_trouble_is_named(vitals, kinds):
 
 def test_a_lost_connection_is_reported_with_its_own_cause():
     [trouble] = Health([answer(reconnected_lately=True, loss="its login\x1b expired")]).troubles()
-    assert trouble.text == r"it lost a connection to Redis lately: its login\x1b expired"
+    assert trouble.text == r"it recently lost a connection to Redis: its login\x1b expired"
 
 
 def test_a_warning_is_logged_when_it_begins_and_when_it_ends(caplog):

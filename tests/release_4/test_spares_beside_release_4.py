@@ -25,7 +25,7 @@ def test_a_spare_is_named_and_waits_through_an_outage_and_a_younger_cluster_stop
         eventually(lambda: "namesake_waits" in run(true, "status -o json")[1])
         true.kill("n1")
         eventually(lambda: "founds no other" in spare.log("n1").read_text())
-        eventually(lambda: "n1: it waits for a cluster that does not answer" in run(true, "status")[1])
+        eventually(lambda: "n1: it is waiting for an unresponsive cluster" in run(true, "status")[1])
         younger.start()
         with younger.client() as newcomer:
             younger.settle(newcomer)

@@ -140,3 +140,16 @@ def test_what_cannot_be_copied_from_a_client_of_valkey_is_named():
         find_addresses(valkey.Valkey(connection_pool=own))
     with pytest.raises(TransportUrlError, match=r"valkey\.asyncio: give its URL or a valkey\.Valkey"):
         find_addresses(valkey.asyncio.Valkey())
+
+
+@pytest.mark.slow
+def test_failing_trial_connections_to_a_sentinels_primary_are_reported(stack, monkeypatch):
+    monkeypatch.setattr(ThreadedTransport, "server_check_seconds", 0.2)
+    primary = stack.enter_context(RedisServer())
+    sentinel = stack.enter_context(Sentinel(primary.port))
+    admin = stack.enter_context(redis.Redis.from_url(primary.url))
+    transport = opened(stack, redis.Sentinel([("127.0.0.1", sentinel.port)]).master_for("main"))
+    admin.config_set("requirepass", "changed")
+    wait_until(lambda: "auth" in transport.stats().servers[0].connect_problem.lower(), "it reports the reason", 30.0)
+    admin.config_set("requirepass", "")
+    wait_until(lambda: not transport.stats().servers[0].connect_problem, "it reports the recovery", 30.0)

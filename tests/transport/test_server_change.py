@@ -116,7 +116,7 @@ def test_a_server_that_refuses_info_and_patterns_is_asked_once_and_still_checked
     [("requirepass", "changed", "", "(?i)auth"), ("maxclients", "1", "1000", "maxclients")],
 )
 def test_failing_trial_connections_are_reported_until_one_succeeds(
-    connect, monkeypatch, setting, broken, fixed, reason
+    connect, monkeypatch, *, setting, broken, fixed, reason
 ):
     check_often(monkeypatch)
     with RedisServer() as server, redis.Redis.from_url(server.url) as admin:

@@ -75,6 +75,6 @@ def waiting_troubles(health: Health, waiting: Collection[str]) -> list[Trouble]:
     )
     troubles = [Trouble(name, "namesake_waits", namesake) for name in waiting if name in running]
     if not any(report.admitted for report in health.reports):
-        stranded = f"it waits for a cluster that does not answer, and founds no other: {AFRESH_ADVICE}"
+        stranded = f"it is waiting for an unresponsive cluster, and will not bootstrap another: {AFRESH_ADVICE}"
         troubles += [Trouble(name, "cluster_awaited", stranded) for name in waiting if name not in running]
     return troubles

@@ -144,7 +144,7 @@ def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) ->
             print_line(problem)
     if not health.reports:
         say(
-            f"node {node} of cluster {cluster.name} does not answer: "
+            f"node {node} of cluster {cluster.name} does not respond: "
             f"check that it is running, and {CHECK_NAME_AND_SECRET}"
         )
     return ExitCode.DONE if health.reports else ExitCode.NOT_DONE
@@ -166,7 +166,7 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
     if as_json:
         print_json({"node": name, "well": not problem, "actors": answering})
     elif not problem:
-        print_line(f"node {name} is healthy: {', '.join(answering)} answered")
+        print_line(f"node {name} is healthy: {', '.join(answering)} responded")
     if problem:
         say(f"node {name} of cluster {cluster.name} is not healthy: {problem}")
     return ExitCode.NOT_DONE if problem else ExitCode.DONE
