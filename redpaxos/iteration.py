@@ -37,7 +37,15 @@ class _Stopped(BaseException):
 
 
 class Iteration(Generator[T, None, None]):
-    """A generator that any thread can stop, and that remembers the exception that has ended it."""
+    """The generator that `watch()`, `log()`, `slots()` and `observe()` return. Any thread can stop it.
+
+    >>> changes = cluster.kv.watch("settings/")
+    >>> changes.stop()
+    >>> list(changes)
+    []
+
+    After an exception has ended it, each further `next()` raises RejectedError.
+    """
 
     def __init__(self, items: Generator[T, None, None]) -> None:
         self._items = items

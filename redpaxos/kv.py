@@ -215,7 +215,8 @@ class KeyValueStore(AdvisesOnNames, Described):
         minute; `client.on_ephemeral_lost` reports that.
 
         With `ttl` the key is removed after that many seconds, and never earlier. Each write replaces the key's
-        time to live, or takes it away, unless it has `keep_ttl`.
+        time to live, or takes it away, unless it has `keep_ttl`. Each election can delay the expiry by up to a tenth of
+        the TTL or a second, whichever is more, but never by more than a minute.
         """
         command = Put(checked_key(key), checked_value(value), previous, ephemeral)
         if keep_ttl:
@@ -305,6 +306,8 @@ class KeyValueStore(AdvisesOnNames, Described):
         The result is a Written, Deleted, Refused, Found or Branch. One thread may have thousands of commands under way,
         which may be executed in any order. If too many wait, this waits for room, and raises NotDoneError if there is
         none within `timeout` seconds.
+
+        The future's callbacks run on the client's only thread, so they cannot make a call that waits for the cluster.
         """
         seconds = self.seconds(timeout)
         self.session.await_room(seconds)

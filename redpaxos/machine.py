@@ -11,6 +11,39 @@ A machine with the six methods of the port takes bytes that only it understands:
 
 call() raises the same errors as writes to the key-value store, and ask() the same as reads (redpaxos/kv.py). If the
 machine itself raises, call() raises CommandRaisedError, and ask() raises RejectedError.
+
+docs/state-machines.md has the main rules for a replicated class. The rare cases follow. A *row* is a dataclass, Struct
+or attrs object in a field.
+
+**Methods and state**
+
+- Calls run on the class's own thread, so a slow method delays only its own class.
+- Write `self.__class__`, not `type(self)`, which may be a subclass that tracks field access.
+- A node refuses a class with a missing annotation, and names the field or method.
+- Loading a row runs `__post_init__` only to derive attributes that are not stored. Stored values always win.
+- Annotate a memo table as `ClassVar`. Without the annotation, it is accepted only if one function uses it, and computes
+  immutable values from the key alone. Otherwise calls that fill it are rejected. Also annotate a queue that another
+  thread uses.
+- An upper-case table of over 100 items is compared whole after a call that does more than look things up in it, such as
+  passing it to your own function. Annotate a constant as `ClassVar` to save that time.
+- All entries of a dict are compared after `values()` or `items()`. Any other field is compared whole, even after one
+  `append()`.
+
+**Schema changes**
+
+- The leader's version supplies default arguments.
+- A new row attribute with a factory, such as `uuid4`, is stored by the first write that uses the row. Until then, reads
+  that depend on it are rejected.
+- A new `NotRequired` key of a `TypedDict` is missing from existing values, and is kept after a rollback.
+- A new item of a `NamedTuple` or an `array_like` Struct gets its default. After a rollback, values that have it are
+  unreadable.
+- An immutable `Final` constant follows the code. Other `Final` or upper-case fields do so until a method changes them.
+  So keep a random initial value, such as a salt, in an ordinary field.
+- Unreadable rows are isolated only in a top-level dict, list or set. Any other field is unreadable as a whole, and so
+  is a field whose rows are all unreadable.
+- A node that cannot import the class, or refuses it, starts only if it has stored changes of the class. Keys and locks
+  keep working. If no node can run the class, its calls are rejected. A standby worker notices the error only when it
+  takes over. A node that cannot load a low-level state machine never starts.
 """
 
 import reprlib
@@ -58,7 +91,11 @@ class MachineClient(Described):
     def call(self, command: bytes, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> bytes:
         """Have the machine execute a command once, and return its result.
 
-        Raises CommandRaisedError if the machine raised.
+        Raises CommandRaisedError if the machine raised, even RecursionError or SystemExit, or did not return bytes.
+        MemoryError, OSError and subclasses such as TimeoutError stop the node instead.
+
+        Every node must raise the same type of exception, though the text may differ. If only one node raises, it stops
+        with `state differs`. An error is slower than a result, because the leader first compares the nodes' states.
         """
         thread = self._session.thread
         # The machine may hold something that lasts as long as the session.
@@ -88,6 +125,18 @@ class MachineClient(Described):
 
         `consistency` is that of the reads. Arguments that do not fit their annotations raise RejectedError, which is
         also a TypeError.
+
+        Arguments and results are copies of the annotated type. Under `Any`, a tuple arrives as a list and a dataclass
+        as a dict. Integers are limited to 64 bits, pytz zones become fixed offsets, and undeclared private attributes
+        are not sent.
+
+        A method's exception keeps its message, `args` and attributes if the caller has imported its class. It is also
+        a CommandRaisedError, or a RejectedError if a `@read` method raised it. A call is rejected, and changes nothing,
+        in these cases:
+
+        - An argument or result cannot be sent without loss.
+        - A change cannot be stored, or a `@read` method changes a field.
+        - The leader's version lacks the method, an argument, or a non-default attribute of an argument.
         """
 
         def call(method: Method, command: bytes) -> bytes:

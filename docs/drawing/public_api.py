@@ -32,11 +32,13 @@ class Page(NamedTuple):
 API_PAGES = (
     Page("redpaxos", "Client", "connect Client Decision serve"),
     Page("redpaxos.kv", "Key-value store"),
+    Page("redpaxos.iteration", "Stoppable iterators", "Iteration", shows_docstring=False),
     Page("redpaxos.errors", "Exceptions"),
     Page("redpaxos.locks", "Locks and leader election"),
     Page("redpaxos.recipes", "Recipes"),
     Page("redpaxos.asyncio", "Async client"),
     Page("redpaxos.asyncio.recipes", "Async recipes"),
+    Page("redpaxos.asyncio.bridge", "Async stoppable iterators", "AsyncItems", shows_docstring=False),
     Page("redpaxos.redis.lock", "Drop-in Lock", "Lock", shows_docstring=False),
     Page("redpaxos.redis.asyncio.lock", "Async drop-in Lock", "Lock", shows_docstring=False),
     Page("redpaxos.redis.client", "Drop-in Redis client", "Redis", shows_docstring=False),

@@ -105,7 +105,10 @@ class MachineClient(AsyncWrapper[machine.MachineClient]):
     def proxy(
         self, kind: type[S], *, consistency: Consistency = "linearizable", timeout: float | timedelta = CLIENT_TIMEOUT
     ) -> AsyncProxy[S]:
-        """Return an object with the public methods of a replicated class, to be awaited."""
+        """Return an object with the public methods of a replicated class, to be awaited.
+
+        Write `await account.add(100)`, or `await account[Account.add](100)` to have the call type-checked.
+        """
         return AsyncProxy(self._wrapped.proxy(kind, consistency=consistency, timeout=timeout))
 
 

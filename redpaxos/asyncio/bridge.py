@@ -175,10 +175,16 @@ async def wait_despite_cancellation(wait: Callable[[], object]) -> None:
 
 
 class AsyncItems(AsyncGenerator[T, None]):
-    """The items of an iterator whose steps wait. If a wait is cancelled, the next `anext()` goes on with that step.
+    """The async generator that `watch()`, `log()`, `slots()` and `observe()` return. Any task or thread can stop it.
 
-    An `async def` with `yield` will not do: a cancellation ends it, and it then looks as if it had no more items.
+    If a wait is cancelled, the next `anext()` continues it and misses nothing::
+
+        changes = cluster.kv.watch("settings/")
+        change = await asyncio.wait_for(anext(changes), 5)
+        changes.stop()
     """
+
+    # An `async def` with `yield` will not do: a cancellation ends it, and it then looks as if it had no more items.
 
     def __init__(self, begin: Callable[[], Iterator[T]]) -> None:
         self._items = _lazily(begin)

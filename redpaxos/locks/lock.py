@@ -183,6 +183,8 @@ class Lock(ClaimQueue, Described):
         That is a third of `ttl` before the cluster can give the lock to another. The event is set when the cluster has
         confirmed nothing for two thirds of `ttl`, the client is closed, or the claim is found removed. A paused process
         finds it set as soon as it runs again. It stays set; each acquisition has an event of its own.
+
+        After a suspended host wakes up, or `kv del` removes the lock, the event can take up to a third of `ttl`.
         """
         return self._losses.of(self._holding())
 
@@ -202,6 +204,8 @@ class Lock(ClaimQueue, Described):
         means `blocking=False`. `wait=None` waits without a limit. `timeout` limits the wait for each answer of the
         cluster, not the wait for other callers. Raises NotDoneError if an answer is too late, and RejectedError if the
         caller would wait for itself.
+
+        A call with a `wait` above 0 ends at most two seconds after that time, even if the cluster is unreachable.
         """
         if unknown:
             raise unknown_keyword(Lock.acquire, next(iter(unknown)))

@@ -32,7 +32,7 @@ class Barrier(Described):
     [None, None, None]
 
     A caller that dies stops counting after `ttl` seconds. If callers disagree about `parties`, the largest number among
-    them counts.
+    them counts. A task keeps counting while its event loop is blocked.
     """
 
     def __init__(self, store: KeyValueStore, name: str, parties: int) -> None:

@@ -192,7 +192,8 @@ class Queue(Described):
     def put(self, value: bytes | str, *, priority: int = 100, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Add an item, and return its id.
 
-        `priority` is from 0 to 999, and lower ones come first. Raises the errors of `kv.put`.
+        `priority` is from 0 to 999, and lower ones come first. Raises the errors of `kv.put`. After OutcomeUnknownError
+        the item may be in the queue, so a retry can add it twice.
         """
         if not is_whole(priority) or not 0 <= priority <= 999:
             raise RejectedError(f"priority must be a whole number from 0 to 999, found {reprlib.repr(priority)}")

@@ -86,8 +86,8 @@ def test_the_tests_on_the_pages_pass(tmp_path):
             (tmp_path / block.argument).write_text(block.text, encoding="utf-8")
     for block in tests:
         (tmp_path / f"test_{Path(block.page).stem}_line_{block.line}.py").write_text(block.text, encoding="utf-8")
-    # The plugins of this environment take a second to import.
-    environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    # The pages rely on the entry point to load the fixtures.
+    environment = {name: value for name, value in os.environ.items() if name != "PYTEST_DISABLE_PLUGIN_AUTOLOAD"}
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
     run = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert run.returncode == 0, run.stdout

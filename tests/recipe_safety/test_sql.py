@@ -58,8 +58,8 @@ def test_a_token_that_is_raised_only_by_the_write_loses_an_update(database):
 
 
 def split_schema(source):
-    """Return the schema of a program, and the program without the two lines that open and create its database."""
-    setup = re.search(r'books = sqlite3.connect.*\nbooks.execute\w*\("(.*)"\)\n', source)
+    """Return the schema of a program, and the program without the statements that open and create its database."""
+    setup = re.search(r'books = sqlite3.connect.*\nbooks.execute\w*\("+([^"]*)"+\)\n', source)
     return setup[1], source.replace(setup[0], "")
 
 

@@ -97,8 +97,8 @@ def test_the_writes_of_a_queue_item_are_committed_once():
 
 def test_a_follower_of_settings_misses_no_change():
     # Each copy writes a key of its own, and follows until it has seen all that was written before its watch.
-    source = block_with("recipes.md", "settings.pop").replace('"settings/rate"', "key").replace(", timeout=0.1", "")
-    source = with_pauses(source.replace("    print(settings)", "        if is_last(change): break"))
+    source = block_with("recipes.md", "settings.pop").replace('"settings/rate"', "key")
+    source = with_pauses(source.replace("break", "if is_last(change): break"))
 
     def follow(copy):
         store = copy.cluster.kv
