@@ -36,7 +36,7 @@ from redpaxos.kv import (
     Written,
 )
 from redpaxos.locks import LOCKS, Lock
-from redpaxos.paxos.machines.kv.messages import Append, Changes, KeyValueCommand, KeyValueQuestion, KeyValueResult
+from redpaxos.paxos.machines.kv.messages import Add, Append, Changes, KeyValueCommand, KeyValueQuestion, KeyValueResult
 from redpaxos.paxos.values import Entry
 from redpaxos.rpc.handles import QueryClient, SessionHandle
 from redpaxos.simulation.linearizability.check import Linearizable, check
@@ -404,6 +404,9 @@ def _operations(asked: KeyValueCommand | KeyValueQuestion) -> list[tuple[str, In
             return [write for one in (*then, *otherwise) if isinstance(one, Put | Delete) for write in _operations(one)]
         case Expiring():
             # The key changes without a request, so tests read it only by watches, or by a client that is not recorded.
+            return []
+        case Add():
+            # The model has no addition, so tests read a counter only through the results of add().
             return []
         case Range() | Changes() | Append():
             # What is appended has a key that nobody knows before; locks have histories of their own.
