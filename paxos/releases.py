@@ -43,6 +43,9 @@ KEEP_RELEASE = 5
 QUOTA_RELEASE = 5
 """The command SetQuota, and the default quota of a new cluster."""
 
+EXEMPT_RELEASE = 6
+"""The command ExemptTransaction."""
+
 SLOT_IDS_RELEASE = 6
 """A store appends the ids of a slot as one row (actors/storage/schema.py)."""
 
@@ -71,6 +74,9 @@ ROOM_RELEASE = 5
 
 THRIFTY_RELEASE = 5
 """A leader may send a lone proposal to just a quorum, on the channels NAME/others."""
+
+USAGE_RELEASE = 6
+"""The query GetUsage."""
 
 REPLY_RELEASE = 6
 """A published request may have `reply`, `read`, and null for an absent field."""

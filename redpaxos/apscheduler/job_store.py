@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
+from logging import getLogger
 from typing import Any
 
 from apscheduler.job import Job
@@ -24,6 +25,7 @@ from redpaxos.apscheduler.versions import check_private_parts
 from redpaxos.client.shared import Cluster, checked_cluster
 from redpaxos.errors import RejectedError
 from redpaxos.once.decorator import client_for_jobs
+from redpaxos.recipes.exemption import QuotaExemption
 
 _BREAK_SECONDS = 0.1
 """If a call follows the previous one within this time, the program has probably been waiting for the store."""
@@ -41,6 +43,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
     - `cluster` is a client, or a function that connects, which each process calls once. By default that is
       `redpaxos.connect`.
     - Stores with the same `name` have the same jobs.
+    - At the cluster's quota, jobs keep running. Only adding a new job after `start()` raises RejectedError.
 
     Raises RejectedError if the installed APScheduler lacks a private part that the store uses.
     """
@@ -51,6 +54,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         check_private_parts()
         self._cluster = checked_cluster(cluster)
         self._name = name
+        self._exemption = QuotaExemption(getLogger(__name__))
         self._made_at = time.time()
         # A program that adds many jobs for "now" waits for the store between them, which must not make the jobs late.
         # So all jobs of such a series of calls count as added when the series began.
@@ -106,7 +110,8 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
                 # The store remembers the last reserved run of a removed job, and that run must not start again. The
                 # value is None if the job has no later run, and then nothing is stored.
                 value = without_reserved_runs(job, stored, set_at=self._busy.since)
-                if self._timetable().replace(stored, value):
+                # A rejection during the scheduler's start() would keep all existing jobs from running too.
+                if self._timetable().replace(stored, value, is_exempt=self._host.is_stopped):
                     return
             self._conflicting = job
             raise ConflictingIdError(job.id)
@@ -145,7 +150,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
 
     def _timetable(self) -> Timetable:
         """Return the stored jobs. The client is looked up for each use, because a forked child needs its own."""
-        return Timetable(client_for_jobs(self._cluster).kv, self._name)
+        return Timetable(client_for_jobs(self._cluster).kv, self._name, self._exemption)
 
     def _forget_reservations(self) -> None:
         """Begin without reservations. The reservations that a forked child inherits belong to its parent."""

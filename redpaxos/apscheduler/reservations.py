@@ -89,6 +89,9 @@ class Reservations:
             yield from self._hand_over()
             self._give_back()
         # APScheduler catches nothing while it iterates, so any exception from here would end the scheduler's thread.
+        except RejectedError as error:
+            _log.error("a request of the scheduler was rejected, and will be retried: %s", error)
+            self._break_off(POLL_SECONDS)
         except RedpaxosError as error:
             _log.error("no job is started until the cluster answers: %s", error)
             self._break_off(POLL_SECONDS)

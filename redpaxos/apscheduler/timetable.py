@@ -18,6 +18,7 @@ import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
+from logging import getLogger
 from typing import Any, NamedTuple
 
 import msgspec
@@ -40,6 +41,7 @@ from redpaxos.kv import (
 from redpaxos.paxos.machines.kv.claims import claimed_key
 from redpaxos.paxos.machines.kv.messages import CLAIMABLE_LENGTH, OPERATION_COUNT, Claimed, ClaimFree, Free
 from redpaxos.paxos.releases import CLAIM_RELEASE
+from redpaxos.recipes.exemption import QuotaExemption
 from redpaxos.rpc.kv_messages import expect
 
 BATCH_COUNT = 30
@@ -123,7 +125,8 @@ class Receipt(Struct, frozen=True):
 class Timetable:
     """The jobs under one name."""
 
-    def __init__(self, store: KeyValueStore, name: str) -> None:
+    def __init__(self, store: KeyValueStore, name: str, exemption: QuotaExemption | None = None) -> None:
+        self._exemption = exemption or QuotaExemption(getLogger(__name__))
         self._store = store
         self._jobs = f"apscheduler/{name}/job/"
         self._due = f"apscheduler/{name}/due/"
@@ -219,10 +222,16 @@ class Timetable:
         """Return the last receipt of each scheduler."""
         return [msgspec.msgpack.decode(item.value, type=Receipt) for item in self._store.items(self._receipts)]
 
-    def replace(self, stored: Stored, value: Value | None) -> bool:
-        """Write a job, or delete the job if `value` is None. Returns False if the job has changed since `stored`."""
+    def replace(self, stored: Stored, value: Value | None, *, is_exempt: bool = True) -> bool:
+        """Write a job, or delete the job if `value` is None. Returns False if the job has changed since `stored`.
+
+        Unless the write `is_exempt`, the quota may reject it.
+        """
         unchanged = [_is_as_read(self._jobs + stored.id, stored.job), _is_as_read(self._last + stored.id, stored.last)]
-        return self._store.txn(unchanged, self._writes(stored.id, stored.value, value)).succeeded
+        writes = self._writes(stored.id, stored.value, value)
+        if is_exempt:
+            return self._exemption.txn(self._store, unchanged, writes).succeeded
+        return self._store.txn(unchanged, writes).succeeded
 
     def reserve(self, moves: Sequence[Move], host: str, receipt: Receipt) -> int:
         """Make all moves and return their revision, or make none and return 0 because one of the jobs has changed.
@@ -238,7 +247,7 @@ class Timetable:
             writes.append(self._put_last_run(move.stored.id, move.last_run))
         # Every write of last/ID also writes or deletes job/ID, so job/ID alone tells if another scheduler was faster.
         unchanged = [_is_as_read(self._jobs + move.stored.id, move.stored.job) for move in moves]
-        branch = self._store.txn(unchanged, writes, otherwise=[Get(receipt_key)])
+        branch = self._exemption.txn(self._store, unchanged, writes, otherwise=[Get(receipt_key)])
         if branch.succeeded:
             return branch.revision
         for stored_receipt in expect(branch.results[0], Found).items:
@@ -254,7 +263,7 @@ class Timetable:
         unchanged = [_has_revision(self._jobs + job_id, job_revision), _has_revision(self._last + job_id, revision)]
         writes = self._writes(job_id, move.following, move.stored.value)
         writes.append(self._put_last_run(job_id, last_run) if last_run else Delete(self._last + job_id))
-        return self._store.txn(unchanged, writes).succeeded
+        return self._exemption.txn(self._store, unchanged, writes).succeeded
 
     def _due_key(self, due_time: str, job_id: str) -> str:
         return f"{self._due}{due_time}/{job_id}"

@@ -3,7 +3,7 @@
     beat/LOCK/TASK       when the task was last sent; for a task that was never sent, since when its time counts
     beat/LOCK/##DIGEST   the timetables that the task has had lately
 
-Beat writes the notes only while it holds its lock.
+Beat writes the notes only while it holds its lock. The quota does not reject them: there are at most two per task.
 
 A daily task that moves to 16:00 is not due for yesterday's 16:00, nor is a task that comes back after weeks. But in a
 rolling deployment, hosts with the old and the new schedule alternate. So a timetable is only new if no host has had it
@@ -12,6 +12,7 @@ for an hour.
 
 from contextlib import suppress
 from datetime import datetime, timedelta, tzinfo
+from logging import getLogger
 from typing import Any
 
 import msgspec
@@ -20,6 +21,7 @@ from redpaxos.celery.failures import Failures
 from redpaxos.celery.timetables import aware, digest, is_ahead, is_due, timetable_of, zone_of
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Condition, Delete, KeyValueStore, Operation, Put
+from redpaxos.recipes.exemption import QuotaExemption
 from redpaxos.rpc.kv_messages import KEY_LENGTH
 
 _NOTE_COUNT = 128
@@ -38,6 +40,7 @@ class Notes:
     def __init__(self, store: KeyValueStore, guard: Condition, lock: str) -> None:
         self._store = store
         self._guard = guard
+        self._exemption = QuotaExemption(getLogger(__name__))
         self.prefix = f"beat/{lock}/"
 
     def read(self, prefix: str) -> dict[str, bytes]:
@@ -56,7 +59,7 @@ class Notes:
         """Write in one transaction, and try again until the cluster answers. Returns False if the lock was lost."""
         while True:
             try:
-                return self._store.txn([self._guard], operations).succeeded
+                return self._exemption.txn(self._store, [self._guard], operations).succeeded
             except (NotDoneError, OutcomeUnknownError):
                 # Either the cluster comes back, or `redpaxos lock run` cannot keep the lock and ends this process.
                 continue

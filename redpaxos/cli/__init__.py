@@ -36,6 +36,7 @@ from redpaxos.cli.commands.lock import lock
 from redpaxos.cli.commands.log import log
 from redpaxos.cli.commands.member import lead, member
 from redpaxos.cli.commands.node import node
+from redpaxos.cli.commands.once import once
 from redpaxos.cli.commands.propose import decide, propose
 from redpaxos.cli.commands.quota import quota
 from redpaxos.cli.commands.show import demo as demo_command  # `demo` is the folder.
@@ -51,7 +52,7 @@ COMMANDS_BY_TASK: dict[str, tuple[click.Command, ...]] = {
     "Run Paxos": (demo_command, node, propose, decide, log, decree),
     "Use keys and locks": (kv, lock, elect, gateway),
     "Monitor and troubleshoot": (health, status, doctor, trace, report),
-    "Maintain a cluster": (member, lead, quota, backup, restore),
+    "Maintain a cluster": (member, lead, quota, once, backup, restore),
     "Test the protocol": (sim,),
 }
 

@@ -4,6 +4,7 @@ decorator  `once`, for functions and coroutine functions
 keys       the key of a call, which is the same in every process
 job        one call of a job: get the stored result, or do the work and store it
 note       what the cluster knows of a job, written under the job's lock
+pruning    deletes old results
 results    which results can be stored, and their form in the note
 exact      the form of a result that plain JSON would change
 
@@ -12,5 +13,6 @@ A *job* is the work under one key. Its *note* is the key in the cluster that say
 
 from redpaxos.once.decorator import once
 from redpaxos.once.job import ResultNotStoredError, WorkerDiedError, current_token
+from redpaxos.once.pruning import PruneResult, prune
 
-__all__ = ["ResultNotStoredError", "WorkerDiedError", "current_token", "once"]
+__all__ = ["PruneResult", "ResultNotStoredError", "WorkerDiedError", "current_token", "once", "prune"]

@@ -27,7 +27,7 @@ from redpaxos.client import Client
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.once.exact import UnstorableError
 from redpaxos.once.keys import Key
-from redpaxos.once.note import LockedNote, Note
+from redpaxos.once.note import LockedNote, Note, now_ms
 from redpaxos.once.results import WHY_AT_QUOTA, ResultCodec
 from redpaxos.paxos.machines.kv.messages import LONGEST_TTL_SECONDS
 from redpaxos.paxos.machines.kv.quota import NO_ROOM
@@ -226,7 +226,8 @@ class Job:
                     request_id="",
                 )
             return False  # is_unchanged() has read the present note, which _begin() looks at next.
-        self._start = Note("started", self._note.token)
+        # The time also reserves room under the quota for the time of the end.
+        self._start = Note("started", self._note.token, at_ms=now_ms())
         # The note must outlast any work. With `keep` it still gets a ttl, the longest there is. So a cluster that is
         # too old for a ttl refuses before the work, and not when the result is stored.
         ttl = None if self._rules.keep is None else LONGEST_TTL_SECONDS
@@ -241,7 +242,8 @@ class Job:
         if self._note.is_forked:
             return result  # The work has forked this process, and the parent stores the result.
         is_at_quota = False
-        for note in self._codec.notes_with(result, Note("done", self._note.token, message=self._message)):
+        done = Note("done", self._note.token, message=self._message, at_ms=now_ms())
+        for note in self._codec.notes_with(result, done):
             if not note.has_result:  # The last note has only the reason why the result is not stored.
                 self._end_without_result(note, WHY_AT_QUOTA if is_at_quota else note.why_not_stored)
                 break
@@ -259,7 +261,7 @@ class Job:
             self._end(replace(note, why_not_stored=why))
         except RejectedError:
             # This note is shorter than that of the start, which it replaces.
-            self._end(Note("done", note.token))
+            self._end(Note("done", note.token, at_ms=note.at_ms))
 
     def _fail(self) -> None:
         """Delete the note, so that the next caller tries again. An error here must not hide that of the work."""

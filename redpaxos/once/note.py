@@ -28,6 +28,8 @@ from redpaxos.locks.claims import NAME_LENGTH, ClaimQueue
 from redpaxos.locks.holding import Holding
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, can_wait
 
+NOTE_PREFIX = "once/"
+
 # Release 3 put NaN into the note of a Celery task, which then is no JSON.
 _WITH_ANY_RESULT = re.compile(rb'\{"state":"done","token":(\d+),"result":(.+)\}')
 _LARGEST_COPY_BYTES = 500_000
@@ -43,6 +45,7 @@ class Note(msgspec.Struct, frozen=True, omit_defaults=True):
     why_not_stored: str = ""
     exact: str = ""  # The result in its exact form, if plain JSON changes it.
     message: str = ""  # The id of the Celery message whose delivery did the job.
+    at_ms: int = 0  # Unix time of the start or the end, by the worker's clock. Releases up to 5 omit and ignore it.
 
     @property
     def has_result(self) -> bool:
@@ -50,9 +53,14 @@ class Note(msgspec.Struct, frozen=True, omit_defaults=True):
         return bool(self.result or self.exact)
 
 
+def now_ms() -> int:
+    """Return the Unix time in milliseconds. Unlike a float it has a fixed length, so it never makes a note grow."""
+    return int(time.time() * 1000)
+
+
 def key_of_note(key: str) -> str:
     """Return the key in the cluster for a job's key, which may have any length and any characters."""
-    whole = f"once/{key}"
+    whole = f"{NOTE_PREFIX}{key}"
     printable = whole.encode(errors="replace").decode()
     if printable == whole and len(_name_of_lock(whole)) <= NAME_LENGTH:
         return whole
@@ -119,7 +127,8 @@ class LockedNote:
         """
         values = dict.fromkeys(self.keys, msgspec.json.encode(note) if note else b"")
         if note and len(values[self.key]) > _LARGEST_COPY_BYTES:
-            short = msgspec.json.encode(Note("done", note.token, why_not_stored="only release 4 and later can read it"))
+            why = "only release 4 and later can read it"
+            short = msgspec.json.encode(Note("done", note.token, why_not_stored=why, at_ms=note.at_ms))
             values |= dict.fromkeys(self.keys[1:], short)
         if not self._if_unchanged([_write_of(key, value, ttl) for key, value in values.items()]):
             return False
@@ -204,7 +213,7 @@ class LockedNote:
 
     def _learn_from(self, items: list[Item | None]) -> None:
         """Take the note from what the keys have. If they differ, prefer a job that is done, then the later start."""
-        notes = [_decode(item) for item in items if item]
+        notes = [decode_note(item) for item in items if item]
         self.known = max(notes, key=lambda note: (note.state == "done", note.has_result, note.token), default=None)
         self._values = {key: item.value if item else b"" for key, item in zip(self.keys, items, strict=True)}
 
@@ -217,7 +226,7 @@ def _write_of(key: str, value: bytes, ttl: float | None) -> Operation:
     return put if ttl is None else Expiring(put, ttl)
 
 
-def _decode(item: Item) -> Note:
+def decode_note(item: Item) -> Note:
     """Return the note under a key. Raises RejectedError if the key has a value of another program."""
     with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return msgspec.json.decode(item.value, type=Note)

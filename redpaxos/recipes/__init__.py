@@ -7,6 +7,7 @@ counters         a counter, and ids that are given only once
 barrier          callers wait until all have arrived
 party            the members that are alive
 keys             names the keys of a recipe, and waits for a change to them
+exemption        lets schedulers record their runs above the quota
 """
 
 from redpaxos.recipes.barrier import Barrier

@@ -271,7 +271,7 @@ def test_help_and_version_are_printed(redpaxos: Redpaxos) -> None:
     assert redpaxos().exit_code == 2
 
 
-@pytest.mark.parametrize("group", ["", "node", "log", "kv", "lock", "lead", "member", "quota", "decree", "sim"])
+@pytest.mark.parametrize("group", ["", "node", "log", "kv", "lock", "lead", "member", "quota", "once", "decree", "sim"])
 def test_no_command_in_a_list_is_cut_off_in_80_columns(redpaxos: Redpaxos, group: str) -> None:
     listed = redpaxos(*group.split(), "--help", terminal_width=80).stdout.partition(
         "Commands:" if group else "Run Paxos:"

@@ -15,6 +15,7 @@ from celery.schedules import crontab, schedule
 
 from redpaxos.celery import Scheduler
 from redpaxos.client import Client
+from redpaxos.paxos.machines.kv.messages import SetQuota
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 
@@ -220,3 +221,15 @@ def test_a_long_interval_that_each_deployment_changes_a_little_ends(shop: Shop) 
         running = Scheduler(shop)
         sent += [(day, name) for hour in (0, 12) for name in shop.beat(f"2026-06-{day:02} {hour:02}:00", running)]
     assert sent == [(8, "weekly")]
+
+
+def test_tasks_are_sent_above_the_quota_through_restarts_and_deployments(
+    shop: Shop, redpaxos_cluster: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    shop.deploy({"noon": NOON, "moved": NOON, "removed": NOON})
+    shop.beat("2026-06-01 11:00")
+    redpaxos_cluster.kv.call(SetQuota(1), 30)
+    shop.deploy({"noon": NOON, "moved": crontab(hour=13, minute=0), "new": crontab(hour=14, minute=0)})
+    assert shop.beat("2026-06-01 12:00:00.5") == ["noon"]
+    assert caplog.text.count("the cluster is full") == 1
+    assert [shop.beat(f"2026-06-01 {hour}:00") for hour in (13, 14, 15)] == [["moved"], ["new"], []]

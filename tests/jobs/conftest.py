@@ -7,6 +7,7 @@ import pytest
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
+from redpaxos.paxos.machines.kv.messages import SetQuota
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.integration.cluster import Cluster
 from tests.jobs.fleet import Fleet
@@ -44,3 +45,10 @@ def fleet(tmp_path, seed):
         with cluster.client() as client:
             cluster.start_and_settle(client)
         yield fleet
+
+
+@pytest.fixture
+def exceed_quota(client):
+    """Return a function that puts the cluster above its quota until the test ends."""
+    yield lambda: client.kv.call(SetQuota(1), 30)
+    client.kv.call(SetQuota(0), 30)

@@ -472,3 +472,12 @@ def test_a_project_may_do_without_time_zones(shop, add):
 def test_the_package_needs_no_django():
     program = "import sys; sys.modules['django'] = None; from redpaxos.celery import *; DatabaseScheduler"
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+def test_rows_are_sent_above_the_quota_while_others_are_added(beat, add, exceed_quota, caplog):
+    add("noon", hour=12)
+    assert beat("11:10") == []
+    exceed_quota()
+    add("new", at="13:00")
+    assert [beat(time) for time in ("12:00", "12:30", "13:00", "13:30")] == [["noon"], [], ["new"], []]
+    assert "the cluster is full" in caplog.text

@@ -544,3 +544,42 @@ def test_an_apscheduler_without_a_private_part_is_refused_at_once(monkeypatch):
     monkeypatch.delattr(Job, "_get_run_times")
     with pytest.raises(RejectedError, match=r"lacks job\._get_run_times, .* tested with: APScheduler 3\.10"):
         JobStore()
+
+
+def test_a_rare_job_is_reserved_once_above_the_quota(start, client, now, exceed_quota, caplog):
+    start()[0].add_job(RUN, "interval", days=30, next_run_time=now, id="monthly")
+    exceed_quota()
+    (_, store), (_, other) = start(), start()
+    for due in (now, now + timedelta(days=30)):
+        assert reserved(store, due) == {"monthly": [due]}
+        assert reserved(other, due) == {}
+        for expired in ("receipt", "last"):
+            assert client.kv.delete_prefix(f"apscheduler/default/{expired}/")
+    assert caplog.text.count("the cluster is full") == 1
+
+
+def test_a_deployment_starts_above_the_quota_but_later_jobs_are_rejected(start, client, now, exceed_quota):
+    start()[0].add_job(RUN, "interval", days=1, id="old")
+    exceed_quota()
+    scheduler = BackgroundScheduler(jobstores={"default": JobStore(client)}, timezone=UTC)
+    for name in ("new", "old"):
+        options = {"next_run_time": now, "replace_existing": True, "misfire_grace_time": None}
+        scheduler.add_job(RUN, "interval", days=2, args=[name], id=name, **options)
+    scheduler.start()
+    try:
+        assert {RUNS.get(timeout=DEADLINE_SECONDS) for _ in range(2)} == {"new", "old"}
+        with pytest.raises(RejectedError, match="quota"):
+            scheduler.add_job(RUN, "interval", days=1)
+    finally:
+        scheduler.shutdown()
+
+
+def test_a_full_cluster_of_release_5_is_not_reported_as_silent(start, now, exceed_quota, monkeypatch, caplog):
+    scheduler, store = start()
+    scheduler.add_job(RUN, "interval", days=1, next_run_time=now)
+    exceed_quota()
+    monkeypatch.setattr(KeyValueStore, "release", 5)
+    assert reserved(store, now) == {}
+    assert "beyond the cluster's quota" in caplog.text
+    assert "until the cluster answers" not in caplog.text
+    assert "keep running" not in caplog.text

@@ -5,6 +5,7 @@ messages        its commands, questions and answers
 traits          each command's release gate and size, and what a client has to know about it
 conditions      whether the conditions of a transaction hold
 quota           how large the state may grow, and which writes are rejected beyond that
+usage           counts keys and bytes by prefix
 items           the item of each key, and the keys of each session; frees those of large removals in slices
 keys            all keys, in order
 lifetimes       which keys end when, and how much time they have left

@@ -231,6 +231,18 @@ class Transaction(Struct, frozen=True, array_like=True, tag=6, forbid_unknown_fi
     otherwise: Operations
 
 
+class ExemptTransaction(Transaction, frozen=True, tag=17):
+    """A transaction that the quota never rejects, with which schedulers record their runs. Its keys still count."""
+
+
+class GetUsage(Struct, frozen=True, array_like=True, tag=18, forbid_unknown_fields=True, gc=False):
+    """Count a page of the keys with this prefix, grouped by their next `depth` segments. `after` as in Range."""
+
+    prefix: Key
+    depth: Annotated[int, Meta(ge=0, le=_KEY_LENGTH)]
+    after: Key | None = None
+
+
 class Changes(Struct, frozen=True, array_like=True, tag=7, forbid_unknown_fields=True, gc=False):
     """Read the changes to keys with this prefix, from `first_revision` on.
 
@@ -326,8 +338,8 @@ class Restoration(Struct, frozen=True, array_like=True, gc=False):
     is_done: bool = False
 
 
-KeyValueCommand = Operation | CompareAndSet | Transaction | Restore | Add | ClaimFree | SetQuota
-KeyValueQuestion = Get | GetTtl | Range | Changes | Free
+KeyValueCommand = Operation | CompareAndSet | Transaction | ExemptTransaction | Restore | Add | ClaimFree | SetQuota
+KeyValueQuestion = Get | GetTtl | Range | Changes | Free | GetUsage
 
 # ---- results ---------------------------------------------------------------------------------------------------------
 
@@ -446,13 +458,28 @@ class Claimed(Struct, frozen=True, array_like=True, tag=8, gc=False):
     revision: int
 
 
+class PrefixUsage(Struct, frozen=True, array_like=True, gc=False):
+    """The number of keys in a group, and what they count against the quota."""
+
+    prefix: str
+    key_count: int
+    size_bytes: int
+
+
+class UsagePage(Struct, frozen=True, array_like=True, tag=10, gc=False):
+    """The groups of one page of keys. The next page begins after the key `last`, which is None on the last page."""
+
+    groups: tuple[PrefixUsage, ...]
+    last: str | None
+
+
 class Malformed(Struct, frozen=True, array_like=True, tag=7, gc=False):
     """The command or question makes no sense, or the store cannot take it now. It changed nothing."""
 
     reason: str
 
 
-KeyValueResult = Written | Deleted | Refused | Found | TimeLeft | Branch | Changed | Claimed | Malformed
+KeyValueResult = Written | Deleted | Refused | Found | TimeLeft | Branch | Changed | Claimed | UsagePage | Malformed
 
 DECODING_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 encode = msgspec.msgpack.Encoder().encode

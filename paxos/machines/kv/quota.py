@@ -5,6 +5,7 @@ overhead. Every replica has to come to the same decision, so none of these rules
 
 Each replica frees leftovers at its own pace (items.py). They count until they are freed, so a replica frees them before
 it rejects a write. Claims count too, but are never rejected, so that a full store can be emptied under a lock.
+Nor is an ExemptTransaction, so that a scheduled job can empty it.
 
 Freeing takes about 1.5 s for a million leftovers. So while the state is far beyond its quota, a write that follows a
 large removal can pause each replica for that long.
@@ -25,6 +26,7 @@ from redpaxos.paxos.machines.kv.messages import (
     ClaimFree,
     CompareAndSet,
     Delete,
+    ExemptTransaction,
     Expiring,
     Get,
     GetTtl,
@@ -134,6 +136,8 @@ class Quota:
         """Return what the command would do on the present keys, without the claims that it would write."""
         match command:
             case _ if _is_claim(command):
+                return ()
+            case ExemptTransaction():
                 return ()
             case Transaction(_, then, otherwise):
                 chosen = then if all_hold(command, self.items) else otherwise

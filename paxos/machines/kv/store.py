@@ -46,6 +46,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Free,
     Get,
     GetTtl,
+    GetUsage,
     Item,
     KeepTtl,
     KeyValueCommand,
@@ -69,6 +70,7 @@ from redpaxos.paxos.machines.kv.messages import (
 from redpaxos.paxos.machines.kv.quota import Quota
 from redpaxos.paxos.machines.kv.snapshot import FrozenKeys, StoreState, from_parts, load_keys, to_parts
 from redpaxos.paxos.machines.kv.traits import features_after, traits_of
+from redpaxos.paxos.machines.kv.usage import usage_page
 from redpaxos.paxos.machines.port import LARGE_BYTES, Waiter
 from redpaxos.paxos.releases import FIRST_RELEASE
 
@@ -221,6 +223,8 @@ class KeyValue:
             case GetTtl(key):
                 clock = present_clock()
                 return b"" if clock is None else encode(self._time_left(key, clock))
+            case GetUsage():
+                return encode(usage_page(self._items, decoded))
             case Changes():
                 return encode(self._history.page(decoded))
             case Free():

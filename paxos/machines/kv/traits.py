@@ -22,6 +22,7 @@ class Feature(Enum):
     CLAIM = releases.CLAIM_RELEASE, "the command ClaimFree"
     KEEP_TTL = releases.KEEP_RELEASE, "reading or keeping a key's time to live"
     QUOTA = releases.QUOTA_RELEASE, "a quota"
+    EXEMPT = releases.EXEMPT_RELEASE, "scheduling above the quota"
 
     def __init__(self, release: int, description: str) -> None:
         self.release = release
@@ -84,7 +85,7 @@ def _of_wrapped(write: kv.KeyValueCommand, wrapper: Feature) -> Traits:
 
 def _of_transaction(transaction: kv.Transaction) -> Traits:
     """Combine the traits of both branches, because either may be executed."""
-    feature = _BASIC
+    feature = Feature.EXEMPT if isinstance(transaction, kv.ExemptTransaction) else _BASIC
     total_bytes = 0
     returns_values = False
     is_ephemeral = False

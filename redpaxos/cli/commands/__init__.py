@@ -10,6 +10,7 @@ lock      runs a command under a lock, and lists locks
 elect     holds a lock as a leader, or prints who does
 member    lists and changes the members; `lead` transfers leadership
 quota     shows and changes how large the state may grow
+once      prunes the stored results of jobs
 status    prints the reports of the nodes
 health    says in one line whether the cluster works; `doctor` tries its Redis; `report` is for bug reports
 backup    `backup` and `restore`

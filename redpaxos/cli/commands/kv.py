@@ -31,6 +31,7 @@ from redpaxos.text import has_byte_order_mark, parse_duration, shortened
 if TYPE_CHECKING:
     from redpaxos.client import Client
     from redpaxos.kv import Branch, Change, Condition, Consistency, Deleted, Found, Item, Operation, Written
+    from redpaxos.paxos.machines.kv.messages import PrefixUsage
 
 # How long `kv watch` waits for the store's revision, which it needs only for a warning.
 _WARNING_SECONDS = 1.0
@@ -42,6 +43,7 @@ _TXN_WORD_COUNT = 100_000
 _INPUT_BYTES = 16 * 1024 * 1024
 # A condition's number is below this in size, so that it fits the 64 bits that a message has for it.
 _NUMBER_LIMIT = 2**62
+_USAGE_ROW_COUNT = 20
 _BEYOND_LIMIT = "because a transaction reads at most 2 MiB"
 
 _node_option = click.option(
@@ -116,6 +118,61 @@ def ls(*, prefix: str, node: str, consistency: "Consistency", cluster: Cluster, 
     UTF-8), revision, created and version.
     """
     _print_items(cluster, prefix, consistency, node, timeout, as_json=as_json)
+
+
+@kv.command(cls=CheckedCommand)
+@click.argument("prefix", type=Text(), default="")
+@click.option(
+    "--depth",
+    type=click.IntRange(0, 100),
+    default=1,
+    show_default=True,
+    metavar="N",
+    help="Group by this many segments after PREFIX. A segment ends with / or :.",
+)
+@click.option(
+    "--limit",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help=f"Print only the N largest groups.  [default: {_USAGE_ROW_COUNT}, or all with -o json]",
+)
+@client_options()
+def usage(*, prefix: str, depth: int, limit: int | None, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Show the number and size of keys by prefix, largest first.
+
+    Sizes are what the quota counts: the key, its value and 256 bytes. Each key is counted in one row. No values are
+    transferred. Keys are counted in pages, and --timeout applies to each page.
+
+    With -o json, prints the fields prefix, key_count and size_bytes.
+
+    \b
+    Example:
+      redpaxos kv usage once/
+    """
+    from redpaxos.admin.usage import usage_by_prefix
+
+    with cluster.connect() as client:
+        groups = usage_by_prefix(client, prefix, depth, timeout)
+    if as_json:
+        for group in groups[:limit]:
+            print_json({"prefix": group.prefix, "key_count": group.key_count, "size_bytes": group.size_bytes})
+        return
+    row_count = limit or _USAGE_ROW_COUNT
+    print_line(f"{'keys':>10}  {'size':>10}  prefix")
+    for group in groups[:row_count]:
+        _print_usage(group.prefix or "(no prefix)", [group])
+    if rest := groups[row_count:]:
+        _print_usage(f"({len(rest):,} more)", rest)
+    _print_usage("(total)", groups)
+
+
+def _print_usage(label: str, groups: "list[PrefixUsage]") -> None:
+    """Print one row with the sum of these groups."""
+    from redpaxos.admin.quota import size_text
+
+    key_count = sum(group.key_count for group in groups)
+    size = size_text(sum(group.size_bytes for group in groups))
+    print_line(f"{key_count:>10,}  {size:>10}  {label}")
 
 
 def _print_items(

@@ -14,6 +14,7 @@ from redpaxos.paxos.machines.kv.messages import (
     CompareAndSet,
     Condition,
     Delete,
+    ExemptTransaction,
     Expiring,
     Found,
     Free,
@@ -232,3 +233,12 @@ def test_before_the_turn_a_store_refuses_a_quota_and_writes_what_release_4_write
     assert store.machine.execute(encode(SetQuota(1))) == store.machine.execute(b"no command")
     store.do(Expiring(Put("a", b""), 1.0))
     assert msgspec.msgpack.decode(next(store.machine.snapshot())) == [1, 1, 1, 1, 1, None]
+
+
+def test_an_exempt_transaction_passes_the_quota_and_its_keys_count():
+    store = full()
+    store.machine.turn_to(6)
+    assert is_rejected(store.do(txn(Put("d", VALUE))))
+    assert not store.do(ExemptTransaction((NEVER,), (Put("e", VALUE),), ())).succeeded
+    assert store.do(ExemptTransaction((), (Put("d", VALUE),), ())).succeeded
+    assert store.machine.quota.used_bytes == 4 * KEY_BYTES

@@ -30,6 +30,7 @@ COMMANDS = [
     (kv.SetQuota(1000), 5),
     (kv.KeepTtl(PUT), 5),
     (kv.GetTtl("a"), 5),
+    (kv.ExemptTransaction((), (kv.KeepTtl(PUT),), ()), 6),
 ]
 TRANSACTIONS = [
     (kv.Transaction((), *branches), release)

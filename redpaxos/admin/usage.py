@@ -1,0 +1,24 @@
+"""Find what fills the key-value store. The leader counts, so no value is transferred."""
+
+from collections import Counter
+
+from redpaxos.client import Client, thread_of
+from redpaxos.paxos.machines.kv.messages import GetUsage, PrefixUsage, UsagePage
+from redpaxos.paxos.releases import USAGE_RELEASE
+from redpaxos.rpc.kv_messages import checked_key, expect
+
+
+def usage_by_prefix(client: Client, prefix: str, depth: int, timeout: float) -> list[PrefixUsage]:
+    """Return the groups of keys under a prefix, largest first. Each page has its own timeout and point in time."""
+    query = GetUsage(checked_key(prefix), depth)
+    thread_of(client).require_release(USAGE_RELEASE, "counting keys by prefix", timeout)
+    counts: Counter[str] = Counter()
+    sizes: Counter[str] = Counter()
+    while True:
+        page = expect(client.kv._ask(query, "linearizable", "", timeout), UsagePage)  # noqa: SLF001 - not public API.
+        for group in page.groups:
+            counts[group.prefix] += group.key_count
+            sizes[group.prefix] += group.size_bytes
+        if page.last is None:
+            return [PrefixUsage(name, counts[name], size_bytes) for name, size_bytes in sizes.most_common()]
+        query = GetUsage(query.prefix, depth, page.last)

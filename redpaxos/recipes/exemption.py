@@ -1,0 +1,46 @@
+"""Let a scheduler record its runs even in a full cluster, because one of its jobs may be the one that frees space."""
+
+import math
+import time
+from collections.abc import Sequence
+from logging import Logger
+
+from redpaxos.errors import RejectedError
+from redpaxos.kv import Branch, Condition, KeyValueStore, Operation
+from redpaxos.paxos.machines.kv.messages import ExemptTransaction
+from redpaxos.paxos.machines.kv.quota import NO_ROOM
+from redpaxos.paxos.releases import EXEMPT_RELEASE
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
+from redpaxos.rpc.kv_messages import expect
+
+_WARNING_INTERVAL_SECONDS = 3600.0
+
+
+class QuotaExemption:
+    """Retries the transactions that the quota rejects as exempt ones, and warns of that at most once an hour."""
+
+    def __init__(self, log: Logger) -> None:
+        self._log = log
+        self._warned_at = -math.inf
+
+    def txn(
+        self,
+        store: KeyValueStore,
+        conditions: Sequence[Condition],
+        then: Sequence[Operation],
+        otherwise: Sequence[Operation] = (),
+    ) -> Branch:
+        """Run a transaction as `store.txn()` does. Only a cluster that runs as release 5 rejects it for the quota."""
+        try:
+            return store.txn(conditions, then, otherwise=otherwise)
+        except RejectedError as error:
+            if not str(error).startswith(NO_ROOM) or store.release < EXEMPT_RELEASE:
+                raise
+        if time.monotonic() - self._warned_at >= _WARNING_INTERVAL_SECONDS:
+            self._warned_at = time.monotonic()
+            self._log.warning(
+                "the cluster is full: schedules keep running, but other writes that need space are rejected; "
+                "see `redpaxos kv usage`, then delete keys or raise the quota"
+            )
+        exempt = ExemptTransaction(tuple(conditions), tuple(then), tuple(otherwise))
+        return expect(store.call(exempt, CLIENT_TIMEOUT), Branch)
