@@ -35,7 +35,7 @@ def test_the_command_line_and_the_build_have_that_version():
 def test_the_changelog_begins_with_that_version_and_says_whether_it_is_released():
     version, is_unfinished, _ = redpaxos.__version__.partition(".dev")
     heading = re.search(r"^## (.+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[1]
-    assert heading == f"Release {RELEASE} ({version})" + (", not released yet" if is_unfinished else "")
+    assert heading == version + (", not released yet" if is_unfinished else "")
 
 
 def test_the_table_of_formats_has_those_of_this_release():
