@@ -17,6 +17,7 @@ timers          all timers of an actor, in one table
 
 fast_path/      the shortcuts around the cycle, and whose thread runs them
 incoming/       from a payload to a message for the roles
+metering/       request metrics: rate, latency and rejections
 outgoing/       from effects to frames
 storage/        what must survive a crash
 

@@ -27,6 +27,7 @@ from redpaxos.actors.fast_path.known_senders import KnownSenders
 from redpaxos.actors.frame_checks import FrameChecks
 from redpaxos.actors.incoming.mailbox import Failure, Inspection, Item, LocalDelivery, TimerExpiry
 from redpaxos.actors.incoming.rejections import Rejections
+from redpaxos.actors.metering.meter import REQUESTS
 from redpaxos.actors.node_events import NODE_EVENTS, NodeEvents
 from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.actors.rollback_driver import ROLLBACK_GROUP, RollbackDriver
@@ -271,7 +272,8 @@ class Cycle:
                     self._dispatch(item.group, self._node, item.message)
                 case Inspection():
                     # The report is copied, because another thread reads it while the actor goes on.
-                    item.answer(copy.deepcopy(self.report()))
+                    # Request metrics are only for the node itself, which keeps the reports on the wire small.
+                    item.answer(copy.deepcopy(self.report() | {"requests": self._outbox.meter.report()}))
                     # Redis may have forbidden the node to publish meanwhile. So the actor checks anew that its own
                     # messages arrive, and later reports show the result.
                     self._frame_checks.loopback.is_heard = False
@@ -300,6 +302,8 @@ class Cycle:
             elif not self._frame_checks.passes_all(channel, envelope):
                 return
             for letter in envelope.letters:
+                if type(letter.message) in REQUESTS:
+                    self._outbox.meter.note_request(letter.group, envelope.source, letter.message)
                 self._dispatch(letter.group, envelope.source, letter.message)
         except MalformedError as error:
             self._frame_checks.refuse_malformed(channel, payload, error)

@@ -5,6 +5,7 @@ The others keep a proposal in case the leader fails. Any node that drops a propo
 because it may be the only one that has received it.
 """
 
+from collections import deque
 from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 from redpaxos.actors.incoming.decree_queue import DecreeQueue
 from redpaxos.actors.incoming.json_queue import JsonQueue
 from redpaxos.actors.incoming.rejections import Rejections
+from redpaxos.actors.metering.latency import SAMPLE_MILLISECONDS
 from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos import json_channels
@@ -51,6 +53,10 @@ class JsonIntake:
         self._next_warning_milliseconds = 0
         # The total of requests at the last cycle.
         self._arrived_count = 0
+        self._meter = outbox.meter
+        # The queued proposals whose latency is measured, each with its arrival time, and when the next sample is due.
+        self._samples: deque[tuple[bytes, int]] = deque()
+        self._next_sample_milliseconds = 0
 
     def subscribe(self) -> None:
         """Subscribe to the channel."""
@@ -85,6 +91,8 @@ class JsonIntake:
         if queue.arrived_count - self._arrived_count >= _BURST_COUNT:
             time = self._context.time
             time.burst_until = time.milliseconds + 1000 * self._context.settings.election_timeout_seconds
+        if queue.proposals and queue.arrived_count != self._arrived_count:
+            self._sample(queue.proposals[-1])
         self._arrived_count = queue.arrived_count
         if queue.proposals:
             phase = self._proposer.phase
@@ -92,12 +100,21 @@ class JsonIntake:
             payloads, stale_count = queue.take_proposals(term, self._commands.json_room())
             self._handle(payloads, stale_count, answers=self._commands.answers_json_channels())
         if queue.refused:
-            self._refuse(*queue.take_refused())
+            addresses, unnamed_count = queue.take_refused()
+            if self._commands.answers_json_channels():
+                decree_count = sum(1 for address in addresses if address.decree)
+                self._meter.received["published_decree"] += decree_count
+                self._meter.received["published_proposal"] += len(addresses) - decree_count + unnamed_count
+            # The meter counts announcements, and all unnamed proposals share one.
+            self._meter.rejected["published_proposal"]["overloaded"] += max(unnamed_count - 1, 0)
+            self._refuse(addresses, unnamed_count)
         if queue.reads:
             reads, dropped_count = queue.take_reads()
             # These were queued while this node answered. If another leads by now, the role refuses them.
             self._handle(reads, stale_count=0, answers=True)
             if dropped_count:
+                self._meter.received["published_read"] += dropped_count
+                self._meter.rejected["published_read"]["overloaded"] += dropped_count
                 self._rejections.refused["too many reads"] += dropped_count
                 self._rejections.warn_once("too many reads", "JSON channel", "drops published reads: too many wait")
 
@@ -122,6 +139,14 @@ class JsonIntake:
         if self._commands.overloaded_count != self._warned_count:
             self._warn_of_overload()
 
+    def _sample(self, payload: bytes) -> None:
+        """Note the arrival time of the newest proposal if a sample is due, so that its latency includes the queue."""
+        now_milliseconds = self._context.time.milliseconds
+        is_sampled = self._samples and self._samples[-1][0] is payload
+        if now_milliseconds >= self._next_sample_milliseconds and not is_sampled:
+            self._next_sample_milliseconds = now_milliseconds + SAMPLE_MILLISECONDS
+            self._samples.append((payload, now_milliseconds))
+
     def _has_room(self) -> bool:
         return not isinstance(self._proposer.phase, Leading) or self._commands.json_room() > 0
 
@@ -131,7 +156,11 @@ class JsonIntake:
         value_bytes = self._context.settings.value_bytes
         commands: list[Command] = []
         replies: list[str] = []
+        samples = self._samples
+        read_count = 0
+        decree_count = 0
         for index, payload in enumerate(payloads):
+            sample = samples.popleft() if samples and samples[0][0] is payload else None
             try:
                 if len(payload) > value_bytes:
                     json_channels.check_size(payload, value_bytes)
@@ -141,16 +170,26 @@ class JsonIntake:
                 if answers:
                     self._outbox.announcements += json_channels.malformed(payload, str(error))
                 continue
+            if sample and answers and not isinstance(request, JsonRead):
+                waited_seconds = (self._context.time.milliseconds - sample[1]) / 1000
+                self._meter.sample_published(request.group, request.command, waited_seconds)
             if isinstance(request, JsonRead):
                 if answers:
+                    read_count += 1
+                    self._meter.note_published_read(request)
                     self._dispatch(LOG, self._node, request)
             elif request.group != LOG or request.command is None:
+                decree_count += 1
                 self._queue_decree(request)
             elif request.id or index >= stale_count:
                 commands.append(request.command)
                 replies.append(request.reply)
             elif answers:
                 self._refuse((Address(reply=request.reply),))
+        # Every node receives these requests, so only a node that answers counts them.
+        if answers:
+            self._meter.received["published_decree"] += decree_count
+            self._meter.received["published_proposal"] += len(payloads) - read_count - decree_count
         if commands:
             self._dispatch(LOG, self._node, JsonCommands(tuple(commands), tuple(replies)))
 

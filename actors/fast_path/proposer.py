@@ -62,6 +62,7 @@ class ProposerFastPath(FastPath):
             if executed is not None:
                 self._answer(executed)
         elif isinstance(message, Request):
+            self._outbox.meter.note_request(LOG, envelope.source, message)
             self._propose(envelope.source, message)
         return True
 
@@ -76,6 +77,7 @@ class ProposerFastPath(FastPath):
         self._wiring.context.time.milliseconds = self._wiring.clock()
         if not self.leader.fits(self._node, request):
             return False
+        self._outbox.meter.note_lone_published(request.commands[0])
         self._propose(self._node, request)
         return True
 
@@ -109,6 +111,7 @@ class ProposerFastPath(FastPath):
             self._end_cycle()
             return
         self._outbox.send_now(answer)
+        self._outbox.meter.note_sent(((LOG, answer),))
         # settle() brings the roles behind the slot. If it has no decisions to send to other learners now, only the
         # record of the learned slot is left, which needs no sync and may be put off.
         effects = self.leader.settle(executed, is_answered=True)

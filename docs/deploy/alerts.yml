@@ -1,4 +1,4 @@
-# Alert rules to start from. They expect one job, "redpaxos", whose targets are the --http addresses of a cluster's nodes.
+# Example alert rules. They expect one job, "redpaxos", whose targets are the --http addresses of a cluster's nodes.
 groups:
   - name: redpaxos
     rules:
@@ -6,71 +6,86 @@ groups:
         expr: max by (job) (redpaxos_is_leader) == 0 or absent(redpaxos_is_leader)
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "No node leads, so nothing is written. `redpaxos status` names the missing members."}
+        annotations: {summary: "The cluster has no leader and cannot commit writes. Run `redpaxos status` to see which members are missing."}
       - alert: RedpaxosNodeDown
         expr: up{job="redpaxos"} == 0 or redpaxos_has_leader == 0
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} is down, or hears no leader."}
+        annotations: {summary: "{{ $labels.instance }} is down or has no leader."}
       - alert: RedpaxosNoReserve
         expr: sum by (job) (redpaxos_admitted and redpaxos_ready == 1) == floor(max by (job) (redpaxos_members > 2) / 2) + 1
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "One more loss would stop the cluster. `redpaxos status` names the missing members."}
+        annotations: {summary: "The cluster will lose its quorum if one more node fails. Run `redpaxos status` to see which members are missing."}
       - alert: RedpaxosRestoreUnfinished
         expr: min by (job) (redpaxos_half_restored) == 1
         for: 10m
         labels: {severity: critical}
-        annotations: {summary: "A restore is not finished, so writes are rejected. If it has stopped, run `redpaxos restore` again."}
+        annotations: {summary: "Writes are rejected because a restore has not finished. If it was interrupted, run `redpaxos restore` again."}
       - alert: RedpaxosQuotaNear
         expr: max by (job) (redpaxos_state_bytes / (redpaxos_quota_bytes > 0)) >= 0.8
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "The state has {{ $value | humanizePercentage }} of its quota. Delete keys, or run `redpaxos quota set SIZE`."}
+        annotations: {summary: "The cluster is using {{ $value | humanizePercentage }} of its quota. Delete keys, or run `redpaxos quota set SIZE`."}
       - alert: RedpaxosQuotaReached
-        expr: max by (job) (redpaxos_state_bytes / (redpaxos_quota_bytes > 0)) >= 0.98
+        expr: max by (job) (redpaxos_state_bytes / (redpaxos_quota_bytes > 0)) >= 0.98 or max by (job) (redpaxos_warning{kind="quota_full"}) == 1
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "Writes that grow the state are rejected, or soon will be. Delete keys, or run `redpaxos quota set SIZE`."}
+        annotations: {summary: "The cluster is full: writes that add data are rejected, or soon will be. Delete keys, or run `redpaxos quota set SIZE`."}
       - alert: RedpaxosNodeNotReady
         expr: redpaxos_ready == 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} is not ready. Its /ready says why."}
+        annotations: {summary: "{{ $labels.instance }} is not ready. Its /ready endpoint gives the reason."}
       - alert: RedpaxosNodeWaits
         expr: redpaxos_admitted == 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} runs, and takes no part. `redpaxos member list` says what it waits for."}
+        annotations: {summary: "{{ $labels.instance }} is running but cannot vote. Run `redpaxos member list` to see what it is waiting for."}
       - alert: RedpaxosLeaderKeepsChanging
         expr: max by (job) (increase(redpaxos_leader_changes_total[15m])) > 5
         labels: {severity: warning}
-        annotations: {summary: "The leader keeps changing. Look for a slow disk or a busy host."}
+        annotations: {summary: "The leader is changing frequently. Check for a slow disk or an overloaded host."}
       - alert: RedpaxosMemoryNearLimit
         expr: redpaxos_memory_used_bytes / redpaxos_memory_limit_bytes >= 0.8
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} nears the memory that its cgroup allows. Raise the limit, or remove keys."}
+        annotations: {summary: "{{ $labels.instance }} is close to its cgroup memory limit. Raise the limit, or delete keys."}
       - alert: RedpaxosRedisUnreachable
         expr: redpaxos_redis_up == 0
         for: 2m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} does not reach {{ $labels.server }}."}
+        annotations: {summary: "{{ $labels.instance }} cannot reach Redis at {{ $labels.server }}."}
       - alert: RedpaxosEarlyWarning
-        expr: redpaxos_warning{kind!~"memory_low|quota_near"} == 1
+        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing"} == 1
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} warns of {{ $labels.kind }}. Its log says what to do."}
+        annotations: {summary: "{{ $labels.instance }} reports the warning {{ $labels.kind }}. See its log for the remedy."}
       - alert: RedpaxosMessagesRefused
         expr: increase(redpaxos_refused_total{reason=~"signature|forged|stranger|other members"}[5m]) > 0 or redpaxos_refused_total{reason="contradicted"} > 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} refuses messages: {{ $labels.reason }}."}
+        annotations: {summary: "{{ $labels.instance }} is rejecting messages: {{ $labels.reason }}."}
       - alert: RedpaxosOverloaded
         expr: increase(redpaxos_proposals_overloaded_total[5m]) > 0
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} has no room for published proposals. Limit what publishers have in flight."}
+        annotations: {summary: "{{ $labels.instance }} is overloaded and is rejecting published proposals. Limit how many proposals publishers have in flight."}
       - alert: RedpaxosSubscriptionCut
         expr: increase(redpaxos_redis_subscriptions_cut_total[5m]) > 0
         labels: {severity: warning}
-        annotations: {summary: "Redis cut off {{ $labels.instance }}, which may have missed proposals. Raise client-output-buffer-limit for pubsub."}
+        annotations: {summary: "Redis closed the subscription of {{ $labels.instance }}, which may have missed proposals. Raise client-output-buffer-limit for pubsub."}
+      - alert: RedpaxosDiskStalled
+        expr: redpaxos_disk_stall_seconds > 1
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "The disk of {{ $labels.instance }} is not responding: a write has been blocked for {{ $value | humanizeDuration }}."}
+      - alert: RedpaxosNodeStalled
+        expr: redpaxos_actor_stalled == 1 unless on (job, instance) redpaxos_disk_stall_seconds > 1
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "The {{ $labels.actor }} of {{ $labels.instance }} is not responding. Check its disk, its CPU and any custom state machine."}
+      - alert: RedpaxosRedisConnectFailing
+        expr: redpaxos_warning{kind="redis_connect_failing"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} cannot open new connections to Redis, so it could not reconnect. Check certificates, credentials and maxclients."}

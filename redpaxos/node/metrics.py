@@ -1,17 +1,19 @@
 """Turn the report of one node into metrics for Prometheus."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
 
 from prometheus_client import PROCESS_COLLECTOR
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from redpaxos.actors.metering.latency import LATENCY_BUCKETS, SAMPLE_MILLISECONDS
+from redpaxos.actors.metering.meter import KINDS, REASONS
 from redpaxos.actors.storage.files import SYNC_BUCKETS
 from redpaxos.admin.health import TROUBLE_KINDS, Health
 from redpaxos.admin.report import Report
 from redpaxos.node.memory_limit import nearest_limit
-from redpaxos.node.monitor import Monitor
+from redpaxos.node.monitor import ActorStalledError, Monitor
 
 PREFIX = "redpaxos_"
 METRICS = {
@@ -19,6 +21,9 @@ METRICS = {
     "has_leader": ("gauge", "", "1 if this node knows a leader."),
     "is_leader": ("gauge", "", "1 if this node is the leader."),
     "leader_changes_total": ("counter", "", "Leader changes that this node has seen."),
+    "requests_total": ("counter", "kind", f"Requests received, including retries: {', '.join(KINDS)}."),
+    "requests_rejected_total": ("counter", "kind, reason", f"Rejections that this node sent: {', '.join(REASONS)}."),
+    "request_seconds": ("histogram", "kind", f"Request latency in this node, sampled every {SAMPLE_MILLISECONDS} ms."),
     "proposals_waiting": ("gauge", "", "Commands and operations in flight on this node."),
     "proposals_queued": ("gauge", "", "Published proposals in this node's queue."),
     "proposals_overloaded_total": ("counter", "", "Published proposals rejected because of overload."),
@@ -26,7 +31,7 @@ METRICS = {
     "slots_behind": ("gauge", "", "Replication lag: chosen slots that this node has not learned yet."),
     "sessions": ("gauge", "", "Open client sessions."),
     "members": ("gauge", "", "Cluster members known to this node."),
-    "admitted": ("gauge", "", "1 if this node's acceptor may vote."),
+    "admitted": ("gauge", "", "1 if this node's acceptor may vote, 0 while the node starts or waits to join."),
     "has_state": ("gauge", "", "1 if this node has the replicated state, 0 while it downloads it."),
     "half_restored": ("gauge", "", "1 if a restore has started but not finished."),
     "state_bytes": ("gauge", "", "Size of the keys and replicated classes, as counted for the quota."),
@@ -34,6 +39,8 @@ METRICS = {
     "release": ("gauge", "", "This node's release: N for version 0.N."),
     "cluster_release": ("gauge", "", "The release that the cluster operates as."),
     "sync_seconds": ("histogram", "actor", "Latency of writes that are synced to disk."),
+    "actor_stalled": ("gauge", "actor", "1 if the actor did not respond to this scrape, which then lacks its metrics."),
+    "disk_stall_seconds": ("gauge", "actor", "How long a stalled actor has been waiting for a disk write, or 0."),
     "memory_limit_bytes": ("gauge", "", "The cgroup memory limit that is closest to being reached, if any."),
     "memory_used_bytes": ("gauge", "", "Memory counted against that cgroup limit, without page cache."),
     "disk_bytes": ("gauge", "", "Size of the disk that holds the data directory."),
@@ -53,23 +60,36 @@ METRICS = {
 
 
 class NodeMetrics(Collector):
-    """Asks the node's actors for their reports at each scrape, so that handling a message updates no metric."""
+    """Asks the node's actors for their reports at each scrape."""
 
     def __init__(self, monitor: Monitor) -> None:
         self._monitor = monitor
 
     def collect(self) -> Iterator[Metric]:
         """Yield the metrics of the process and of the node."""
-        health = self._monitor.health()
+        stalled: dict[str, float] = {}
+        try:
+            health = self._monitor.health()
+        except ActorStalledError as error:
+            # A leader whose acceptor hangs may still commit writes with the votes of the other nodes.
+            health = Health(error.reports)
+            stalled = error.disk_wait_seconds
         # A node that is starting has no report yet, and gets an empty one.
         report = health.nodes.get(self._monitor.name, Report(""))
         yield from PROCESS_COLLECTOR.collect()
         yield from _memory_limit()
-        yield _family("ready", not self._monitor.why_not_ready(health))
+        yield _family("ready", not stalled and not self._monitor.why_not_ready(health))
         if health.reports:  # The defaults of the empty report would pass for measured values.
             yield from (_family(name, value) for name, value in _plain(health, report) if value is not None)
-        yield _syncs(report)
-        yield _family("refused_total", report.refused)
+        elif not stalled:
+            yield _family("admitted", 0)
+        actors = (*report.answers, *stalled)
+        yield _family("actor_stalled", {actor: actor in stalled for actor in actors})
+        yield _family("disk_stall_seconds", {actor: stalled.get(actor, 0.0) for actor in actors})
+        yield from _requests(report)
+        syncs = {actor: (times.counts, times.sum_seconds) for actor, times in report.syncs.items()}
+        yield _histogram("sync_seconds", SYNC_BUCKETS, syncs)
+        yield _family("refused_total", {} if stalled else report.refused)
         reached = {server.address: not server.problem for server in report.servers}
         yield _family("redis_up", reached)
         carrying = {server.address: server.state == "carries" for server in report.servers}
@@ -104,6 +124,8 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None]]:
     yield "cluster_release", report.cluster_release
     yield "disk_bytes", report.disk_bytes
     yield "disk_free_bytes", report.disk_free_bytes
+    if report.silent_actors:
+        return  # The rest are sums over all actors. A partial sum would look like a counter reset.
     yield "store_bytes", report.store_bytes
     yield "snapshot_bytes", report.snapshot_bytes
     yield "frames_lost_total", report.dropped
@@ -130,12 +152,28 @@ def _family(name: str, values: float | Mapping[str, float]) -> Metric:
     return family
 
 
-def _syncs(report: Report) -> Metric:
-    """Return the histogram of each actor's sync times. Prometheus wants cumulative counts."""
-    _, label, text = METRICS["sync_seconds"]
-    family = HistogramMetricFamily(PREFIX + "sync_seconds", text, labels=[label])
-    for kind, syncs in report.syncs.items():
-        bounds = (*map(str, SYNC_BUCKETS), "+Inf")
-        buckets = list(zip(bounds, accumulate(syncs.counts), strict=True))
-        family.add_metric([kind], buckets, syncs.sum_seconds)
+def _requests(report: Report) -> Iterator[Metric]:
+    """Yield the request metrics. An acceptor serves no requests."""
+    serving = report.answers.get("proposer") or report.answers.get("learner") or {}
+    requests = serving.get("requests")
+    if requests is None:
+        return
+    yield _family("requests_total", requests["received"])
+    yield _histogram("request_seconds", LATENCY_BUCKETS, requests["latency"])
+    _, labels, text = METRICS["requests_rejected_total"]
+    rejected = CounterMetricFamily(PREFIX + "requests_rejected_total", text, labels=labels.split(", "))
+    for kind, counts in requests["rejected"].items():
+        for reason, count in counts.items():
+            rejected.add_metric([kind, reason], count)
+    yield rejected
+
+
+def _histogram(name: str, bounds: Sequence[float], values: Mapping[str, tuple[Sequence[int], float]]) -> Metric:
+    """Return a histogram, given the bucket counts and the sum for each value of its label."""
+    _, label, text = METRICS[name]
+    family = HistogramMetricFamily(PREFIX + name, text, labels=[label])
+    for key, (counts, total) in values.items():
+        # Prometheus wants cumulative counts.
+        buckets = list(zip((*map(str, bounds), "+Inf"), accumulate(counts), strict=True))
+        family.add_metric([key], buckets, total)
     return family

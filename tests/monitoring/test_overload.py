@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from redpaxos.admin.health import Health
 from redpaxos.cli import cli
 from tests.integration.cluster import Cluster, eventually
-from tests.monitoring.nodes import ask, logged
+from tests.monitoring.nodes import ask, logged, metric
 from tests.monitoring.reports import answers
 from tests.servers import RedisServer
 
@@ -62,3 +62,6 @@ def test_overload_is_in_the_log_the_metrics_and_status(cluster):
     eventually(lambda: "n1 rejected proposals due to overload" in status(cluster))
     eventually(lambda: "redpaxos_proposals_queued 0.0" in ask(cluster, "n1", "/metrics")[1])
     assert "redpaxos_proposals_overloaded_total 0.0" not in ask(cluster, "n1", "/metrics")[1]
+    eventually(lambda: metric(cluster, "n1", "requests_total", kind="published_proposal") == 2000)
+    rejected_count = metric(cluster, "n1", "requests_rejected_total", reason="overloaded")
+    assert rejected_count == metric(cluster, "n1", "proposals_overloaded_total")

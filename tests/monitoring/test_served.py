@@ -72,7 +72,8 @@ def test_the_manual_has_each_metric_and_event_and_alerts_and_dashboard_use_only_
     assert [name for name in events if f"`{name}`" not in MANUAL] == []
     for file in ("alerts.yml", "grafana.json"):
         assert set(re.findall(r"redpaxos_(\w+)", (ROOT / "docs/deploy" / file).read_text())) <= names | {
-            "sync_seconds_bucket"
+            "sync_seconds_bucket",
+            "request_seconds_bucket",
         }
 
 
