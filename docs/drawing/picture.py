@@ -17,7 +17,7 @@ from rich.text import Text
 
 PICTURE = Path(__file__).resolve().parent.parent / "demo.svg"
 _COLUMNS = 92
-_AFTERWORD = "  Now you:"
+_AFTERWORD = "  Next steps:"
 
 
 def main() -> None:

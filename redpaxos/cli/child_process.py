@@ -109,7 +109,7 @@ class Supervised:
             if left <= 0:
                 if self._child.returncode is not None:
                     self._say_once(
-                        f"{self._command[0]} has ended, but left processes running; the lock is held until they end"
+                        f"{self._command[0]} exited but left processes running; the lock is held until they exit"
                     )
                 return None
             if self._child.returncode is None:

@@ -111,7 +111,7 @@ class Cluster(NamedTuple):
             return f"{problem}; {advice}"
         if self.login_command:
             return f"{problem}; Redis or the --login-command may be slow, so allow a longer --timeout"
-        return f"{problem}; {advice}, and allow a longer --timeout if it is far away"
+        return f"{problem}; {advice}, and allow a longer --timeout if latency is high"
 
 
 class Text(click.types.StringParamType):
@@ -142,7 +142,9 @@ class Name(Text):
         text = super().convert(value, param, ctx)
         if text != trimmed(text):
             self.fail(
-                f"{text!a} has a byte order mark or a Windows line end, which would make it another name", param, ctx
+                f"{text!a} has a byte order mark or a Windows line ending, which would become part of the name",
+                param,
+                ctx,
             )
         return text
 

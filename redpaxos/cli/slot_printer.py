@@ -126,7 +126,7 @@ def _text(record: dict[str, Any]) -> tuple[str, list[str]]:
             return bytes(value).decode(), notes
         case {"kind": "open", "session": session, "client": client, "expiry_seconds": seconds}:
             notes = [f"session {session}"] if session else []
-            notes.append(f"ends after {seconds:g} s of silence")
+            notes.append(f"expires after {seconds:g} s of inactivity")
             return f"open a session for {client}", notes
         case {"kind": "operation", "session": session, "number": number, "machine": machine, "command": command}:
             return _operation_text(machine, command), [f"session {session}, number {number}"]

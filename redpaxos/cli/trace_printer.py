@@ -158,7 +158,7 @@ class _Notices:
             problems["connection"] = f"{stats.problem}; trying again"
         elif has_heard_nothing and time.monotonic() > self._began_at + _SILENT_SECONDS:
             problems["silence"] = (
-                f"no node of cluster {self._cluster} was heard yet; compare --cluster and --redis with the nodes'"
+                f"no messages from cluster {self._cluster} yet; check that --cluster and --redis match the nodes"
             )
         for kind in problems.keys() - self._said:
             say(problems[kind])
@@ -173,4 +173,4 @@ class _Notices:
 
 
 def _advice(kind: str) -> str:
-    return "; give the same --secret-file as the nodes have" if kind == "signature" else ""
+    return "; use the same --secret-file as the nodes" if kind == "signature" else ""

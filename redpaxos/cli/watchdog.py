@@ -31,7 +31,7 @@ class Watchdog:
                 self._directory = tempfile.TemporaryDirectory(prefix="redpaxos-watchdog-")
             except OSError as error:
                 raise click.BadParameter(
-                    f"cannot make a file to touch: {error.strerror}", param_hint="--watchdog"
+                    f"cannot create the watchdog file: {error.strerror}", param_hint="--watchdog"
                 ) from error
             self._file = os.path.join(self._directory.name, "touched")
         return self

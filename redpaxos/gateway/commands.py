@@ -82,18 +82,18 @@ _OWN = (
     "SUBSCRIBE:-2 PSUBSCRIBE:-2 UNSUBSCRIBE:-1 PUNSUBSCRIBE:-1 FENCE:3 LOCK:-4 RENEW:4 UNLOCK:3"
 )
 _REFUSED = {
-    "it has no lists, because it is no broker": "LINDEX LINSERT LLEN LMOVE LMPOP LPOP LPOS LPUSH LPUSHX LRANGE LREM "
+    "lists are not supported": "LINDEX LINSERT LLEN LMOVE LMPOP LPOP LPOS LPUSH LPUSHX LRANGE LREM "
     "LSET LTRIM RPOP RPOPLPUSH RPUSH RPUSHX SORT SORT_RO",
-    "it has no blocking commands, but for LOCK": "BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN",
-    "it has no streams, because it is no broker": "XACK XADD XAUTOCLAIM XCLAIM XDEL XGROUP XINFO XLEN XPENDING XRANGE "
+    "LOCK is the only blocking command": "BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN",
+    "streams are not supported": "XACK XADD XAUTOCLAIM XCLAIM XDEL XGROUP XINFO XLEN XPENDING XRANGE "
     "XREAD XREADGROUP XREVRANGE XSETID XTRIM",
-    "it makes no random choices": "SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER RANDOMKEY",
-    "it has times for keys, and none for fields": "HEXPIRE HEXPIREAT HEXPIRETIME HPEXPIRE HPEXPIREAT HPEXPIRETIME "
+    "commands with random results are not supported": "SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER RANDOMKEY",
+    "TTLs are supported on keys, not on hash fields": "HEXPIRE HEXPIREAT HEXPIRETIME HPEXPIRE HPEXPIREAT HPEXPIRETIME "
     "HPERSIST HTTL HPTTL HGETEX HSETEX",
-    "it has no functions; use EVAL": "FCALL FCALL_RO FUNCTION",
-    "it is neither a Redis cluster nor a sentinel; connect as to a single server": "CLUSTER ASKING READONLY READWRITE "
+    "functions are not supported; use EVAL": "FCALL FCALL_RO FUNCTION",
+    "Redis Cluster and Sentinel are not supported; connect in standalone mode": "CLUSTER ASKING READONLY READWRITE "
     "SENTINEL ROLE REPLICAOF SLAVEOF FAILOVER SYNC PSYNC REPLCONF SPUBLISH SSUBSCRIBE SUNSUBSCRIBE",
-    "it is set up by the options of redpaxos gateway run": "CONFIG ACL MODULE DEBUG SHUTDOWN SAVE BGSAVE BGREWRITEAOF",
+    "use the options of redpaxos gateway run": "CONFIG ACL MODULE DEBUG SHUTDOWN SAVE BGSAVE BGREWRITEAOF",
 }
 
 KEY_FINDERS = {name: finder for text, finder in _COMPUTED.items() for name in _arities(text)}
@@ -113,7 +113,7 @@ def checked_command(words: list[bytes]) -> bytes:
         if command in _REASONS:
             raise RefusalError(f"the gateway refuses {command.decode()}: {_REASONS[command]}")
         # Libraries know these first words, and then do without the command.
-        scope = "the gateway has the commands for strings, hashes, sets and sorted sets"
+        scope = "the gateway supports commands for strings, hashes, sets and sorted sets"
         raise RefusalError(f"unknown command {shown(words[0])}: {scope}")
     fits = len(words) == arity if arity > 0 else len(words) >= -arity
     if not fits:
@@ -129,11 +129,11 @@ def wrong_arity(command: bytes) -> RefusalError:
 def checked_name(noun: str, name: bytes) -> str:
     """Return the name of a key, channel or lock as text. Raises RefusalError if the store cannot have it."""
     if len(name) > limits.NAME_BYTES:
-        raise RefusalError(f"the name of a {noun} has at most {limits.NAME_BYTES} bytes, found {len(name)}")
+        raise RefusalError(f"a {noun} name may have at most {limits.NAME_BYTES} bytes, found {len(name)}")
     # The embedded Redis's ACL cannot tell a zero byte from a space.
     if b"\0" in name:
-        raise RefusalError(f"the name of a {noun} has no zero byte, found {shown(name)}")
+        raise RefusalError(f"a {noun} name must not contain a zero byte, found {shown(name)}")
     try:
         return name.decode()
     except UnicodeDecodeError:
-        raise RefusalError(f"the name of a {noun} must be UTF-8, found {shown(name)}") from None
+        raise RefusalError(f"a {noun} name must be UTF-8, found {shown(name)}") from None

@@ -50,11 +50,13 @@ def to_value(contents: Contents) -> bytes:
     kind, words = contents
     if kind == STRING:
         if len(words[0]) > limits.READ_BYTES:
-            raise RefusalError(f"a string has at most {limits.READ_BYTES} bytes, so nothing was changed")
+            raise RefusalError(f"a string may have at most {limits.READ_BYTES} bytes, so nothing was changed")
         return _MARK + STRING + b":" + words[0] if words[0].startswith(_MARK) else words[0]
     names = contents.names()
     if len(names) > limits.ELEMENT_COUNT:
-        raise RefusalError(f"a {kind.decode()} has at most {limits.ELEMENT_COUNT} elements, so nothing was changed")
+        raise RefusalError(
+            f"a {kind.decode()} may have at most {limits.ELEMENT_COUNT} elements, so nothing was changed"
+        )
     elements: list[Any] = names
     if kind == HASH:
         elements = list(zip(names, words[1::2], strict=True))

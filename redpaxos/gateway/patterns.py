@@ -16,7 +16,7 @@ class Glob:
 
     def __init__(self, pattern: bytes) -> None:
         if len(pattern) > limits.NAME_BYTES:
-            raise RefusalError(f"a pattern has at most {limits.NAME_BYTES} bytes, found {len(pattern)}")
+            raise RefusalError(f"a pattern may have at most {limits.NAME_BYTES} bytes, found {len(pattern)}")
         self.prefix: bytes = _LITERAL.findall(pattern)[0]  # Every name that matches begins with it.
         self._expression = re.compile(_translated(pattern), re.DOTALL)
 

@@ -103,7 +103,7 @@ class RequestParser:
             if not start or len(buffer) < end + len(_END):
                 return
             if not buffer.startswith(_END, end):
-                raise ProtocolError("a word is longer than announced")
+                raise ProtocolError("a bulk string is longer than its declared length")
             self._words.append(bytes(buffer[start:end]))
             del buffer[: end + len(_END)]
             self._size_bytes += length
@@ -111,7 +111,7 @@ class RequestParser:
 
     def _note_too_large(self) -> None:
         if not self.skips:
-            raise ProtocolError(f"before its login, a connection's command has at most {self.most_bytes} bytes")
+            raise ProtocolError(f"before authentication, a command may have at most {self.most_bytes} bytes")
         self._is_too_large = True
         self._words = []
 
@@ -133,7 +133,7 @@ class RequestParser:
             del self.buffer[:skipped_bytes]
             self._unskipped_bytes -= skipped_bytes
         self._is_too_large = False
-        raise RefusalError(f"a command has at most {self.most_bytes} bytes and {limits.WORD_COUNT} words")
+        raise RefusalError(f"a command may have at most {self.most_bytes} bytes and {limits.WORD_COUNT} arguments")
 
     def _read_header(self, mark: bytes) -> tuple[int, int]:
         """Return the number behind the mark that begins the buffer, and where its line ends; 0, 0 if it has not."""
@@ -159,10 +159,10 @@ class RequestParser:
         line = bytes(self.buffer[:end])
         del self.buffer[: end + 1]
         if b'"' in line or b"'" in line:
-            raise ProtocolError("an inline command has no quotes: use redis-cli")
+            raise ProtocolError("quotes are not supported in inline commands: use redis-cli")
         # A web page can make a browser send its text to the loopback, and the lines of that text would be commands.
         if line[:5].upper() in (b"POST ", b"HOST:"):
-            raise ProtocolError("this is no HTTP server")
+            raise ProtocolError("this is not an HTTP server")
         return line.split()
 
 
@@ -195,7 +195,7 @@ class ReplySplitter:
             elif kind == _MAP:
                 missing_count += 2 * int(buffer[position + 1 : line_end])
             elif kind not in _WITH_ONE_LINE:
-                raise ProtocolError(f"a reply begins with {shown(bytes([kind]))}")
+                raise ProtocolError(f"unexpected reply type {shown(bytes([kind]))}")
             position = end
             missing_count -= 1
             if not missing_count:

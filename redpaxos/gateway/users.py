@@ -128,7 +128,7 @@ class Logins:
         if self._is_known(hashed, signature):  # The connections of a pool log in together.
             return True
         if time.monotonic() > deadline:
-            raise NotDoneError("too many logins wait for the check of their password")
+            raise NotDoneError("too many pending authentication attempts")
         if not has_hash(password, hashed):
             return False
         self._signatures[hashed] = signature

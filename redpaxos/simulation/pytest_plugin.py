@@ -1,11 +1,11 @@
-"""Offer pytest fixtures to test programs that use redpaxos.
+"""Provide pytest fixtures for testing programs that use redpaxos.
 
 pytest loads them when redpaxos is installed. If you have turned off the automatic loading of plugins, add::
 
     pytest_plugins = ["redpaxos.simulation.pytest_plugin"]      # in conftest.py
 
 `redpaxos_cluster` is a client of one node, and `redpaxos_nodes` a whole cluster; docs/testing-your-program.md shows
-both. `simulate` is for your own state machines; docs/state-machines.md shows it.
+both. `simulate` is for custom state machines; docs/state-machines.md shows it.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def redpaxos_cluster() -> Iterator[Client]:
-    """Yield a client, as from `redpaxos.connect`, of a cluster with one node in this process.
+    """Yield a client of a single-node, in-process cluster, like the one `redpaxos.connect` returns.
 
     It needs no Redis and no disk.
 
-    Name it as an argument of a test::
+    Request it as a test argument::
 
         def test_a_key_is_kept(redpaxos_cluster):
             redpaxos_cluster.kv.put("colour", "blue")
@@ -54,7 +54,7 @@ def redpaxos_cluster() -> Iterator[Client]:
 
 @pytest.fixture
 def redpaxos_nodes(redpaxos_transport: Any, redpaxos_machines: Any) -> Iterator[LocalCluster]:
-    """Yield three nodes in this process, which the test can stop, start and cut off.
+    """Yield three in-process nodes that the test can stop, start and isolate.
 
     The fixture is a `LocalCluster`::
 
@@ -70,11 +70,14 @@ def redpaxos_nodes(redpaxos_transport: Any, redpaxos_machines: Any) -> Iterator[
 
 @pytest.fixture
 def redpaxos_transport() -> Any:
-    """Return what carries the messages of `redpaxos_nodes`: fakeredis.
+    """Return the transport of `redpaxos_nodes`; the default is fakeredis.
 
-    Override the fixture, or give it values::
+    Override the fixture, or parametrize it::
 
-        @pytest.mark.parametrize("redpaxos_transport", ["fakeredis", "memory", "redis://localhost:6379"])
+        @pytest.mark.parametrize(
+            "redpaxos_transport",
+            ["fakeredis", "memory", "redis://localhost:6379"],
+        )
         def test_everywhere(redpaxos_nodes): ...
     """
     return "fakeredis"
@@ -82,9 +85,9 @@ def redpaxos_transport() -> Any:
 
 @pytest.fixture
 def redpaxos_machines() -> Any:
-    """Return your own state machines for `redpaxos_nodes`: none.
+    """Return the custom state machines of `redpaxos_nodes`; the default is none.
 
-    Override the fixture, or give it values::
+    Override the fixture, or parametrize it::
 
         @pytest.mark.parametrize("redpaxos_machines", [{"votes": Votes}])
         def test_votes(redpaxos_nodes): ...

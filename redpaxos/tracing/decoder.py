@@ -207,9 +207,9 @@ def _target(channel: str, source: str) -> str:
         for name in node_names:
             check_name("node", name)
     except ConfigurationError as error:
-        raise MalformedError("forged", "the frame's channel has a name that no node can have") from error
+        raise MalformedError("forged", "the frame's channel has an invalid node name") from error
     if source != Channels.sender(channel):
-        raise MalformedError("forged", "the frame names another sender than its channel")
+        raise MalformedError("forged", "the frame's sender does not match its channel")
     return target
 
 

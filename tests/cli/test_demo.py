@@ -51,7 +51,7 @@ def test_the_demo_runs_to_its_end_and_leaves_no_files(options: Sequence[str], tm
     )
     assert finished.returncode == 0, finished.stdout + finished.stderr
     count = 8 if options else 10
-    assert ("A Redis dies, and nobody notices" in finished.stdout) == (not options)
+    assert ("Kill a Redis server" in finished.stdout) == (not options)
     assert finished.stdout.count(f"{count} entries") == 3
     assert f"✓ The same {count} values in the same order on every node" in finished.stdout
     assert "redpaxos demo --keep" in finished.stdout

@@ -72,7 +72,7 @@ def test_it_changes_nothing_and_a_cluster_hears_nothing(server, doctor):
 def test_it_tries_no_server_unless_one_is_named(redpaxos, monkeypatch):
     monkeypatch.setattr(examination, "examine", lambda *_: pytest.fail("it tried one"))
     done = redpaxos("doctor")
-    assert (done.exit_code, "name the server" in said(done)) == (2, True)
+    assert (done.exit_code, "specify the server" in said(done)) == (2, True)
 
 
 def test_the_users_of_the_manual_pass_for_their_own_channels_only(server, doctor):

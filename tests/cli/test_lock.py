@@ -264,7 +264,7 @@ def test_ctrl_c_ends_background_processes_that_ignore_it(capsys: pytest.CaptureF
         while not warning:  # Until the shell has ended.
             assert supervised.wait(0.3) is None
             warning = capsys.readouterr().err
-        assert warning == "redpaxos: sh has ended, but left processes running; the lock is held until they end\n"
+        assert warning == "redpaxos: sh exited but left processes running; the lock is held until they exit\n"
         signal.raise_signal(signal.SIGINT)
         assert supervised.wait(10.0) == 3
 
@@ -296,7 +296,7 @@ def test_a_command_that_may_not_be_signalled_is_reported_once(
 
 
 def test_a_command_that_cannot_be_run_is_a_usage_error(cluster: Redpaxos, tmp_path: Path) -> None:
-    assert "there is no command 'no-such-command'" in said(cluster("lock", "run", "job", "--", "no-such-command"))
+    assert "command not found: 'no-such-command'" in said(cluster("lock", "run", "job", "--", "no-such-command"))
     script = tmp_path / "script"
     script.write_text("echo without a first line that names its shell")
     assert f"'{script}' is not executable" in said(cluster("lock", "run", "job", "--", str(script)))

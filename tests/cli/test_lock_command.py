@@ -87,7 +87,7 @@ def test_a_command_that_hangs_is_stopped_and_the_lock_is_free(cluster: Redpaxos)
     hangs = cluster("lock", "run", "hangs", "--watchdog", "0.2", "--", "sleep", "60")
     assert (hangs.exit_code, hangs.stderr) == (
         5,
-        "redpaxos: the command is stopped, because it gave no sign of life for 0.2 s\n",
+        "redpaxos: stopping the command: no watchdog heartbeat for 0.2 s\n",
     )
     assert cluster("lock", "run", "hangs", "--wait", "0", "--", "true").exit_code == 0
 

@@ -23,7 +23,7 @@ def test_signals_that_other_programs_reload_on_do_not_stop_a_node(start_node: St
     for number in (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2):
         node.process.send_signal(number)
     assert node.end(signal.SIGQUIT) == 0
-    assert "node n1 stops, because it got SIGQUIT" in node.log.read_text()
+    assert "node n1 is stopping: received SIGQUIT" in node.log.read_text()
 
 
 @pytest.mark.needs("Linux")
@@ -73,4 +73,4 @@ def test_a_node_stops_cleanly_when_its_terminal_is_closed_unless_it_has_nohup(
             node.terminate()
         assert node.wait(20) == 0
         log.await_end()
-        assert f"node n1 stops, because it got {'SIGTERM' if has_nohup else 'SIGHUP'}" in log.read_text()
+        assert f"node n1 is stopping: received {'SIGTERM' if has_nohup else 'SIGHUP'}" in log.read_text()

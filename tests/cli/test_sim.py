@@ -79,7 +79,7 @@ def test_a_plan_and_a_seed_exclude_each_other(redpaxos: Redpaxos, tmp_path: Path
     (tmp_path / "plan.json").write_text("{}")
     result = redpaxos("sim", "replay", "--plan", str(tmp_path / "plan.json"), "--seed", "3")
     assert result.exit_code == 2, result.output
-    assert "leave out --seed" in result.stderr
+    assert "omit --seed" in result.stderr
 
 
 def test_files_that_cannot_be_used_are_named_in_one_line(redpaxos: Redpaxos, tmp_path: Path) -> None:

@@ -104,12 +104,12 @@ def test_each_operation_of_a_range_has_its_own_line(capsys: Capture) -> None:
 def test_sessions_are_numbered_only_if_the_log_is_read_from_its_start(capsys: Capture) -> None:
     opened, closed, alive = OpenSession("client-1", 99, 60_000), CloseSession(2), Operations(1, 4, 0, "", (b"",))
     assert text(capsys, opened, opened, alive, closed) == [
-        "open a session for client-1  session 1  ends after 60 s of silence",
-        "open a session for client-1  session 2  ends after 60 s of silence",
+        "open a session for client-1  session 1  expires after 60 s of inactivity",
+        "open a session for client-1  session 2  expires after 60 s of inactivity",
         "keep the session alive  session 1",
         "close the session  session 2",
     ]
-    assert text(capsys, opened, first_slot=5) == ["open a session for client-1  ends after 60 s of silence"]
+    assert text(capsys, opened, first_slot=5) == ["open a session for client-1  expires after 60 s of inactivity"]
     assert records(capsys, opened, alive, closed, first_slot=5) == [
         {"kind": "open", "session": None, "client": "client-1", "expiry_seconds": 60.0},
         {"kind": "keep-alive", "session": 1, "number": 4},

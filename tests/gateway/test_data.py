@@ -285,21 +285,21 @@ def test_a_scan_of_a_large_hash_ends_in_one_call(gateway):
 @pytest.mark.parametrize(
     ("words", "reason"),
     [
-        (("BLPOP", "a", 1), b"no blocking commands"),
-        (("RPUSH", "a", 1), b"no lists"),
-        (("XADD", "a", "*", 1, 1), b"no streams"),
-        (("SPOP", "a"), b"no random choices"),
-        (("HEXPIRE", "a", 1), b"none for fields"),
-        (("FCALL", "f", 0), b"no functions"),
-        (("CLUSTER", "SLOTS"), b"neither a Redis cluster nor a sentinel"),
+        (("BLPOP", "a", 1), b"the only blocking command"),
+        (("RPUSH", "a", 1), b"lists are not supported"),
+        (("XADD", "a", "*", 1, 1), b"streams are not supported"),
+        (("SPOP", "a"), b"random results are not supported"),
+        (("HEXPIRE", "a", 1), b"not on hash fields"),
+        (("FCALL", "f", 0), b"functions are not supported"),
+        (("CLUSTER", "SLOTS"), b"Redis Cluster and Sentinel are not supported"),
         (("CONFIG", "GET", "dir"), b"options of redpaxos gateway run"),
         (("CLIENT", "TRACKING", "ON"), b"client tracking"),
         (("NO\r\nSUCH",), b"unknown command"),
         (("SET", b"\xff", 1), b"must be UTF-8"),
-        (("SET", "a\0", 1), b"no zero byte"),
+        (("SET", "a\0", 1), b"must not contain a zero byte"),
         (("SET", "k" * 1001, 1), b"at most 1000 bytes"),
         (("SET", "a", 1, "EX", 10**10), b"at most 100 years"),
-        (("SET", "a", b"x" * limits.COMMAND_BYTES), b"a command has at most"),
+        (("SET", "a", b"x" * limits.COMMAND_BYTES), b"a command may have at most"),
         (("SETRANGE", "a", 1_500_000, "x"), b"bytes"),
         (("SADD", "a", *range(limits.ELEMENT_COUNT + 1)), b"at most 10000 elements"),
         (("DEL", *range(129)), b"at most 128 keys"),
@@ -324,7 +324,7 @@ def test_keys_that_are_too_large_together_are_refused_and_never_look_absent(gate
     for name in "abc":
         python.kv.put(f"redis/0/{name}", b"x" * 800_000)
     client = gateway.raw()
-    assert b"bytes together" in client("EXISTS", "a", "b", "c")
+    assert b"bytes in total" in client("EXISTS", "a", "b", "c")
     assert client("EXISTS", "a", "c") == b":2\r\n"
 
 

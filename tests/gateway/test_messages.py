@@ -75,5 +75,5 @@ def test_a_client_that_does_not_read_is_cut_off_and_the_others_go_on(gateway, mo
 def test_patterns_that_would_stall_the_gateway_are_refused(gateway):
     client = gateway.raw()
     patterns = [f"{number}" + "[^a]" * 240 for number in range(9)]
-    assert client("PSUBSCRIBE", *patterns).startswith(b"-ERR the patterns of a connection have at most")
+    assert client("PSUBSCRIBE", *patterns).startswith(b"-ERR the patterns of a connection may have at most")
     assert client("PSUBSCRIBE", patterns[0]).endswith(b":1\r\n")

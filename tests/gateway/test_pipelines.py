@@ -166,7 +166,7 @@ def test_a_command_behind_a_waiting_lock_ends_the_wait(gateway, python):
     client("LOCK", "job", "holder", 600_000)
     client.send("LOCK", "job", "waiter", 600_000, 600_000)
     eventually(lambda: len(python.lock("job").claims()) == 2)
-    assert client("RENEW", "job", "holder", 600_000).startswith(b"-TRYAGAIN LOCK waits only")
+    assert client("RENEW", "job", "holder", 600_000).startswith(b"-TRYAGAIN LOCK stopped waiting")
     assert client.read() == ONE
     assert len(python.lock("job").claims()) == 1
 

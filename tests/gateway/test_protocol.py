@@ -75,7 +75,7 @@ def test_bytes_that_are_no_request_are_an_error(data):
 
 @pytest.mark.parametrize("data", [b"*1\r\n$200\r\n", b"*1000\r\n"])
 def test_before_the_login_a_large_request_fails_as_soon_as_it_is_announced(data):
-    with pytest.raises(ProtocolError, match="before its login"):
+    with pytest.raises(ProtocolError, match="before authentication"):
         parsed([data], skips=False)
 
 

@@ -115,12 +115,12 @@ def test_a_gateway_that_stops_answers_what_has_begun_and_its_waiters_leave(start
 @pytest.mark.parametrize(
     ("arguments", "problem"),
     [
-        (("--listen", "0.0.0.0:0"), "only on the loopback"),
+        (("--listen", "0.0.0.0:0"), "only on loopback addresses"),
         (("--listen", "6380"), "is not HOST:PORT"),
         (("--users-file", "missing.toml"), "cannot read the users"),
         (("--tls-cert-file", "alone.pem"), "needs both"),
         (("--tls-cert-file", "a.pem", "--tls-key-file", "a.key"), "cannot use the certificate"),
-        (("--calculator", "no-such-server"), "there is no program"),
+        (("--calculator", "no-such-server"), "program not found"),
         ((), "the gateway needs Redis or Valkey"),
     ],
 )

@@ -92,7 +92,7 @@ def test_an_undeclared_key_is_an_error_and_never_looks_absent(gateway, declared,
 def test_in_a_transaction_a_script_has_only_its_own_keys(gateway):
     client = gateway.raw()
     client("MULTI"), client("EVAL", GET, 1, "a", "a"), client("EVAL", GET, 0, "a")
-    assert client("EXEC").startswith(b"-ERR at the gateway, a script uses only its declared keys")
+    assert client("EXEC").startswith(b"-ERR a script may use only its declared keys")
 
 
 @pytest.mark.parametrize("forbidden", ["'set', KEYS[1] .. ':1', 1", "'rpush', KEYS[1], 1"])
@@ -165,7 +165,7 @@ def test_multi_cannot_multiply_a_large_script_by_its_sha(gateway):
     client("MULTI")
     for _ in range(10):
         client("EVALSHA", sha, 0)
-    assert client("EXEC").startswith(b"-ERR the scripts of one MULTI have at most")
+    assert client("EXEC").startswith(b"-ERR the scripts of one MULTI may have at most")
 
 
 def test_a_pause_of_the_gateway_does_not_count_against_a_script():
@@ -200,7 +200,7 @@ def test_a_pause_of_the_gateway_does_not_count_against_a_script():
         ("redis.pcall('del', KEYS[1] .. ':1')", b"'job:1'"),
         ("pcall(redis.call, 'get', 'other')", b"'other'"),
         ("redis.pcall('rpush', KEYS[1], 1)", b"'rpush'"),
-        ("redis.pcall('setrange', KEYS[1], 3000000, 'x')", b"a string has at most"),
+        ("redis.pcall('setrange', KEYS[1], 3000000, 'x')", b"a string may have at most"),
     ],
 )
 def test_a_script_that_catches_a_refusal_changes_nothing(gateway, python, protocol, step, reason):

@@ -139,7 +139,7 @@ def test_it_says_once_that_the_secret_is_wrong_and_goes_on_after_a_restart_of_th
     with RedisServer() as server, tracing(server, "--secret-file", str(secret)) as (_, output, errors):
         prepare(server, 1)
         prepare(server, 2, b"wrong")
-        errors.await_text("give the same --secret-file")
+        errors.await_text("use the same --secret-file")
         server.restart()
         errors.await_text("connected again")
         prepare(server, 3, secret.read_bytes())
@@ -158,7 +158,7 @@ def test_it_ends_when_its_reader_does_even_if_nothing_happens(redis_server):
     ("options", "code", "text"),
     [
         ("--decree a --slot 1", 2, "only one of"),
-        ("--ladder -o json", 2, "--ladder draws text"),
+        ("--ladder -o json", 2, "--ladder requires text"),
         ("--node acceptors", 2, "not a valid name"),
         ("--count 0", 2, "--count"),
         ("", 4, "Redis is running"),

@@ -103,7 +103,7 @@ def doctor(
     from redpaxos.transport.redis.urls import find_addresses
 
     if not (urls or redis):
-        raise click.UsageError("name the server to try, as in: redpaxos doctor redis://localhost:6379")
+        raise click.UsageError("specify the server to check, for example: redpaxos doctor redis://localhost:6379")
     cluster = check_name("cluster", cluster_name) if cluster_name else ""
     node = check_name("node", node_name) if node_name else ""
     failed = []

@@ -245,7 +245,7 @@ def cas(
     if delete == writes:  # Both are given, or neither.
         raise click.UsageError("use either VALUE or --delete")
     if delete and ttl is not None:
-        raise click.UsageError("--ttl goes with a VALUE, not with --delete")
+        raise click.UsageError("--ttl cannot be used with --delete")
     content = None if value is None else _bytes_of(value)
     with cluster.connect() as client:
         swap = client.kv.cas(key, content, revision=revision, ttl=ttl, timeout=timeout)

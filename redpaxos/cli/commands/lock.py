@@ -159,7 +159,7 @@ def run(
         )
     if shutil.which(command[0]) is None:
         found = shutil.which(command[0], mode=os.F_OK)  # Finds also a file that is not executable.
-        reason = f"{found!r} is not executable" if found else f"there is no command {command[0]!r}"
+        reason = f"{found!r} is not executable" if found else f"command not found: {command[0]!r}"
         raise click.BadParameter(reason, param_hint="COMMAND")
     write_in_background()  # A reader of the output that stands still must not cost the lock.
     environment = environment_of(cluster)
@@ -239,7 +239,7 @@ def run_held(
             if code is not None:
                 break
             if watchdog.seconds_left() <= 0:
-                say(f"the command is stopped, because it gave no sign of life for {watchdog.seconds:g} s")
+                say(f"stopping the command: no watchdog heartbeat for {watchdog.seconds:g} s")
                 command.end(min(_END_SECONDS, kill_at - time.monotonic()))
                 code = ExitCode.UNKNOWN
                 break

@@ -128,7 +128,7 @@ def slots(
     from redpaxos.cli.slot_printer import SlotPrinter
 
     if follow and require_quorum:
-        raise click.UsageError("--follow never reaches an end, so it cannot go with --require-quorum")
+        raise click.UsageError("--follow never reaches an end, so it cannot be used with --require-quorum")
     printer = SlotPrinter(from_slot, as_json=as_json)
     with _reading(cluster) as client:
         if from_slot > 0:  # Slot 0 cannot lie beyond the end, so no node is asked for the end.

@@ -291,7 +291,7 @@ def _handle_signals(running: "Node") -> None:
 
     def leave(number: int) -> None:
         _log.info(
-            "node %s stops, because it got %s",
+            "node %s is stopping: received %s",
             running.config.name,
             signal.Signals(number).name,
             extra={"event": "stopping"},

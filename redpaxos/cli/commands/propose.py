@@ -76,7 +76,7 @@ def _repeatable(request_id: str) -> Iterator[None]:
     try:
         yield
     except KeyboardInterrupt:
-        say(f"interrupted: VALUE may be appended or not; to find out, propose it again with --id {request_id}")
+        say(f"interrupted: VALUE may have been appended; to find out, propose it again with --id {request_id}")
         raise
 
 
@@ -119,7 +119,7 @@ def decide(
     if needs_value and value is None:
         raise click.UsageError("--mine, --id and --string need a VALUE")
     if not 0 < len(name) <= _NAME_CHARACTERS:
-        problem = f"a decree's name has 1 to {_NAME_CHARACTERS} characters, found {len(name)}"
+        problem = f"a decree name must have 1 to {_NAME_CHARACTERS} characters, found {len(name)}"
         raise click.BadParameter(problem, param_hint="NAME")
     proposal = None if value is None else value_of(value, sys.stdin.buffer, as_string=as_string)
     with cluster.connect() as client:

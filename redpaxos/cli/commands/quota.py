@@ -41,7 +41,7 @@ class Size(click.types.IntParamType):
         size_bytes = int(Decimal(number) * base**exponent)
         if not _LEAST_BYTES <= size_bytes <= _MOST_BYTES:
             advice = "add a unit such as MiB, or remove the quota with `redpaxos quota off`"
-            self.fail(f"a quota is from 1KB to 1024TiB, found {value!r}: {advice}", param, ctx)
+            self.fail(f"the quota must be between 1KB and 1024TiB, found {value!r}: {advice}", param, ctx)
         return size_bytes
 
 
@@ -121,6 +121,6 @@ def _usage(client: "Client", timeout: float) -> "Usage":
                 continue
             usage = usage_in([report])
             if usage is None:
-                raise RejectedError(f"the leader {report.node} is of a release that knows no quota: upgrade the nodes")
+                raise RejectedError(f"the leader {report.node} runs a version without quota support: upgrade the nodes")
             return usage
     raise NotDoneError("no leader has reported in time: redpaxos status shows which nodes answer")

@@ -73,11 +73,9 @@ def trace(
     them in full.
     """
     if decree is not None and slot is not None:
-        raise click.UsageError(
-            "--slot is a slot of the log, and a decree is not in the log: give only one of --decree and --slot"
-        )
+        raise click.UsageError("decrees have no log slot: give only one of --decree and --slot")
     if ladder and as_json:
-        raise click.UsageError("--ladder draws text: leave it out, or give -o text")
+        raise click.UsageError("--ladder requires text output: omit it or use -o text")
     from redpaxos.cli.trace_printer import Selection, print_trace
 
     selection = Selection(decree, slot, node, heartbeats)

@@ -128,7 +128,7 @@ def replay(*, seed: int, scheduler: str, trace: bool, ladder: bool, page: Path |
     given = click.get_current_context().get_parameter_source
     if plan is not None and ParameterSource.COMMANDLINE in (given("seed"), given("scheduler")):
         raise click.BadParameter(
-            "a plan has its own seed and scheduler: leave out --seed and --scheduler", param_hint="--plan"
+            "a plan has its own seed and scheduler: omit --seed and --scheduler", param_hint="--plan"
         )
     result = run_plan(seed, scheduler=scheduler, plan=None if plan is None else _load_plan(plan))
     if trace:

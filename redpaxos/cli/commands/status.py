@@ -59,7 +59,7 @@ def status(
     or is still catching up.
     """
     if watch and (check or node):
-        raise click.UsageError("--watch shows the whole cluster: leave out --check and --node")
+        raise click.UsageError("--watch shows the whole cluster: omit --check and --node")
     if watch:
         from redpaxos.cli.terminal import watch_cluster
 

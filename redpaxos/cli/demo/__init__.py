@@ -40,7 +40,7 @@ def run(*, in_process: bool, keep: bool) -> int:
     except (RedpaxosError, StorageError, TransportError) as error:
         narrator.failed(str(error))
         return 1
-    narrator.next_commands("Now you:", _next_commands())
+    narrator.next_commands("Next steps:", _next_commands())
     return 0
 
 
@@ -55,9 +55,7 @@ def _make_stage(*, in_process: bool) -> Stage:
     except ModuleNotFoundError as error:
         if error.name != "fakeredis":
             raise
-        raise DemoError(
-            f"the demo in one process needs fakeredis: {sys.executable} -m pip install fakeredis"
-        ) from error
+        raise DemoError(f"the in-process demo needs fakeredis: {sys.executable} -m pip install fakeredis") from error
     return InProcessStage()
 
 
@@ -65,7 +63,7 @@ def _keep(stage: Stage, narrator: Narrator) -> None:
     """Keep the stage, which is the demo's cluster, running for the user until Ctrl-C."""
     # The gateway needs Redis or Valkey 7 or newer. Nodes also run on older ones, so its failure does not end the demo.
     if problem := stage.start_gateway():
-        narrator.say(f"There is no gateway for Redis clients: {problem}")
+        narrator.say(f"The gateway for Redis clients did not start: {problem}")
     narrator.next_commands("The cluster keeps running. Try it in another terminal:", stage.invitation(program()))
     narrator.say("Ctrl-C stops it and removes its data.")
     try:

@@ -94,7 +94,7 @@ class Narrator:
 
     def gone(self) -> None:
         """Print that the cluster of `--keep` has ended."""
-        self._print("\n    The cluster has stopped, and its data is removed.")
+        self._print("\n    The cluster has stopped, and its data was deleted.")
 
     def next_commands(self, lead: str, commands: Iterable[tuple[str, str]]) -> None:
         """Print commands to try next, each alone on its line, so that the user can copy it."""

@@ -106,9 +106,9 @@ class ProcessStage(Stage):
         ]
         if self._gateway_port:
             lock = f"redis-cli -p {self._gateway_port} LOCK invoices me 30000"
-            commands.append((lock, "take a lock for 30 s, as any Redis client can; the answer is its fencing token"))
+            commands.append((lock, "take a lock for 30 s, as any Redis client can; the reply is the fencing token"))
         status = f"{program} status --config {self._config}"
-        commands.append((status, f"see which node leads; then kill -9 one of {nodes}, and look again"))
+        commands.append((status, f"show the leader; then kill -9 one of {nodes} and run it again"))
         return commands
 
     def _log(self, name: str) -> Path:
@@ -116,4 +116,4 @@ class ProcessStage(Stage):
 
     def _last_line(self, name: str) -> str:
         lines = self._log(name).read_text(errors="replace").strip().splitlines()
-        return lines[-1] if lines else "it wrote nothing"
+        return lines[-1] if lines else "no output"

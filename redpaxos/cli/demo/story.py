@@ -54,11 +54,11 @@ class Story:
         """Run all chapters. Raises DemoError if a check fails."""
         began = time.monotonic()
         self._narrator.title(
-            "redpaxos demo", "Three nodes agree, lose their leader and continue. Everything here really happens."
+            "redpaxos demo", "A live three-node cluster reaches consensus, loses its leader and recovers."
         )
-        self._narrator.chapter("Redis and three nodes")
+        self._narrator.chapter("Start Redis and three nodes")
         for server in self._stage.open():
-            self._narrator.about("redis", f"{server}: carries the messages, stores no data")
+            self._narrator.about("redis", f"{server}: pub/sub only, stores no data")
         self._client = self._stage.enter_context(Client(open_transport(self._stage.servers), CLUSTER))
         listener = self._stage.enter_context(closing(open_transport(self._stage.servers)))
         listener.subscribe(_CHOSEN, lambda _, payload: self._heard.append(json.loads(payload)))
@@ -80,24 +80,24 @@ class Story:
     def _start_nodes(self) -> None:
         """Start the three nodes, and print which of them wins the election."""
         for node in NODES:
-            self._narrator.about(node, f"{self._stage.start(node)}, with its own disk")
+            self._narrator.about(node, f"{self._stage.start(node)}, with its own storage")
         began = time.monotonic()
         health = self._await_leader(among=NODES)
         ballot = ballot_text(health.ballot) if health.ballot is not None else "?"
         self._narrator.event(
-            health.leader, f"leads: a majority promised it ballot {ballot} ({time.monotonic() - began:.1f} s)"
+            health.leader, f"is the leader: a majority promised ballot {ballot} ({time.monotonic() - began:.1f} s)"
         )
 
     def _decide_colour(self) -> Message:
         """Let two clients propose different values for one decree, and check that both get the value that won."""
-        self._narrator.chapter("Two clients want different things at the same moment")
-        self._narrator.say(f"They publish on the channel {_PROPOSE}, as redis-cli could:")
+        self._narrator.chapter("Two clients propose conflicting values")
+        self._narrator.say(f"Both publish to {_PROPOSE}, as any Redis client can:")
         proposed = {"alice": "blue", "bob": "red"}
         proposals = {person: [{"decree": _DECREE, "value": value}] for person, value in proposed.items()}
         heard = self._publish_until(
             proposals, lambda: [message for message in self._heard if message.get("decree") == _DECREE]
         )
-        self._narrator.say(f"The cluster announces the winner on the channel {_CHOSEN}:")
+        self._narrator.say(f"The cluster announces the chosen value on {_CHOSEN}:")
         self._narrator.decided(heard[0])
         for person, value in proposed.items():
             answer = self._client.decide(_DECREE, value)
@@ -106,12 +106,12 @@ class Story:
                 raise DemoError(
                     f"{person} got {answer.value!r} for {_DECREE}, but the cluster announced {heard[0]['value']!r}"
                 )
-            self._narrator.about(person, f"proposes {value} again, and gets the answer: it is {answer.value}")
+            self._narrator.about(person, f"proposes {value} again and gets the chosen value: {answer.value}")
         return heard[0]
 
     def _fill_log(self) -> None:
-        self._narrator.chapter("They append to the log, both at once")
-        self._narrator.say("Each value gets a revision, which is its place in the log:")
+        self._narrator.chapter("Both clients append to the log concurrently")
+        self._narrator.say("Each value gets a revision, its position in the log:")
         self._append(alice=["alice 1", "alice 2"], bob=["bob 1", "bob 2"])
 
     def _lose_server(self) -> None:
@@ -121,18 +121,18 @@ class Story:
         if not how:  # The stage has only one server, so this chapter is left out.
             return
         began = time.monotonic()
-        self._narrator.chapter("A Redis dies, and nobody notices")
-        self._narrator.event("redis", f"{how}; the other one is enough")
+        self._narrator.chapter("Kill a Redis server")
+        self._narrator.event("redis", f"{how}; the cluster continues on the other server")
         self._append(alice=["alice again"], bob=["bob again"])
         took = time.monotonic() - began
         after = self._await_leader(among=NODES)
-        leads = "still leads" if after.ballot == before.ballot else "leads"
+        leads = "is still the leader" if after.ballot == before.ballot else "is the leader"
         self._narrator.event(after.leader, f"{leads}; both values were chosen {took:.2f} s after the kill")
 
     def _lose_leader(self) -> str:
         """Kill the leader, and check that the other two nodes choose more values. Return the killed node's name."""
-        self._narrator.chapter("The leader dies, and nobody waits for it")
-        self._narrator.say("Two of three nodes are a majority, and that is enough:")
+        self._narrator.chapter("Kill the leader")
+        self._narrator.say("The other two nodes are a majority, so they elect a new leader:")
         leader = self._await_leader(among=NODES).leader
         self._narrator.event(leader, self._stage.kill(leader))
         began = time.monotonic()
@@ -140,25 +140,26 @@ class Story:
         took = time.monotonic() - began
         others = tuple(node for node in NODES if node != leader)
         self._narrator.event(
-            self._await_leader(among=others).leader, f"leads; all four values were chosen {took:.1f} s after the kill"
+            self._await_leader(among=others).leader,
+            f"is the new leader; all four values were chosen {took:.1f} s after the kill",
         )
         return leader
 
     def _bring_back(self, node: str) -> None:
         """Start the killed node again, and wait until it has every revision."""
-        self._narrator.chapter("It comes back, and catches up")
-        self._narrator.say("Its promises and votes are on its disk. It asks the others for what it missed:")
+        self._narrator.chapter("Restart the old leader")
+        self._narrator.say("It recovers its promises and votes from disk, then fetches the entries it missed:")
         end_revision = self._client.end_revision()
         began = time.monotonic()
-        self._narrator.about(node, f"{self._stage.start(node)}, with its former disk")
+        self._narrator.about(node, f"{self._stage.start(node)}, with its existing data")
         self._await(f"{node} to catch up", [node], lambda: self._end_revision_of(node) >= end_revision)
         self._narrator.event(
-            node, f"has all {end_revision - 1} revisions again ({time.monotonic() - began:.1f} s after its start)"
+            node, f"caught up to revision {end_revision - 1} ({time.monotonic() - began:.1f} s after the restart)"
         )
 
     def _compare(self, winner: Message) -> None:
         """Check that all nodes have the same log, byte by byte, and that the decree has kept its value."""
-        self._narrator.chapter("Do they agree?")
+        self._narrator.chapter("Check that all nodes agree")
         self._narrator.say("The whole log, read from each node separately:")
         logs = {node: list(self._client.entries(node=node)) for node in NODES}
         digests = {
@@ -176,7 +177,7 @@ class Story:
         if colour.value != winner["value"]:
             raise DemoError(f"{_DECREE} has changed from {winner['value']!r} to {colour.value!r}")
         self._narrator.say(
-            f"Each of the {len(ids)} proposals is in the log once, and {_DECREE} is still {colour.value}."
+            f"Each of the {len(ids)} proposals is in the log exactly once, and {_DECREE} is still {colour.value}."
         )
 
     # ---- proposals ---------------------------------------------------------------------------------------------------
@@ -266,5 +267,5 @@ class Story:
                 return found
             for node in nodes:
                 if reason := self._stage.failure(node):
-                    raise DemoError(f"{node} has ended: {reason}")
+                    raise DemoError(f"{node} exited: {reason}")
             time.sleep(_POLL_SECONDS)

@@ -114,7 +114,7 @@ class Commits:
                 try:
                     truths = await self._commit(asker, guesses, drafts)
                 except OutcomeUnknownError as unknown:
-                    not_done = NotDoneError("the cluster has not answered in time")
+                    not_done = NotDoneError("timed out waiting for the cluster")
                     return [unknown if draft.operations else not_done for draft in drafts]
                 if not truths:
                     return [draft.outcome for draft in drafts]

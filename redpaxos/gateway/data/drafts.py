@@ -206,7 +206,7 @@ def counted_keys(keys: list[str]) -> tuple[str, ...]:
     """Return each key once. Raises RefusalError if they are too many for a transaction."""
     distinct = tuple(dict.fromkeys(keys))
     if len(distinct) > limits.KEY_COUNT:
-        raise RefusalError(f"a command or transaction has at most {limits.KEY_COUNT} keys, found {len(distinct)}")
+        raise RefusalError(f"a command or transaction may have at most {limits.KEY_COUNT} keys, found {len(distinct)}")
     return distinct
 
 
@@ -222,8 +222,8 @@ def after_write(write: KeyWrite, before: KeyGuess, revision: int, sent_at: float
 def _operations(asker: Asker, order: Order, writes: list[KeyWrite], computed: Computed) -> tuple[Operation, ...]:
     """Return the operations of the store for these writes and messages. Raises RefusalError if they are not allowed."""
     if len(writes) + 2 * len(computed.messages) > limits.STEP_COUNT:
-        steps = "a changed key takes one, and a message two"
-        raise RefusalError(f"a transaction has at most {limits.STEP_COUNT} steps, so nothing was changed: {steps}")
+        steps = "each changed key counts as one step, each published message as two"
+        raise RefusalError(f"a transaction may have at most {limits.STEP_COUNT} steps, so nothing was changed: {steps}")
     changes = [_operation(order.store_keys[write.name], write) for write in writes]
     if computed.messages:
         changes += _publishing(asker, computed)

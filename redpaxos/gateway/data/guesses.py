@@ -43,7 +43,7 @@ ABSENT = KeyGuess(0)
 def guess_from(found: TimeLeft, *, asked_at: float) -> KeyGuess:
     """Return a key as the store has just reported it. Raises RefusalError if the store has left it out."""
     if found.more:
-        raise RefusalError(f"the keys of one command contain at most {limits.READ_BYTES} bytes together")
+        raise RefusalError(f"the keys of one command may hold at most {limits.READ_BYTES} bytes in total")
     if not found.items or found.ttl is None:
         return ABSENT
     # The time counts from the answer and not from the question, so that a script which adds to it never shortens it.

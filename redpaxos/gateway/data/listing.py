@@ -70,7 +70,7 @@ async def flush(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
     if [word.upper() for word in words[1:]] not in ([], [b"SYNC"], [b"ASYNC"]):
         raise RefusalError("syntax error")
     if "" not in asker.user.keys:
-        raise RefusalError("this user has no permissions to flush, which needs the right to all keys", "NOPERM")
+        raise RefusalError("this user has no permissions to flush, which requires access to all keys", "NOPERM")
     databases = range(limits.DATABASE_COUNT) if words[0] == b"FLUSHALL" else [asker.database]
     removals = tuple(Delete(database_prefix(database), prefix=True) for database in databases)
     await store.transact(asker, Transaction((), removals, ()))
@@ -100,7 +100,7 @@ async def _name_at(store: LoopStore, asker: Asker, cursor: bytes) -> str | None:
         return found.items[0].value.decode(errors="replace")
     name = await store.value_written_at(asker, CURSORS, int(cursor)) if int(cursor) <= found.revision else None
     if name is None:
-        raise RefusalError("invalid cursor: it is unknown or has expired, so begin again with 0")
+        raise RefusalError("invalid cursor: it is unknown or has expired, so restart the scan from 0")
     return name.decode(errors="replace")
 
 

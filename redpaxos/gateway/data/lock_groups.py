@@ -32,11 +32,11 @@ from redpaxos.kv import (
 from redpaxos.rpc.kv_messages import expect
 
 LOCK_COMMANDS = (b"LOCK", b"RENEW", b"UNLOCK")
-WAIT_ENDED = "LOCK waits only while no command follows it: retry, or wait on a connection of its own"
+WAIT_ENDED = "LOCK stopped waiting because another command followed it: retry, or use a dedicated connection"
 
 _COMMAND_COUNT = limits.STEP_COUNT // 2
 """LOCK takes two steps."""
-_NO_ANSWER = "the cluster has not answered in time"
+_NO_ANSWER = "timed out waiting for the cluster"
 
 
 class _LockCommand(NamedTuple):

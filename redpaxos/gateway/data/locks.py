@@ -55,7 +55,7 @@ class FairLocks:
     async def lock(self, asker: Asker, words: list[bytes]) -> bytes:
         """LOCK name owner ms [wait-ms]"""
         if len(words) > 5:
-            raise RefusalError("syntax error: write LOCK name owner ms [wait-ms]")
+            raise RefusalError("syntax error: expected LOCK name owner ms [wait-ms]")
         prefix = self.checked_prefix(asker, words)
         seconds = seconds_in(words[3], least=1)
         wait_seconds = seconds_in(words[4], least=0) if words[4:] else 0.0
@@ -80,7 +80,7 @@ class FairLocks:
     def checked_prefix(self, asker: Asker, words: list[bytes]) -> str:
         """Check a command's name and owner, and return what the lock's claims begin with."""
         if not 0 < len(words[2]) <= limits.OWNER_BYTES:
-            raise RefusalError(f"the owner of a lock has 1 to {limits.OWNER_BYTES} bytes, found {len(words[2])}")
+            raise RefusalError(f"a lock owner must have 1 to {limits.OWNER_BYTES} bytes, found {len(words[2])}")
         return self._store.claims_prefix(asker.user.lock(words[1]))
 
     def start_removal(self, claim: Item) -> asyncio.Task[None]:
@@ -242,7 +242,7 @@ class _Waiter:
             watching.result()  # Raises what the watch has raised.
         watching.cancel()
         if self.asker.ending.done():
-            raise NotDoneError("the gateway closes this connection, so the lock is awaited no longer")
+            raise NotDoneError("stopped waiting for the lock: the gateway is closing this connection")
 
 
 def _unless_changed(claim: Item, operation: Operation) -> Transaction:
@@ -258,7 +258,5 @@ def seconds_in(word: bytes, *, least: int) -> float:
     """Convert an argument in milliseconds to seconds. Raises RefusalError if it is out of range."""
     milliseconds = resp.integer_in(word)
     if not least <= milliseconds <= limits.TIME_SECONDS * 1000:
-        raise RefusalError(
-            f"a lock's milliseconds must be at least {least} and at most 100 years, found {milliseconds}"
-        )
+        raise RefusalError(f"a lock duration must be at least {least} ms and at most 100 years, found {milliseconds}")
     return milliseconds / 1000

@@ -90,7 +90,7 @@ class MessageWatch:
             while True:
                 page = await self._store.changes(position)
                 if page.lost:
-                    raise HistoryLostError("the store has forgotten changes that the gateway had not seen")
+                    raise HistoryLostError("the store compacted changes before the gateway read them")
                 for change in page.changes:
                     if change.value is not None:
                         self._deliver(change.key.removeprefix(MESSAGES).encode(), change.value, change.revision)

@@ -32,7 +32,7 @@ class Owners:
             async with asyncio.timeout(asker.seconds_left()):
                 await index.catch_up(asker, revision)
         except TimeoutError:
-            raise NotDoneError("the cluster has not answered a read in time") from None
+            raise NotDoneError("timed out reading from the cluster") from None
         return list(index.keys_by_owner.get(owner, ()))
 
     def forget(self, prefix: str, owner: bytes, key: str) -> None:

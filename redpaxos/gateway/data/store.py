@@ -79,7 +79,7 @@ class LoopStore:
         try:
             branch = await self.transact(asker, Transaction((), tuple(map(GetTtl, keys)), ()))
         except OutcomeUnknownError as error:  # The transaction only reads, so the command has done nothing.
-            raise NotDoneError("the cluster has not answered a read in time") from error
+            raise NotDoneError("timed out reading from the cluster") from error
         return [expect(result, TimeLeft) for result in branch.results]
 
     async def page(self, asker: Asker, question: Range) -> Found:

@@ -109,11 +109,11 @@ class EmbeddedRedis:
         now = time.monotonic()
         # By the former look, since which the loop has read its sockets. So a pause of the gateway stops no script.
         if self._batch and former_look_at - self._sent_at > limits.SCRIPT_SECONDS:
-            self._replace(f"it has run for more than {limits.SCRIPT_SECONDS} s")
+            self._replace(f"it ran for more than {limits.SCRIPT_SECONDS} s")
         jobs = [job for job in (*self._batch, *self._waiting) if not job.result.done()]
         for job in jobs:
             if job.deadline < now + _LOOK_SECONDS:
-                _fail(job, NotDoneError("the gateway's embedded Redis has not run the command in time"))
+                _fail(job, NotDoneError("the gateway's embedded Redis did not run the command in time"))
         has_work = self._batch or jobs
         self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, now) if has_work else None
 
@@ -180,7 +180,7 @@ class EmbeddedRedis:
 
     def _replace(self, reason: str) -> None:
         """Kill a server that has failed, and start another."""
-        _log.warning("the embedded Redis is replaced: %s", reason, extra={"event": "calculator_replaced"})
+        _log.warning("restarting the embedded Redis: %s", reason, extra={"event": "calculator_replaced"})
         self._counts.calculator_restarts += 1
         self._end_process()
         for job in self._batch:

@@ -153,7 +153,7 @@ class Computation:
         places = [first + place for place in self._places]
         for place, output in enumerate(outputs):
             if output.startswith(b"-") and place not in places:
-                raise IrregularError(f"the embedded Redis has answered {shown(output)}")
+                raise IrregularError(f"unexpected reply from the embedded Redis: {shown(output)}")
         if self._has_lost_key(loading, running):
             return None
         for place in self._script_places:
@@ -213,7 +213,7 @@ class Computation:
         """Return what becomes of the keys that have events."""
         changed = {key for _, key in events}
         if not changed.issubset(self._keys):
-            raise IrregularError("a script has changed a key that it has not declared")
+            raise IrregularError("the script changed an undeclared key")
         timed = {key for channel, key in events if channel == _TIME_SET}
         words = resp.words_in(read_back)
         writes = []
@@ -238,7 +238,7 @@ def _load_command(name: bytes, value: bytes) -> bytes:
 def _rule_for(key: bytes) -> bytes:
     """Return the rule of an ACL that allows this key, and no other."""
     if _CONTROL_BLANK.search(key):
-        raise RefusalError(f"a script's key has no tab and no line end, found {shown(key)}")
+        raise RefusalError(f"a script key must not contain a tab or newline, found {shown(key)}")
     return b"~" + b"\\".join(_BEFORE_WILDCARD.split(key)).replace(b" ", _SPACE)
 
 
@@ -260,7 +260,7 @@ def _seconds(milliseconds: int, *, is_set: bool) -> float | None:
     if not is_set:
         return None
     if milliseconds > limits.TIME_SECONDS * 1000:
-        raise RefusalError("a key's time is at most 100 years, so nothing was changed")
+        raise RefusalError("a TTL may be at most 100 years, so nothing was changed")
     return max(1, milliseconds) / 1000
 
 
@@ -282,8 +282,8 @@ def _require_whole_script(reply: bytes, denial: bytes) -> None:
     Redis would have run all of that script. A part alone might leave a lock without its time.
     """
     if denial != _NO_DENIAL:
-        rule = "at the gateway, a script uses only its declared keys, and the commands for data"
+        rule = "a script may use only its declared keys and data commands"
         name = b", ".join(_DENIED_NAME.findall(denial))
-        raise RefusalError(f"{rule}, so nothing was changed: it has used {shown(name)}")
+        raise RefusalError(f"{rule}, so nothing was changed: it used {shown(name)}")
     if _NO_MEMORY.match(reply):
-        raise RefusalError("the script has run out of memory, so nothing was changed")
+        raise RefusalError("the script ran out of memory, so nothing was changed")

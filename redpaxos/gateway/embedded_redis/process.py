@@ -164,7 +164,7 @@ class EmbeddedRedisProcess:
         while not replies:
             data = await self._loop.sock_recv(connection, _CHUNK_BYTES)
             if not data:
-                raise OSError("it has ended")
+                raise OSError("it exited")
             replies = splitter.feed(data)
         if replies[0].startswith(b"-"):
             raise OSError(replies[0][1:].decode(errors="replace").strip())
@@ -220,7 +220,7 @@ class EmbeddedRedisProcess:
         data = connection.recv(_CHUNK_BYTES)
         if not data:
             raise OSError(
-                f"the embedded Redis has ended, as it does beyond {limits.EMBEDDED_REDIS_BYTES} bytes of memory"
+                f"the embedded Redis exited, possibly at its memory limit of {limits.EMBEDDED_REDIS_BYTES} bytes"
             )
         self._received_bytes += len(data)
         if self._received_bytes > limits.RESULT_BYTES:

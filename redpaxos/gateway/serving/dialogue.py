@@ -250,5 +250,5 @@ def _error_from(failure: Exception) -> RedpaxosError:
     """Return the error for the client. Log a failure that is a bug."""
     if isinstance(failure, RedpaxosError):
         return failure
-    _log.error("a command has failed in the gateway", exc_info=failure, extra={"event": "command_failed"})
-    return OutcomeUnknownError("the command has failed in the gateway, whose log says how", "")
+    _log.error("a command failed in the gateway", exc_info=failure, extra={"event": "command_failed"})
+    return OutcomeUnknownError("the command failed in the gateway; see the gateway's log", "")

@@ -43,10 +43,10 @@ class ChangingFiles(Generic[T]):
         try:
             self.value = self._read()
         except ConfigurationError as error:
-            _log.error("%s; the gateway goes on with what it has read before", error, extra={"event": "invalid_file"})
+            _log.error("%s; the gateway keeps using the previous version", error, extra={"event": "invalid_file"})
             self.is_valid = False
         else:
-            _log.info("the gateway has read %s again", " and ".join(self._paths), extra={"event": "file_read"})
+            _log.info("the gateway reloaded %s", " and ".join(self._paths), extra={"event": "file_read"})
             self.is_valid = True
         return self.is_valid
 
@@ -64,7 +64,7 @@ def read_certificate(cert_file: str, key_file: str) -> ssl.SSLContext:
         # With a password, OpenSSL refuses an encrypted key instead of asking on the terminal.
         context.load_cert_chain(cert_file, key_file, password=b"")
     except OSError as error:
-        needed = "both must be PEM, belong together, and need no password"
+        needed = "they must be a matching PEM pair without a passphrase"
         problem = f"cannot use the certificate {cert_file} with the key {key_file}"
         raise ConfigurationError(f"{problem}: {error.strerror}; {needed}") from error
     return context

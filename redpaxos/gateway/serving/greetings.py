@@ -106,12 +106,10 @@ class Greeting:
             case [b"SETNAME" | b"GETNAME" | b"SETINFO" | b"ID" as known, *_]:
                 raise wrong_arity(b"CLIENT|" + known)
             case [b"TRACKING" | b"CACHING", *_]:
-                raise RefusalError(
-                    "the gateway refuses client tracking: a client's own copy of a key is not linearizable"
-                )
+                raise RefusalError("the gateway refuses client tracking: client-side caching is not linearizable")
             case _:
                 raise RefusalError(
-                    f"unknown subcommand {shown(words[1])}: the gateway has SETNAME, GETNAME, SETINFO and ID"
+                    f"unknown subcommand {shown(words[1])}: the gateway supports SETNAME, GETNAME, SETINFO and ID"
                 )
 
     async def info(self, asker: Asker, words: list[bytes]) -> bytes:

@@ -31,7 +31,7 @@ def listen_on(option: str, address: str, *, only_loopback: bool = False) -> sock
         # An IPv6 address is given in brackets.
         *_, resolved = socket.getaddrinfo(host.strip("[]"), int(port), family, socket.SOCK_STREAM)[0]
         if only_loopback and not ipaddress.ip_address(resolved[0]).is_loopback:
-            problem = f"without --users-file the gateway listens only on the loopback, and {host} is not on it"
+            problem = f"without --users-file the gateway listens only on loopback addresses, and {host} is not one"
             raise ConfigurationError(f"{option}: {problem}")
         listener = socket.create_server(resolved, family=family, backlog=_BACKLOG_COUNT)
     except (OSError, UnicodeError) as error:

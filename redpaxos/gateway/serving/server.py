@@ -105,14 +105,12 @@ class Gateway:
         if self._stopping.is_set():
             return "it is stopping"
         if not self.parts.embedded_redis.is_up:
-            return "its embedded Redis is being replaced"
+            return "its embedded Redis is restarting"
         try:
             async with asyncio.timeout(_PROBE_SECONDS):
                 await self.parts.messages.present_revision(Asker.of_gateway())
         except TimeoutError:
-            return (
-                "the cluster does not answer, or has not turned to the gateway's release: redpaxos status shows which"
-            )
+            return "the cluster does not answer, or its upgrade is not finalized: see redpaxos status"
         except RedpaxosError as error:
             return str(error)
         return ""

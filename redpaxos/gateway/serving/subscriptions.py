@@ -84,9 +84,9 @@ class Topics:
 def _check_limits(topics: set[Topic]) -> None:
     """Raise RefusalError if one connection cannot have all these subscriptions."""
     if len(topics) > limits.SUBSCRIPTION_COUNT:
-        raise RefusalError(f"a connection has at most {limits.SUBSCRIPTION_COUNT} subscriptions")
+        raise RefusalError(f"a connection may have at most {limits.SUBSCRIPTION_COUNT} subscriptions")
     if sum(len(topic.name) for topic in topics if topic.is_pattern) > limits.PATTERN_BYTES:
-        raise RefusalError(f"the patterns of a connection have at most {limits.PATTERN_BYTES} bytes together")
+        raise RefusalError(f"the patterns of a connection may have at most {limits.PATTERN_BYTES} bytes in total")
 
 
 def _topics_in(words: list[bytes]) -> list[Topic]:

@@ -63,15 +63,15 @@ class Transactions:
         if words[0] != b"UNWATCH":
             if words[0] not in KEY_FINDERS:
                 raise RefusalError(
-                    f"the gateway refuses {words[0].decode()} after MULTI: only commands for data are queued"
+                    f"the gateway refuses {words[0].decode()} after MULTI: only data commands can be queued"
                 )
             _checked_keys(asker, words)
         self._queued_bytes += sum(map(len, words))
         self._queued_word_count += len(words)
         is_large = self._queued_bytes > limits.COMMAND_BYTES or self._queued_word_count > limits.WORD_COUNT
         if is_large or len(self._queued) == limits.QUEUED_COUNT:
-            size = f"{limits.WORD_COUNT} words and {limits.COMMAND_BYTES} bytes"
-            raise RefusalError(f"MULTI queues at most {limits.QUEUED_COUNT} commands, with {size} together")
+            size = f"{limits.WORD_COUNT} arguments and {limits.COMMAND_BYTES} bytes"
+            raise RefusalError(f"MULTI queues at most {limits.QUEUED_COUNT} commands, with {size} in total")
         self._queued.append(words)
         return b"+QUEUED\r\n"
 
@@ -139,7 +139,7 @@ class Transactions:
             case [b"LOAD" | b"EXISTS" as known, *_]:
                 raise wrong_arity(b"SCRIPT|" + known)
             case _:
-                raise RefusalError(f"unknown subcommand {shown(words[1])}: the gateway has SCRIPT LOAD and EXISTS")
+                raise RefusalError(f"unknown subcommand {shown(words[1])}: the gateway supports SCRIPT LOAD and EXISTS")
 
     def _only_reply(self, words: list[bytes], computed: list[bytes] | None) -> bytes:
         assert computed is not None
@@ -170,7 +170,7 @@ class Transactions:
             if isinstance(each, Instruction) and words[0] in _BY_SHA:
                 size_bytes += len(each.words[1])
             if size_bytes > limits.SCRIPT_BYTES:
-                raise RefusalError(f"the scripts of one MULTI have at most {limits.SCRIPT_BYTES} bytes together")
+                raise RefusalError(f"the scripts of one MULTI may have at most {limits.SCRIPT_BYTES} bytes in total")
         return prepared
 
     async def _prepared(self, asker: Asker, words: list[bytes]) -> Instruction | bytes:

@@ -68,8 +68,8 @@ class LeaseChecker:
             seconds = self._now() - self._command_sent_at[write.command]
             if seconds < write.ttl * self._shortest_second:
                 return (
-                    f"the key of revision {write.revision} had {write.ttl} s to live, "
-                    f"but has ended after {seconds:.4f} s"
+                    f"the key of revision {write.revision} had a TTL of {write.ttl} s, "
+                    f"but expired after {seconds:.4f} s"
                 )
         expired = self._reference.expired
         self._reference.expired = []

@@ -29,7 +29,7 @@ class RunnerChecker:
         if field := runner.field_that_differs():
             self._fail(
                 "whole change",
-                f"field {field!r} of {done.machine!r} on {node} is not what the log would bring back: "
+                f"field {field!r} of {done.machine!r} on {node} differs from a replay of the log: "
                 "a method has changed it in a way that the node does not notice",
             )
 

@@ -95,7 +95,7 @@ def _introduction(is_broken: bool, inconsistency: str, violation: str) -> str:
     if violation:
         return (
             f'<p class="verdict">Violated</p><h1>{escape(violation)}</h1>'
-            '<p class="lead">The clients had got these answers by then.</p>'
+            '<p class="lead">The clients had received these responses by then.</p>'
         )
     return f'<p class="verdict fine">Linearizable</p><h1>What the clients were told fits one order</h1>{_ORDER}'
 
@@ -170,7 +170,7 @@ def _explanation(verdict: NotLinearizable) -> str:
             f"After the order below the state is {state}."
         )
     if not verdict.longest_order:
-        return f"The first state is {state}. No operation changes that in time, and the answer is another one."
+        return f"The initial state is {state}. No operation changes it in time to explain the answer."
     return (
         f"After the longest order that the model allows, the state is {state}. "
         "No other order of these operations allows the answer."

@@ -97,9 +97,9 @@ class _LadderBuilder:
     def remarks(self) -> Iterator[Remark]:
         """Yield how many rows and messages are not drawn."""
         if self._repeated_count:
-            yield Remark(f"{self._repeated_count} repeated rows of the calm are not drawn")
+            yield Remark(f"{self._repeated_count} repeated rows of the fault-free phase are not drawn")
         if self._chatter_count:
-            yield Remark(f"{self._chatter_count} messages that only find a node or a leader are not drawn")
+            yield Remark(f"{self._chatter_count} discovery messages are not drawn")
 
     def _extend_arrow(self, arrow: Arrow, envelope: int) -> bool:
         """Add a target to the arrow of this message. Return False if the target has had another event since."""

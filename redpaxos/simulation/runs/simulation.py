@@ -92,7 +92,7 @@ class Result(Struct):
         """Return the result as one line. It names the seed alone only if the plan is the one drawn from it."""
         seed = self.plan.seed
         scheduler = WALK if self.plan.rounds is None else ROUNDS
-        name = f"seed {seed}" if self.plan == plan_of(seed, scheduler) else f"a plan of its own, seed {seed}"
+        name = f"seed {seed}" if self.plan == plan_of(seed, scheduler) else f"custom plan, seed {seed}"
         length = f"{self.step_count} steps, {self.virtual_seconds:.1f} virtual seconds"
         return f"{name}: {self.violation or 'no violation'} ({length})"
 
@@ -268,7 +268,7 @@ class Simulation:
             f"{one.request.id} {one.outcome.name if one.outcome is not None else 'waits'}" for one in self.prober.told
         )
         behind = " ".join(name for name in self.plan.core if not self._is_complete(self.nodes[name]))
-        seats = "" if self._seat_changes.is_over else "; a change of seats has not ended"
+        seats = "" if self._seat_changes.is_over else "; a membership change has not finished"
         return f"{told}; behind: {behind or 'none'}{seats}"
 
     def _fail_node(self, node: str, error: BaseException) -> None:
@@ -290,7 +290,7 @@ class Simulation:
         # This plan promises that each quorum has a witness: a member that can recognise an old copy of a disk.
         if self.plan.has_witnesses and self.invariants.lives.is_unwitnessed:
             self.invariants.fail(
-                "witnesses", "a copy that is behind met a quorum in which no member had recorded its later life"
+                "witnesses", "a copy that is behind met a quorum in which no member had recorded its later incarnation"
             )
 
     def _requests(self) -> list[RecordedRequest]:

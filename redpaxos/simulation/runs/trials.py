@@ -34,16 +34,18 @@ Request = bytes | Callable[[Any], object]
 
 
 class TrialError(AssertionError):
-    """A run of a trial violated an invariant. The message has the smallest failing run that was found."""
+    """A simulation run violated an invariant. The message shows the smallest failing run found."""
 
 
 class Simulate:
-    """Run trials. The fixture `simulate` is an instance.
+    """Test a state machine in simulated clusters. The `simulate` fixture is an instance.
 
     It also works without pytest::
 
         try:
-            Simulate()(Counter, calls=[b"add"], questions=[b"total"], seeds=range(100))
+            Simulate()(
+                Counter, calls=[b"add"], questions=[b"total"], seeds=range(100)
+            )
         except TrialError as error:
             print(error)
     """
@@ -65,15 +67,16 @@ class Simulate:
     ) -> Totals:
         """Replicate a state machine in one cluster for each seed.
 
-        Clients draw commands from `calls` and fresh queries from `questions`.
+        Clients pick random commands from `calls` and linearizable queries from `questions`.
 
         For a replicated class, each of them is a function that calls one method: `lambda account: account.deposit(5)`.
 
-        Raises TrialError at the first seed with a violation, and ConfigurationError if the object is no state machine.
+        Raises TrialError at the first seed with a violation, and ConfigurationError if the object is not a state
+        machine.
         """
         # With this, pytest shows the line of the test instead of this one.
         __tracebackhide__ = True
-        # Refuse an object that is no state machine before any run.
+        # Refuse an object that is not a state machine before any run.
         checked(MACHINE, machine())
         # An iterator yields its items only once, but every seed needs them.
         calls = tuple(calls)
@@ -111,7 +114,7 @@ class Simulate:
         """Return the cluster and faults of this seed, with nodes of this release and clients of the state machine."""
         work = MachineWork(MACHINE, tuple(calls), tuple(questions))
         if not work.calls:
-            raise ValueError("clients have no commands to draw from: calls is empty")
+            raise ValueError("calls is empty: pass at least one command")
         for body in (*work.calls, *work.questions):
             if not isinstance(body, bytes):
                 raise TypeError(f"commands and questions must be bytes, found {body!r}")
@@ -130,14 +133,14 @@ class Simulate:
         )
 
     def _failure_report(self, failing: Result, machines: Machines) -> str:
-        """Return the violation, a ladder of the smallest failing run, and the path of its page."""
+        """Return the violation, a sequence diagram of the smallest failing run, and the path of its page."""
         small = Minimizer(failing, run_count=self.shrink_count, machines=machines).minimize()
         report = f"seed {failing.plan.seed}: {failing.violation}\n\n{picture(small)}"
         if self._directory is None:
             return report
         path = self._directory / f"seed-{failing.plan.seed}.html"
         path.write_text(page(small, machines))
-        return f"{report}the answers that clients got: {path}\n"
+        return f"{report}client history: {path}\n"
 
 
 def _machines(make: Callable[[], object]) -> dict[str, Callable[[], Machine]]:

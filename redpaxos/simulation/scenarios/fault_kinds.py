@@ -75,19 +75,19 @@ OUTAGES: dict[str, dict[str, float]] = {
 
 FAULTS = {
     # ---- nodes
-    "crash": "a node loses its power",
-    "crash of all": "every node loses its power at once",
-    "restart loop": "a node loses its power repeatedly, soon after each start",
+    "crash": "a node loses power",
+    "crash of all": "every node loses power at the same time",
+    "restart loop": "a node loses power repeatedly, soon after each start",
     "stop": "a node is told to stop, and is started later",
     "pause": "a node processes nothing for a while and does not notice it",
     "slow node": "a node processes its messages late",
     "fast clock": "the clock and timers of a node are too fast",
     "slow clock": "the clock and timers of a node are too slow",
     "clock jump": "the clock of a node jumps forward or back",
-    "power cut while sending": "a node loses its power between two messages that it sends in one cycle",
+    "power cut while sending": "a node loses power between two messages that it sends in one cycle",
     # ---- disks
-    BEFORE: "a node loses its power just before a write",
-    AFTER: "a node loses its power after a write, before it sends the messages that depend on it",
+    BEFORE: "a node loses power just before a write",
+    AFTER: "a node loses power after a write, before it sends the messages that depend on it",
     LOST: "unsynced writes are lost in a crash",
     TORN: "a crash keeps some sectors of an unsynced write and loses others (real stores)",
     REORDERED: "a crash keeps an unsynced sector and loses an earlier one (real stores)",
@@ -96,22 +96,22 @@ FAULTS = {
     FULL: "the disk is full",
     "wipe": "a node restarts with empty disks",
     "wrong disk": "a node is started with empty disks by mistake, and later with its own",
-    "old copy": "a node restarts with an old copy of its disks, which their guards detect",
-    "old log": "a node restarts with an old copy of its log's store, which the guard does not detect",
+    "old copy": "a node restarts with a stale copy of its disks, which their guards detect",
+    "old log": "a node restarts with a stale copy of its log's store, which the guard does not detect",
     REVERTED: "a node restarts on a snapshot of its volume that was taken while it ran",
     STOPPED_COPY: "a node restarts on a copy of its directory that was made while it was stopped",
     LOG_REVERTED: "a node restarts on a snapshot of its log's store, beside the present store of its acceptor",
-    MEMORY_REVERTED: "a machine is taken back to a snapshot of its disks and memory, and goes on without a restart",
+    MEMORY_REVERTED: "a machine is reverted to a snapshot of its disks and memory, and continues without a restart",
     CLONED: "a second process starts on a snapshot of a node's volume",
     FOUNDER: (
         "a node starts on empty disks beside the running cluster, as the only member of a cluster of the same name"
     ),
-    EMPTIED: "all nodes restart with empty disks, while the clients go on",
+    EMPTIED: "all nodes restart with empty disks, while the clients continue",
     SNAPSHOT_LOST: "a node restarts without the snapshot of its state machines",
-    REPLACED: "a member is lost for good, and a new node replaces it",
+    REPLACED: "a member is lost permanently, and a new node replaces it",
     JOINED: "a new node joins the members",
     REMOVED: "a member is removed, while it runs or after it was lost",
-    RETURNED: "a node takes a seat under a present or former member's name, on empty disks",
+    RETURNED: "a node joins under a current or former member's name, on empty disks",
     FLIPPED: "a bit of a file flips while its node is down (real stores)",
     # ---- links
     "one way": "the others do not receive what one node sends, but it receives all",
@@ -140,9 +140,9 @@ FAULTS = {
     # ---- the Redis server
     "server down": "the server is down, and nothing can be published",
     "server killed": "the server is killed with the messages that it has, and restarts empty",
-    "server frozen": "the server stands still, and continues later with all its messages",
+    "server frozen": "the server freezes, and continues later with all its messages",
     "one server killed": "one of several servers is killed, and restarts empty",
-    "one server frozen": "one of several servers stands still, and continues later with all its messages",
+    "one server frozen": "one of several servers freezes, and continues later with all its messages",
     "one server slow": "one of several servers delays all its messages",
     ONE_CUT_OFF: "some nodes do not reach one of several servers, and notice it only after a second",
     "subscriptions lost": "the server loses all subscriptions, until each participant notices and subscribes again",
@@ -154,7 +154,7 @@ FAULTS = {
 
 CONSEQUENCES = {
     "unheard in a round": "a participant did not receive a message in a synchronous round",
-    "aimed at the leader": "a fault struck the node that led",
+    "aimed at the leader": "a fault hit the leader",
     "message to a lost subscription": "a message was lost because its receiver had no subscription",
     "loss in a killed server": "a message was in the server when it was killed",
     "loss in one server": "a message went over a server that its sender or receiver did not reach",
@@ -162,7 +162,7 @@ CONSEQUENCES = {
     "message of the dead": "a node crashed while its disk was busy, so that waiting messages were not sent",
     "stranger refused": "the peers refused a node because they know another store under its name",
     "calm before the first start was over": (
-        "the core was not admitted when the calm began, so all nodes had to start again"
+        "the core was not admitted when the faults stopped, so all nodes had to start again"
     ),
     "former member refused": "a replaced member learned that it is no longer a member, and stopped",
     "old disk turned up": "a second process started on the old disks of a member that returned",
@@ -172,11 +172,11 @@ CONSEQUENCES = {
     ),
     "old log found out": "a node detected that its log's store had forgotten something, and stopped",
     "memory taken back": (
-        "a reverted machine went on with its former memory; the others had restarted since, and started again"
+        "a reverted machine continued with its old memory; the others had restarted since, and started again"
     ),
-    "copy stopped": "a reverted node or a clone stopped, because its store is behind or has a twin",
+    "copy stopped": "a reverted node or a clone stopped, because its store is stale or was cloned",
     "original stopped": "a node stopped, because its clone had taken part or was there first",
-    "quorum without a witness": "a store that was behind met a quorum in which no member had recorded its later life",
+    "quorum without a witness": "a stale store met a quorum in which no member had recorded its later incarnation",
     "harm without a witness": "an invariant broke after such a quorum, which the guarantees allow",
     FLIP_REFUSED: "a store detected a flipped bit, and its node did not start",
     FLIP_HARMLESS: "a store with a flipped bit had lost nothing",

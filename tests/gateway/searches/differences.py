@@ -13,8 +13,14 @@ _REFUSALS = {
         lambda request: request.command in b"LPUSH XADD SPOP HEXPIRE FCALL CLUSTER NONSENSE".split(),
     ),
     "names are UTF-8": ((b"must be UTF-8",), lambda request: any(not word.isascii() for word in request.words)),
-    "names have no zero byte": ((b"has no zero byte",), lambda request: any(b"\0" in word for word in request.words)),
-    "a script's keys have no line end": ((b"no line end",), lambda request: any(b"\n" in key for key in request.keys)),
+    "names have no zero byte": (
+        (b"not contain a zero byte",),
+        lambda request: any(b"\0" in word for word in request.words),
+    ),
+    "a script's keys have no line end": (
+        (b"tab or newline",),
+        lambda request: any(b"\n" in key for key in request.keys),
+    ),
     "times are at most 100 years": ((b"at most 100 years",), lambda request: b"9223372036854775807" in request.words),
     "EXEC with arguments is a plain error": ((b"arguments for 'exec'",), lambda request: len(request.words) > 1),
     "MULTI queues only commands for data": ((b"after MULTI",), lambda request: request.command in OWN_COMMANDS),

@@ -105,7 +105,7 @@ async def _serve(gateway: "Gateway", name: str, cluster: Cluster, *, as_json: bo
     import asyncio
 
     def stop(number: signal.Signals) -> None:
-        _log.info("the gateway stops, because it got %s", number.name, extra={"event": "stopping"})
+        _log.info("the gateway is stopping: received %s", number.name, extra={"event": "stopping"})
         gateway.stop()
 
     stop_signals = [signal.SIGTERM, signal.SIGINT, signal.SIGQUIT]
@@ -140,7 +140,7 @@ def _find_embedded_redis(given: str) -> str:
     except ServerError as error:
         raise click.ClickException(f"the gateway needs Redis or Valkey: {error}") from error
     if found is None:
-        raise click.BadParameter(f"there is no program {given}", param_hint="--calculator")
+        raise click.BadParameter(f"program not found: {given}", param_hint="--calculator")
     return os.path.abspath(found)
 
 
