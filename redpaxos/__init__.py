@@ -159,7 +159,7 @@ def connect(
     from redpaxos.config import read_options, with_arguments
 
     if url is not None and transport is not None:
-        raise AddressError("give either a URL or a transport")
+        raise AddressError("pass either a URL or a transport, not both")
     given = {"second_secret": second_secret, "login_file": login_file, "login_command": login_command}
     names_servers = url is not None or transport is not None
     if names_servers and cluster is not None:

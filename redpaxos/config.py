@@ -150,7 +150,7 @@ def secret_in(options: dict[str, Any]) -> Secret:
     first = _key_in(options, "secret")
     second = _key_in(options, "second_secret")
     if second and not first:
-        raise ConfigurationError("a second secret needs a first one, which signs: give --secret-file too")
+        raise ConfigurationError("a second secret requires a primary secret for signing: also pass --secret-file")
     return (first, second) if second else first
 
 
@@ -187,7 +187,7 @@ def _words_of(command: Any) -> tuple[str, ...]:
         program, *arguments = shlex.split(command) if isinstance(command, str) else map(os.fsdecode, command)
     except (ValueError, TypeError):
         raise ConfigurationError(
-            "--login-command must be a program and its arguments: text with closed quotes, or a list of texts"
+            "--login-command must be a program and its arguments: a string with balanced quotes, or a list of strings"
         ) from None
     if os.sep in program:  # A path has to hold from any working directory. A bare name is looked up in PATH.
         program = os.path.abspath(os.path.expanduser(program))
@@ -236,7 +236,7 @@ def read_toml(path: str | Path, noun: str, *, limit_bytes: int | None = None) ->
     try:
         content = read_file(path)
         if limit_bytes is not None and len(content) > limit_bytes:
-            raise OSError(errno.EFBIG, f"it has more than {limit_bytes >> 20} MiB")
+            raise OSError(errno.EFBIG, f"it is larger than {limit_bytes >> 20} MiB")
         # TOML does not allow a lone carriage return, with which some editors end lines.
         return _parse_toml(decode_text(content).replace("\r\n", "\n").replace("\r", "\n"))
     except OSError as error:
@@ -250,7 +250,7 @@ def _parse_toml(text: str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except RecursionError:
-        raise ValueError("it is nested too deep") from None
+        raise ValueError("it is nested too deeply") from None
     except tomllib.TOMLDecodeError as error:
         place = re.search(r"at line (\d+), column (\d+)", str(error))
         found = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :][:1] if place else ""
@@ -258,7 +258,7 @@ def _parse_toml(text: str) -> dict[str, Any]:
             raise ValueError(f'{error}: a duration with a unit needs quotes, as in "10s"') from error
         if found.isprintable():
             raise
-        raise ValueError(f"{error}: there is the invisible character {found!a}") from error
+        raise ValueError(f"{error}: found the invisible character {found!a}") from error
 
 
 def expand_home(given: str | os.PathLike[str]) -> str:
@@ -303,7 +303,7 @@ def _with_underscores(where: str, table: dict[str, Any]) -> dict[str, Any]:
     """Return the table with the keys that this package uses: `data-dir`, as on the command line, is `data_dir`."""
     names = [key.replace("-", "_") for key in table]
     if twice := [name for name in names if names.count(name) > 1]:
-        raise ConfigurationError(f"{where}{twice[0]} is there twice, once with a dash")
+        raise ConfigurationError(f"{where}{twice[0]} is set twice, once with a dash")
     return dict(zip(names, table.values(), strict=True))
 
 

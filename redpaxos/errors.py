@@ -35,7 +35,7 @@ Releases may be mixed.
 """
 
 CLOSED = "the client is closed"
-FORKED = "the client was made before this process was forked from another: connect in the process that uses it"
+FORKED = "the client was created before this process was forked: connect in the process that uses it"
 
 
 class RedpaxosError(Exception):

@@ -80,7 +80,7 @@ class Iteration(Generator[T, None, None]):
         if self._stopped.outcomes:
             self.close()
             raise StopIteration
-        raise RejectedError(f"{self._ended_by} has ended this iteration before its last item: begin a new one")
+        raise RejectedError(f"{self._ended_by} interrupted this iteration: start a new one")
 
     def stop(self) -> None:
         """End the iteration without an error; idempotent. Any thread or signal handler may call this.

@@ -486,8 +486,8 @@ class KeyValueStore(AdvisesOnNames, Described):
                     continue  # The time is over, so the last read follows.
                 page = expect(decode_answer(body), Changed)
             if page.lost:
-                problem = f"changes of revision {position.first_revision} are not kept any more"
-                raise HistoryLostError(f"{problem}: read the keys, then watch from there on")
+                problem = f"changes of revision {position.first_revision} are no longer kept"
+                raise HistoryLostError(f"{problem}: read the keys, then watch from that revision")
             yield from page.changes
             if is_time_over and not page.changes:
                 return

@@ -181,11 +181,11 @@ class Proxy:
         try:
             self.__methods = methods_of(kind)
         except (TypeError, NameError, AttributeError) as error:
-            raise RejectedError(f"{kind!r} is no replicated class: {error}") from error
+            raise RejectedError(f"{kind!r} is not a replicated class: {error}") from error
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         if name.startswith("_") or name not in self.__methods:
-            raise AttributeError(f"a proxy has only the public methods of its class, and {name!r} is none")
+            raise AttributeError(f"a proxy has only the public methods of its class, and {name!r} is not one of them")
         return partial(self.__call, self.__methods[name])
 
     def __dir__(self) -> list[str]:
@@ -242,7 +242,7 @@ class _Caller:
         try:
             return method.result.decode(encoded)
         except TypeError as error:
-            message = f"{method.name}() ran, but the nodes have another version of the class: {error}"
+            message = f"{method.name}() ran, but the nodes have a different version of the class: {error}"
             if method.is_read:
                 raise RejectedError(message) from None
             # The command was executed, so the error must not say that it was not done.
@@ -255,7 +255,7 @@ class _Caller:
         If the method has raised, the error is also an instance of the exception's class.
         """
         # This stays the answer if the bytes cannot be decoded as one.
-        answer: Answer = NoResult("the machine of this name is no replicated class")
+        answer: Answer = NoResult("the state machine with this name is not a replicated class")
         with suppress(msgspec.MsgspecError, UnicodeDecodeError):
             answer = _decode_answer(encoded)
         if isinstance(answer, bytes):
@@ -281,5 +281,5 @@ def _is_rejection(encoded: bytes) -> bool:
 
 def _bytes(body: bytes) -> bytes:
     if not isinstance(body, bytes | bytearray | memoryview):
-        raise RejectedError(f"commands and questions to a state machine must be bytes, found {reprlib.repr(body)}")
+        raise RejectedError(f"commands and queries to a state machine must be bytes, found {reprlib.repr(body)}")
     return bytes(body)

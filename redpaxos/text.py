@@ -34,7 +34,7 @@ def read_all(stream: BinaryIO) -> bytes:
 
 def _check_size(size_bytes: int) -> None:
     if size_bytes > _INPUT_BYTES:
-        raise OSError(errno.EFBIG, f"it has more than {_INPUT_BYTES >> 20} MiB")
+        raise OSError(errno.EFBIG, f"it is larger than {_INPUT_BYTES >> 20} MiB")
 
 
 def read_file(path: str | Path) -> bytes:
@@ -56,7 +56,7 @@ def to_utf8(content: bytes) -> bytes:
     Raise ValueError with the cause if it is no such text, and OSError as read_all() does.
     """
     if b"\0" in content and not has_byte_order_mark(content):
-        raise ValueError("it has zero bytes, like UTF-16 without a byte order mark: save it as UTF-8")
+        raise ValueError("it contains NUL bytes, like UTF-16 without a byte order mark: save it as UTF-8")
     encoding = json.detect_encoding(content)
     decoder = codecs.getincrementaldecoder(encoding)()
     converted = io.BytesIO()

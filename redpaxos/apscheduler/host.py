@@ -232,7 +232,7 @@ def _submit(submit: Callable[[Job, list[datetime]], None], job: Job, run_times: 
     if not isinstance(job, ReservedJob):
         return submit(job, run_times)
     if job.fate is Fate.REFUSED:  # A signal handler has called shutdown() on the scheduler's own thread.
-        raise RuntimeError("the scheduler was shut down, and has given this run back")
+        raise RuntimeError("the scheduler was shut down, and returned this run to the job store")
     job.fate = Fate.TAKEN  # Before the call, so that a run that may have started is never given back.
     try:
         return submit(job, run_times)

@@ -90,13 +90,13 @@ class Reservations:
             self._give_back()
         # APScheduler catches nothing while it iterates, so any exception from here would end the scheduler's thread.
         except RejectedError as error:
-            _log.error("a request of the scheduler was rejected, and will be retried: %s", error)
+            _log.error("a scheduler request was rejected, and will be retried: %s", error)
             self._break_off(POLL_SECONDS)
         except RedpaxosError as error:
             _log.error("no job is started until the cluster answers: %s", error)
             self._break_off(POLL_SECONDS)
         except Exception:  # The program's function that connects may raise anything.
-            _log.exception("the job store has failed, and tries again in %g s", self._host.retry_seconds)
+            _log.exception("the job store failed, retrying in %g s", self._host.retry_seconds)
             self._break_off(self._host.retry_seconds)
 
     def next_look(self) -> datetime:
@@ -331,7 +331,7 @@ class Reservations:
             return
         if was_asked_before:
             # The earlier request may be what has changed the job, and then a job of its own would run twice.
-            _log_doubt(reservation, "the cluster did not answer its return")
+            _log_doubt(reservation, "the cluster did not confirm that it was returned to the job store")
             return
         reservation.may_be_undone = False
         _store_runs_as_jobs(timetable, reservation)
@@ -348,11 +348,11 @@ def _store_runs_as_jobs(timetable: Timetable, reservation: _Reservation) -> None
             # This writes only if the id is unknown to the store, so a repetition does not add the run twice.
             timetable.replace(Stored(single["id"], job=None, last=None), Value.of(single, job.set_at))
         except RejectedError as error:
-            _log.error("the run of job %.100r at %s is left out: %s", job.id, run, error)
+            _log.error("the run of job %.100r at %s is skipped: %s", job.id, run, error)
 
 
 def _log_doubt(reservation: _Reservation, reason: object) -> None:
-    _log.error("the run of job %.100r at %s may be left out: %s", reservation.job.id, reservation.move.last_run, reason)
+    _log.error("the run of job %.100r at %s may be skipped: %s", reservation.job.id, reservation.move.last_run, reason)
 
 
 def _move_on(job: ReservedJob, now: datetime) -> Value | None:

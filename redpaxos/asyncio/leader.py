@@ -131,7 +131,7 @@ class Leader(AsyncWrapper[locks.Leader]):
         except (Exception, asyncio.CancelledError, KeyboardInterrupt, GeneratorExit):  # These keep their meaning.
             raise
         except BaseException as error:  # It would end the campaign, and SystemExit the event loop too.
-            raise RuntimeError(f"the work has raised {error!r}") from error
+            raise RuntimeError(f"the work function raised {error!r}") from error
 
     def _run_work(self, term: locks.Term) -> None:
         """Run the work in a task, and wait in the campaign's greenlet until the task has ended.
@@ -169,5 +169,5 @@ class Leader(AsyncWrapper[locks.Leader]):
             task.result()  # Raises what the work has raised.
         elif not term.stop.is_set():
             raise RuntimeError(
-                "the work was cancelled, though it still led: it may have awaited a task that was cancelled"
+                "the work was cancelled while this process was still the leader: it may have awaited a cancelled task"
             )

@@ -125,9 +125,9 @@ def _logging_failure() -> Iterator[None]:
     try:
         yield
     except Exception:
-        log.exception("on_lost has failed")
+        log.exception("the on_lost callback failed")
     except SystemExit:
-        log.exception("on_lost ends the event loop")
+        log.exception("the on_lost callback raised SystemExit, which stops the event loop")
         raise
 
 
@@ -204,7 +204,9 @@ class Lock(AsyncWrapper[locks.Lock]):
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
         """Return a coroutine function that holds the lock during each call of this one."""
         if not inspect.iscoroutinefunction(function):
-            raise RejectedError(f"a lock of redpaxos.asyncio decorates an `async def`, found {reprlib.repr(function)}")
+            raise RejectedError(
+                f"a redpaxos.asyncio lock can only decorate an `async def`, found {reprlib.repr(function)}"
+            )
 
         @wraps(function)
         async def locked(*args: P.args, **kwargs: P.kwargs) -> T:

@@ -66,7 +66,7 @@ class Agenda:
         # These two values stay if the timetable raises an error.
         is_due = False
         seconds = _FAILED_SECONDS
-        with self._failures.contain(entry.name, "is not sent, because its time cannot be computed"):
+        with self._failures.contain(entry.name, "is not sent, because its next run time cannot be computed"):
             answer, delay = self._is_due(entry)
             said_due = bool(answer)
             seconds = _LONGEST_SECONDS if delay is None else float(delay)

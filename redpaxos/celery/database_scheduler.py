@@ -120,7 +120,7 @@ class DatabaseScheduler(Scheduler):
         self._ticked_at = now  # So a clock that was put back causes only one reading.
         entries = self._row_notes.resume(rows, reading, self.app, now)
         if entries is None:
-            raise SystemExit("beat stops: the lock was lost")
+            raise SystemExit("beat is stopping: the lock was lost")
         self.schedule = entries
         for entry in entries.values():
             if self._row_notes.is_spent(entry.row):

@@ -92,7 +92,7 @@ class TaskNotes:
             entry = schedule.pop(name)
             key = self._key_of(name)
             key_of_timetables = self._key_of_timetables(name)
-            with self._failures.contain(name, "is left out, because its time cannot be computed"):
+            with self._failures.contain(name, "is skipped, because its next run time cannot be computed"):
                 timetable = timetable_of(entry, zone)
                 current[key_of_timetables] = timetable
                 is_new = _is_new(timetable, former.get(key_of_timetables), now)

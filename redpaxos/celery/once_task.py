@@ -117,7 +117,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         # One record that Celery can write is enough, because it may hold the others, and convert them itself.
         is_unwritable = bool(records) and not any(map(self._is_fine_for_celery, records))
         if is_unwritable and not _dumps_models(self.run):
-            advice = "return a dict, or a model of pydantic with the option pydantic=True"
+            advice = "return a dict, or a pydantic model with the option pydantic=True"
             raise RejectedError(
                 f"the result of {self.name} has the class {records[0].__name__}, which Celery cannot store: {advice}"
             )
@@ -180,7 +180,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
             # If the backend has an outcome by now, this delivery must not replace it, and is ignored below.
             if is_pending:
                 return self._stand_in(str(error))
-        _log.warning("%s came again and is ignored: %s", printable(f"{self.name}[{self.request.id}]"), error)
+        _log.warning("%s was redelivered and is ignored: %s", printable(f"{self.name}[{self.request.id}]"), error)
         raise Ignore from error
 
     def _stays_pending(self) -> bool:

@@ -101,7 +101,9 @@ class RowNotes:
             if not row.is_one_off:
                 notes[row.id] = _Note(timetable="", since=known.since if known else row.last_run_at)
             if row.task:
-                with self._failures.contain(row.task["name"], "is left out, because its time cannot be computed"):
+                with self._failures.contain(
+                    row.task["name"], "is skipped, because its next run time cannot be computed"
+                ):
                     entry = RowEntry(app=app, row=row, **row.task)
                     # An edit without a sign, or with a time in the future, counts as made now.
                     edited_at = min(now, self._edit_of(row, reading) or now)

@@ -93,7 +93,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
     def setup_schedule(self) -> None:
         """Connect to the cluster, and go on where the last holder of the lock has ended."""
         if missing := [name for name in _VARIABLES if not os.environ.get(name)]:
-            raise ImproperlyConfigured(f"{', '.join(missing)}: start this beat by `redpaxos lock run NAME -- celery …`")
+            raise ImproperlyConfigured(f"{', '.join(missing)}: start beat with `redpaxos lock run NAME -- celery …`")
         lock, token, _, url = (os.environ[name] for name in _VARIABLES)
         self._cluster = redpaxos.connect(url)
         after_task_publish.connect(self._note_published, dispatch_uid=id(self))
@@ -112,7 +112,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
     def update_from_dict(self, dict_: dict[Any, Any]) -> None:
         """Schedule these tasks of the settings."""
         for name, fields in dict_.items():
-            with self._failures.contain(name, "of the settings is left out"):
+            with self._failures.contain(name, "from the settings is skipped"):
                 super().update_from_dict({name: fields})
 
     @property
@@ -204,7 +204,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         """Let the time of each task count from when it was last sent, by whichever host."""
         self._ticked_at = self._now()
         if not self._task_notes.resume(self.schedule, self.app.timezone, self._ticked_at):
-            raise SystemExit("beat does not start: the lock was lost")
+            raise SystemExit("beat cannot start: the lock was lost")
         self._agenda = None
 
     def _retry_later(self, entry: TaskEntry, error: Exception) -> SchedulingError:
@@ -212,7 +212,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         entry.retry_at = time.monotonic() + _RETRY_SECONDS
         # _send() has replaced the entry by one for the next run. Putting it back keeps this run due.
         self.schedule[entry.name] = entry
-        return SchedulingError(f"it was not sent, and is tried again in {_RETRY_SECONDS:.0f} s: {error}")
+        return SchedulingError(f"it was not sent, and will be retried in {_RETRY_SECONDS:.0f} s: {error}")
 
     def _was_refused(self, error: BaseException | None) -> bool:
         """Return whether the broker has certainly not got the task: it was not there, or has answered with an error."""

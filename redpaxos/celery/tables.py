@@ -33,7 +33,7 @@ _NEVER = datetime(1970, 1, 1, tzinfo=UTC)
 """Stands for a time of an edit that is missing. It is earlier than any real one."""
 _DATABASE_ERRORS = (InterfaceError, InternalError, OperationalError, ProgrammingError)
 """The errors that the database has as a whole. Any other error comes from the values of a row."""
-_UNREADABLE = "is left out, because its row cannot be read"
+_UNREADABLE = "is skipped, because its row cannot be read"
 
 _log = getLogger(__name__)
 
@@ -44,7 +44,7 @@ def logging_errors() -> Iterator[None]:
     try:
         yield
     except Error as error:
-        _log.error("the database failed, and beat goes on with the rows that it has: %s", one_line(error))
+        _log.error("the database failed; beat continues with the cached schedule: %s", one_line(error))
         connections.close_all()
 
 
@@ -61,7 +61,7 @@ def last_id() -> int:
 
 def add(name: str, fields: dict[str, Any], app: Any, failures: Failures) -> None:
     """Write a task of the settings into its row. A task that no row can hold is logged."""
-    with failures.contain(name, "of the settings is left out", but_not=_DATABASE_ERRORS):
+    with failures.contain(name, "from the settings is skipped", but_not=_DATABASE_ERRORS):
         ModelEntry.from_entry(name, app=app, **fields)
 
 

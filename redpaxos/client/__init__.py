@@ -293,8 +293,8 @@ class Client(Described):
         decision = self.carry_out(LOG, request_id, Command(request_id, to_json(value)), timeout)
         # `mine` says that the entry under this id has the value that this call has proposed.
         if not decision.mine:
-            problem = f"id {request_id!r} was used before, for another value"
-            raise IdUsedError(f"{problem}: the log has that, and nothing was appended", decision)
+            problem = f"id {request_id!r} was already used for a different value"
+            raise IdUsedError(f"{problem}: nothing was appended", decision)
         return decision
 
     def decide(

@@ -45,7 +45,7 @@ class Target(NamedTuple):
         """Complete and check the arguments of connect(), with the options that config.read_options() returns."""
         try:
             if cluster is None and "cluster" not in options:
-                raise ConfigurationError("the cluster has no name: set REDPAXOS_CLUSTER, or pass cluster=NAME")
+                raise ConfigurationError("no cluster name is configured: set REDPAXOS_CLUSTER, or pass cluster=NAME")
             cluster = options["cluster"] if cluster is None else cluster
             check_name("cluster", cluster)
             # The id in the environment belongs to the name in the environment.

@@ -34,7 +34,7 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
     """
     # END_SLOT is above every revision. Half of that leaves room for the entries that follow.
     if type(before) is not int or not 1 <= before < END_SLOT // 2:
-        raise RejectedError(f"a revision must be a whole number from 1 on, found {before!r}")
+        raise RejectedError(f"a revision must be a whole number of at least 1, found {before!r}")
     loop = engine.loop
     connection = engine.connection
     deadline = loop.now + timeout
@@ -60,7 +60,7 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
     except NotDoneError as error:
         if not sent.done():
             raise
-        problem = f"the log did not begin at revision {before} within {timeout} s, and may yet; ask again"
+        problem = f"the log was not trimmed to revision {before} within {timeout} s, but may still be; retry"
         raise OutcomeUnknownError(f"{problem} ({connection.where})", request_id="") from error
     return start.first_revision
 
@@ -130,7 +130,9 @@ def forget_decrees(
     # Voters are the members whose acceptor has reported, and is admitted to vote.
     if not present.voters or present.members - present.voters:
         missing = _shown(present.members - present.voters) if present.voters else "all"
-        raise NotDoneError(f"every member has to be up to forget a decree, or it keeps the value; missing: {missing}")
+        raise NotDoneError(
+            f"all members must be up to forget a decree, or the missing ones would keep its value; missing: {missing}"
+        )
     silent: set[tuple[str, str]] = set()  # Node and kind of each actor that has not answered the present request.
     sent: Reply[None] = Reply()  # Done once a request may have left. From then on, silence means unknown.
 
@@ -148,7 +150,7 @@ def forget_decrees(
             EVERYONE, request, deadline, accept=is_last, repeat_seconds=_ATTEMPT_SECONDS, on_sent=sent.finish
         )
         if last_answer is None:
-            raise connection.silence(f"the nodes could not be asked within {budget.timeout} s")
+            raise connection.silence(f"the nodes could not be reached within {budget.timeout} s")
 
     try:
         for begin in range(0, len(names), NAME_COUNT):
@@ -161,7 +163,7 @@ def forget_decrees(
             raise
         problem = f"no answer from {_shown({node for node, _ in silent})} within {budget.timeout} s"
         raise OutcomeUnknownError(
-            f"{problem}: some nodes may have forgotten the value; ask again ({thread.where})", request_id=""
+            f"{problem}: some nodes may have forgotten the value; retry ({thread.where})", request_id=""
         ) from error
 
 

@@ -86,7 +86,7 @@ def client_of(cluster: Cluster) -> Client:
         client: object = cluster()
         if not isinstance(client, Client):
             found = reprlib.repr(client)
-            raise RejectedError(f"the function that connects returns a client of redpaxos.connect(), found {found}")
+            raise RejectedError(f"the connect function must return a client from redpaxos.connect(), found {found}")
         client.kv.session.thread.must_be_closed = False  # The program has no chance to close it.
         if owner is None:
             return _Entry(client, _UNWATCHED)

@@ -262,8 +262,10 @@ class Holding(Event):
             is_loss_likely = is_lost and has_session_ended
             if was_there is False or is_loss_likely:
                 self.future.finish()  # Sets the event without calling `on_lost`, since the error tells the caller.
-                raise LockLostError(f"{self.what} was lost while it was needed: others may have held it since")
-        problem = f"no answer in time whether {self.what} was held until now; it is free after its ttl at the latest"
+                raise LockLostError(f"{self.what} was lost while in use: others may have held it since")
+        problem = (
+            f"timed out confirming that {self.what} was still held; it is released when its TTL expires, at the latest"
+        )
         raise OutcomeUnknownError(f"{problem} ({self._thread.where})", request_id="")
 
     # ---- on the client's thread: waiting until the claim is first ----------------------------------------------------
@@ -300,7 +302,7 @@ class Holding(Event):
                 return None
             # Raises RejectedError, before any claim is made, if the cluster is too old to give a key a time to live.
             if life:
-                await self._engine.leaders.require_release(TTL_RELEASE, "a time to live", min(timeout, end - loop.now))
+                await self._engine.leaders.require_release(TTL_RELEASE, "a TTL", min(timeout, end - loop.now))
             while True:
                 try:
                     if line.search is None:
@@ -458,7 +460,7 @@ def _start(on_lost: Callable[[], object]) -> None:
         try:
             on_lost()
         except BaseException:  # Even SystemExit could end only this thread, so it is logged too.
-            log.exception("on_lost has failed")
+            log.exception("the on_lost callback failed")
 
     try:
         start_thread("redpaxos-lost", call)

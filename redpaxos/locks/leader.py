@@ -70,7 +70,7 @@ class Leader(Described):
         if not callable(work):
             raise RejectedError(f"work must be a function that takes a term, found {reprlib.repr(work)}")
         if inspect.iscoroutinefunction(work):
-            raise RejectedError("work is a coroutine function: lead with a client of redpaxos.asyncio")
+            raise RejectedError("work is a coroutine function: use a redpaxos.asyncio client")
         self.name = name
         self._queue = ClaimQueue(store, name, holder)
         self._session = store.session
@@ -162,7 +162,7 @@ class Leader(Described):
                 except NotDoneError as error:
                     if str(error) != reported and not self._stopped.is_set():
                         reported = str(error)
-                        log.warning("cannot campaign for %r, and keeps trying: %s", self.name, reported)
+                        log.warning("cannot campaign for %r, retrying: %s", self.name, reported)
                 self._stopped.wait(min(_PAUSE_SECONDS, self._grace_seconds))
         finally:
             self._end()
@@ -216,11 +216,11 @@ class Leader(Described):
         self._term = term
         try:
             if not (self._stopped.is_set() or term.stop.is_set()):
-                log.info("leads %r with token %d", self.name, term.token)
+                log.info("became leader of %r with token %d", self.name, term.token)
                 result = self._work(term)
                 if inspect.iscoroutine(result):
                     result.close()
-                    raise RejectedError("work has returned a coroutine: lead with a client of redpaxos.asyncio")
+                    raise RejectedError("work returned a coroutine: use a redpaxos.asyncio client")
                 is_finished = not term.stop.is_set()
         except BaseException as error:
             # On a program's thread, KeyboardInterrupt and SystemExit are meant for the program. On the campaign's own
@@ -228,10 +228,10 @@ class Leader(Described):
             is_own_thread = threading.current_thread() is self._thread
             if not isinstance(error, Exception) and not is_own_thread:
                 raise
-            log.exception("the work of leader %r has failed", self.name)
+            log.exception("the work function of leader %r failed", self.name)
         finally:
             if term.stop.is_set() and not self._stopped.is_set():
-                log.warning("has lost the leadership of %r, and campaigns again", self.name)
+                log.warning("lost leadership of %r, campaigning again", self.name)
             term.stop.set()  # For threads that the work has left running.
             self._term = None
         with suppress(LockLostError, OutcomeUnknownError):  # The term is over in either case.

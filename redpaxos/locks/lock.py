@@ -240,7 +240,7 @@ class Lock(ClaimQueue, Described):
                 if seconds <= 0 and not has_wait:
                     return False
                 advice = "release it first, or pass reentrant=True"
-                raise RejectedError(f"{self._what} is held already by this caller: {advice}")
+                raise RejectedError(f"{self._what} is already held by this caller: {advice}")
             self._drop(mine)  # The caller has lost the lock, and queues again.
         return self._acquire_anew(caller, seconds, timeout)
 
@@ -293,7 +293,7 @@ class Lock(ClaimQueue, Described):
         """Return a function that holds the lock during each call of this one."""
         is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
         if is_async or inspect.isgeneratorfunction(function):
-            advice = "use a `with` inside it, or for a coroutine function a lock of redpaxos.asyncio"
+            advice = "use a `with` inside it, or a redpaxos.asyncio lock for a coroutine function"
             raise RejectedError(f"a call of {function.__qualname__} returns before its work begins: {advice}")
 
         @wraps(function)
@@ -409,7 +409,9 @@ class Lock(ClaimQueue, Described):
             if flow in self._last and keeps_last:
                 return self._last[flow]
         if len(owners) > 1:
-            problem = f"several callers have acquired this object of {self._what}, and this is none of them"
+            problem = (
+                f"several callers have acquired {self._what} through this object, and this caller is not one of them"
+            )
             raise RejectedError(f"{problem}: read token, guard and lost where it was acquired, and pass those on")
         return next(iter(owners), self._latest)
 
@@ -436,9 +438,12 @@ class Lock(ClaimQueue, Described):
             # thread of a pool may also release on purpose, for a holder without a `with`.
             candidates = [held for held in candidates if not held.is_in_block]
             if not candidates:
-                reason = "its acquire() has failed, and another caller's `with` runs"
+                reason = "its acquire() failed, and another caller holds it in a `with` block"
                 raise RejectedError(f"{self._what} is not held by this caller: {reason}")
-            warning = "a caller whose acquire() has failed releases %s for its holder: release only what was acquired"
+            warning = (
+                "a caller whose acquire() failed is releasing %s, which another caller holds: release only what was "
+                "acquired"
+            )
             log.warning(warning, self._what)
         # Several callers may come here at once, and take() gives each holding to only one of them.
         return next((held for held in candidates if held.take("unlock")), None)
@@ -475,7 +480,7 @@ class Lock(ClaimQueue, Described):
     def _enter_again(self, holding: Holding, caller: Caller) -> None:
         """Let the holder of a reentrant lock acquire it once more. Raises LockLostError if the lock is lost."""
         if holding.is_set():
-            raise LockLostError(f"{self._what} was lost while it was needed: release it before you acquire it again")
+            raise LockLostError(f"{self._what} was lost while in use: release it before you acquire it again")
         flow = caller.flows[0]
         self._last[flow] = holding
         flow.keep_for(self._last)
@@ -567,8 +572,8 @@ class Lock(ClaimQueue, Described):
         if not locks.has_advised:
             locks.has_advised = True
             advice = (
-                "acquire(timeout=%s) limits each answer of the cluster, and waits for %s %r without a limit: "
-                "to give up, pass wait=%s"
+                "acquire(timeout=%s) limits each request to the cluster, not the wait for %s %r: to give up, pass"
+                " wait=%s"
             )
             log.warning(advice, timeout, self.NOUN, self.name, timeout)
 

@@ -101,7 +101,7 @@ class Rules:
             checked_seconds("keep", self.keep)
             if self.keep > LONGEST_TTL_SECONDS:
                 raise RejectedError(
-                    f"keep must be a number of seconds up to 100 years, or None for ever, found {self.keep}"
+                    f"keep must be a number of seconds up to 100 years, or None for no expiry, found {self.keep}"
                 )
         checked_seconds("wait", self.wait)
         checked_seconds("ttl", self.ttl)
@@ -192,7 +192,9 @@ class Job:
         # turn sees what the last holder of the lock has left.
         while not _is_done(note.known) or note.known == outdated:
             if not note.acquire(self._rules.wait):
-                raise NotDoneError(f"another caller still runs {self._key!r} after {self._rules.wait} s ({note.where})")
+                raise NotDoneError(
+                    f"another caller is still running {self._key!r} after {self._rules.wait} s ({note.where})"
+                )
             if self._try_to_start():
                 return None
         note.release()

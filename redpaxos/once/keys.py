@@ -28,7 +28,7 @@ _VAGUE = {
     _ADDRESS: re.compile(r" at 0x[0-9a-f]+>"),
     "a model that is not saved": re.compile(r" object \(None\)"),  # As Django prints it.
     # As NumPy, pandas and Django print a long one.
-    "a collection that is cut short": re.compile(r"\s\.\.\.[\s,]|\(remaining elements truncated\)"),
+    "a truncated collection": re.compile(r"\s\.\.\.[\s,]|\(remaining elements truncated\)"),
 }
 """What makes a text fit different values, each with the pattern that finds it."""
 

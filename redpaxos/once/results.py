@@ -133,7 +133,7 @@ def result_classes(function: Callable[..., Any], is_allowed: Callable[[type], bo
         if not isinstance(part, CustomType):
             continue  # msgspec knows the class.
         if not _may_be_stored(part.cls) and not is_allowed(part.cls):
-            advice = "return its id, a dict, a dataclass or a model of pydantic"
+            advice = "return its id, a dict, a dataclass or a pydantic model"
             raise RejectedError(
                 f"the result of {function.__name__} has the class {part.cls.__name__}, which cannot be stored: {advice}"
             )

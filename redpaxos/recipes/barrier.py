@@ -73,7 +73,7 @@ class Barrier(Described):
         finally:
             place.give_up()
         if not has_passed:
-            problem = f"fewer than {self.parties} callers came to barrier {self.name!r} within {timeout} s"
+            problem = f"fewer than {self.parties} callers reached barrier {self.name!r} within {timeout} s"
             raise NotDoneError(f"{problem} ({self._store.session.thread.where})")
 
     def _has_passed(self, place: Holding, deadline: Deadline) -> bool:

@@ -135,13 +135,13 @@ class QueueItem(Described):
             self._holding.is_leaving = True  # So the claim's removal does not count as a loss.
             self._holding.has_left = self._store.txn([self.guard], [*removing, *then], timeout=timeout).succeeded
             if not self._holding.has_left:
-                raise LockLostError(f"the claim to {self._holding.what} was lost: another worker may have it")
+                raise LockLostError(f"the claim on {self._holding.what} was lost: another worker may have it")
         finally:
             self._holding.give_up()  # After `has_left`, this sends nothing. Otherwise it removes the claim.
 
     def _check_claimed(self) -> None:
         if not self._holding.token:
-            raise RejectedError(f"{self._holding.what} is done or given back already")
+            raise RejectedError(f"{self._holding.what} is already done or released")
 
     __enter__ = enter_held
 
@@ -224,7 +224,7 @@ class Queue(Described):
                 if is_hopeless or timeout not in (None, math.inf):
                     raise
                 if not has_warned:  # A wrong address or secret would look like an empty queue.
-                    log.warning("a worker of queue %r goes on waiting for the cluster: %s", self.name, error)
+                    log.warning("a worker of queue %r is still waiting for the cluster: %s", self.name, error)
                     has_warned = True
             thread.pause(_PAUSE_SECONDS)
 
@@ -277,7 +277,7 @@ class Queue(Described):
         entry, value = _keys_of(holding)
         if value is None:
             raise RejectedError(
-                f"the key {entry.key!r} is no item of queue {self.name!r}, since it has no value: delete it"
+                f"the key {entry.key!r} is not an item of queue {self.name!r}, since it has no value: delete it"
             )
         holding.what = f"item {entry.created} of queue {self.name!r}"
         self._had_item = True

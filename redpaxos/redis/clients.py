@@ -109,6 +109,6 @@ def _for_threads(server: Any) -> Any:
     kind = _CONNECTIONS.get(getattr(pool, "connection_class", object))
     if kind is None:
         raise AddressError(
-            "cannot copy the address of this client of redis.asyncio: set REDPAXOS_REDIS, or pass cluster=CLIENT"
+            "cannot copy the address of this redis.asyncio client: set REDPAXOS_REDIS, or pass cluster=CLIENT"
         )
     return redis.Redis(connection_pool=redis.ConnectionPool(connection_class=kind, **_settings_of(pool)))

@@ -198,7 +198,7 @@ class Commands:
             # Not done promises that the value is never chosen. An open attempt, of any call with this id, forbids that.
             if command is not None and attempts.open:
                 when = "before the client was closed" if str(error) == CLOSED else f"within {timeout} s"
-                advice = f"the value may be chosen, now or later; ask again with id {request_id}"
+                advice = f"the value may be chosen, now or later; retry with id {request_id}"
                 raise self._connection.doubt(f"no answer {when}: {advice}", request_id) from None
             is_open_elsewhere = key in self._unknown or any(other.may_succeed_unseen for other in namesakes)
             if command is not None and is_open_elsewhere:

@@ -193,9 +193,9 @@ class Connection:
             return f"redpaxos status shows if a quorum is up; if no node answers, {CHECK_NAME_AND_SECRET}"
         other = f"the id {self.other_cluster.id}" if self.other_cluster.id else "no id"
         return (
-            f"only another cluster of this name answers, which has {other}, and this client belongs to "
-            f"{self.cluster_id}; if its disks were emptied or a backup was restored, "
-            "connect again or restart the program, without the former id"
+            f"only another cluster with this name answers: it has {other}, but this client belongs to "
+            f"{self.cluster_id}; if the cluster was reset or restored from a backup, reconnect or restart the "
+            "program without the old cluster id"
         )
 
     def silence(self, what: str) -> NotDoneError:
@@ -205,7 +205,7 @@ class Connection:
 
     def crowding(self, timeout: float) -> NotDoneError:
         """Return the error of a call that found no room in the client's window in time."""
-        advice = "make fewer large calls at once, or allow more time"
+        advice = "make fewer concurrent large calls, or increase the timeout"
         return self.silence(f"it waited {timeout} s behind this client's other calls ({advice})")
 
     def doubt(self, what: str, request_id: str = "") -> OutcomeUnknownError:

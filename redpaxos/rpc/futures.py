@@ -62,7 +62,7 @@ None if the thread may sleep instead.
 
 def log_failure(error: BaseException) -> None:
     """Log what a task or a program's callback has raised."""
-    logging.getLogger("redpaxos").error("a task or callback has failed, and the client goes on", exc_info=error)
+    logging.getLogger("redpaxos").error("a task or callback failed; the client keeps running", exc_info=error)
 
 
 def checked_seconds(argument: str, duration: object) -> float:
@@ -199,11 +199,11 @@ class InterruptibleFuture(Reply[T], Future[T]):
 
     def set_result(self, result: T) -> None:
         if not self.finish(result):
-            raise InvalidStateError(f"{self!r} is done already")
+            raise InvalidStateError(f"{self!r} is already done")
 
     def set_exception(self, exception: BaseException | None) -> None:
         if not self.finish(error=exception):
-            raise InvalidStateError(f"{self!r} is done already")
+            raise InvalidStateError(f"{self!r} is already done")
 
     def finish(self, result: T | None = None, error: BaseException | None = None) -> bool:
         """Set the result or the error, wake all that wait, and then run the callbacks."""

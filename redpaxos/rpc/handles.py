@@ -72,7 +72,7 @@ class SessionHandle:
             left = deadline - time.monotonic()
             if left <= 0:
                 raise NotDoneError(
-                    f"too many operations wait, and none has ended within {timeout} s ({self.thread.where})"
+                    f"too many operations are pending, and none finished within {timeout} s ({self.thread.where})"
                 )
             thread.pause(min(left, PAUSE_SECONDS))
 

@@ -13,14 +13,14 @@ _LIFETIMES = ("ttl", "ex", "px", "expire", "expires", "lease", "lease_time", "au
 # For a keyword that a function has: the keywords that may stand for it, and what to write.
 _REPLACEMENTS = {
     "keep": (("ex", "expire", "expires"), "keep= for how long the result is kept"),
-    "ttl": (("timeout", *_LIFETIMES), "ttl= for how long it outlasts a dead holder"),
+    "ttl": (("timeout", *_LIFETIMES), "ttl= for how long it stays held after its holder dies"),
     "wait": (("timeout", "acquire_timeout", "blocking_timeout", "block", "blocking"), "wait= for how long to wait"),
     "holder": (("id", "identifier", "owner", "token"), "holder= for the name that others see"),
     "permits": (("value", "limit", "max_leases"), "permits= for the number of holders"),
 }
 # For a keyword that has no replacement in the same function.
 _EXPLANATIONS = {
-    **dict.fromkeys(_LIFETIMES, "pass ttl= to the client's method that makes this object"),
+    **dict.fromkeys(_LIFETIMES, "pass ttl= to the client method that creates this object"),
     **dict.fromkeys(("block", "blocking", "wait"), "pass timeout= to the call that waits; with 0 it does not wait"),
     "sleep": "leave it out, because waiters do not poll",
     "thread_local": "leave it out, because each caller has its own token",

@@ -152,8 +152,11 @@ class LeaderFinder:
             return
         # The cluster has a leader. So it turns soon, or else it has a node that is old or down.
         if not await ask(min(deadline, self._loop.now + _UPGRADE_SECONDS), has_turned):
-            problem = f"{what} needs release {release}, and the cluster runs as release {connection.release}"
-            advice = "upgrade all its nodes and keep them running; redpaxos status shows which it waits for"
+            problem = f"{what} requires redpaxos 0.{release}, but the cluster runs as 0.{connection.release}"
+            advice = (
+                "upgrade all nodes and keep them running to finalize the upgrade; redpaxos status shows which are "
+                "pending"
+            )
             raise RejectedError(f"{problem}: {advice}")
 
     async def transfer(self, transferee: str, timeout: float) -> None:

@@ -133,7 +133,7 @@ class LogReader:
         """Yield the entries from a revision on, as Client.entries() does."""
         check_type("from_revision", from_revision, int)
         if not 1 <= from_revision < END_SLOT:
-            raise RejectedError(f"revisions go from 1 to {END_SLOT - 1}, found {from_revision}")
+            raise RejectedError(f"the revision must be from 1 to {END_SLOT - 1}, found {from_revision}")
         if from_revision < self.trimmed_end:
             raise TrimmedError(self.first_revision(node=node, needs_quorum=needs_quorum, timeout=timeout))
         revision = from_revision
@@ -193,7 +193,7 @@ class LogReader:
         """Yield the contents of the slots from this one on, as Client.slots() does."""
         check_type("from_slot", from_slot, int)
         if not 0 <= from_slot < END_SLOT:
-            raise RejectedError(f"slots go from 0 to {END_SLOT - 1}, found {from_slot}")
+            raise RejectedError(f"the slot must be from 0 to {END_SLOT - 1}, found {from_slot}")
         slot = from_slot
         end = self._end(ReadSlots(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
         budget = TimeBudget(timeout)

@@ -61,7 +61,7 @@ class Loop:
         """End another task where it waits, if it still runs. Its `finally` blocks run, and must not wait."""
         if (work := self._tasks.pop(task, None)) is not None:
             work.close()
-            task.finish(error=NotDoneError(CLOSED if self._is_closed else "the call was given up"))
+            task.finish(error=NotDoneError(CLOSED if self._is_closed else "the call was abandoned"))
 
     def close(self) -> None:
         """End all tasks. Each gets NotDoneError where it waits, so that the task can say what became of its request."""

@@ -33,7 +33,7 @@ def read_within(thread: ClientThread, timeout: float | timedelta, read: Callable
             if not is_silence or thread.is_closing or not can_wait():
                 raise
             if not has_warned:
-                log.warning("a read without a time limit keeps waiting for the cluster: %s", str(error))
+                log.warning("a read without a timeout is still waiting for the cluster: %s", str(error))
                 has_warned = True
         seconds = TIMEOUT_SECONDS  # The client's timeout may be too short for any answer.
         thread.pause(PAUSE_SECONDS)

@@ -148,7 +148,7 @@ class Reads:
         # A proposer has answered during this call, so the connection works, and only a leader is missing.
         if needs_leader and leaders.last_heard_at >= began:
             problem = f"no quorum answered within {timeout} s, though node {leaders.last_heard_node} is up"
-            raise NotDoneError(f"{problem}: redpaxos status shows which are not ({self._connection.where})")
+            raise NotDoneError(f"{problem}: redpaxos status shows which nodes are down ({self._connection.where})")
         raise self._silence(f"node {node}" if node else "any node", timeout)
 
     async def _search(

@@ -51,8 +51,8 @@ _GATHER_COUNT = 8
 """With this many operations under way, the client *gathers* new ones for a moment, and sends them together."""
 _GATHER_SECONDS = 0.001
 _CANNOT_WAIT = (
-    "it was called where no answer can arrive: "
-    "in a callback or finalizer on a thread of redpaxos, or as the interpreter ends"
+    "it was called where it cannot wait for an answer: in a callback or finalizer on a redpaxos thread, or during"
+    " interpreter shutdown"
 )
 
 
@@ -118,7 +118,7 @@ class ClientThread:
     def __reduce__(self) -> NoReturn:
         # Every part of a client refers to its thread, so this error appears for all of them.
         raise TypeError(
-            "a client, and what belongs to it, cannot be pickled or copied: connect in the process that uses it"
+            "a client and the objects created from it cannot be pickled or copied: connect in the process that uses it"
         )
 
     @property
@@ -182,7 +182,7 @@ class ClientThread:
     def result_of(self, reply: Reply[T]) -> T:
         """Wait for a reply that the client's thread finishes in time by itself, and return its result."""
         if not wait_for(reply):
-            raise OutcomeUnknownError(f"the call goes on without its caller, because {_CANNOT_WAIT}", request_id="")
+            raise OutcomeUnknownError(f"the call continues in the background, because {_CANNOT_WAIT}", request_id="")
         try:
             return reply.take()
         finally:

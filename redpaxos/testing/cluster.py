@@ -210,7 +210,7 @@ class LocalCluster:
         try:
             return json.loads(self._answers[kind].get(timeout=timeout))
         except Empty:
-            raise TimeoutError(f"no message came on `{kind}` within {timeout:g} s; {self._health().line}") from None
+            raise TimeoutError(f"no message arrived on `{kind}` within {timeout:g} s; {self._health().line}") from None
 
     def _member(self, node: object) -> str:
         """Return the node's name. Raises ValueError if the cluster has no such node."""

@@ -282,4 +282,6 @@ class TransportContract:
         transport.close()
         for thread in set(threading.enumerate()) - before:
             thread.join(DEADLINE_SECONDS)
-            assert not thread.is_alive(), f"close() has to end the transport's threads, but {thread.name} still runs"
+            assert not thread.is_alive(), (
+                f"close() must stop the transport's threads, but {thread.name} is still running"
+            )

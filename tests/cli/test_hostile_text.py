@@ -50,7 +50,7 @@ def test_endless_input_is_refused_while_it_is_read(redpaxos, command):
 def test_an_endless_file_is_refused_while_it_is_read(redpaxos, command):
     result = redpaxos(*command.split(), "/dev/zero")
     assert result.exit_code == 2
-    assert "/dev/zero: it has more than 64 MiB" in said(result)
+    assert "/dev/zero: it is larger than 64 MiB" in said(result)
 
 
 EMOJI = "😀".encode()  # One of them makes Python keep four bytes for each character.

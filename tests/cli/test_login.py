@@ -75,7 +75,7 @@ def test_no_shell_reads_the_command():
 @pytest.mark.parametrize(
     ("options", "code", "words"),
     [
-        (("--login-command", "echo 'hush"), 2, "closed quotes"),
+        (("--login-command", "echo 'hush"), 2, "balanced quotes"),
         (("--login-command", " "), 2, "a program and its arguments"),
         (("--login-command", "echo hush", "--login-file", "f"), 2, "either"),
         (("--login-command", "false hush"), 4, "the login command false: it ended with code 1"),

@@ -174,7 +174,7 @@ def test_a_configuration_file_in_another_encoding_is_refused_with_its_line(tmp_p
 
 @pytest.mark.parametrize(
     ("text", "cause"),
-    [('\ncluster =\u00a0"c"', r"column 10\): there is the invisible character '.xa0'"), ("a=" + "[" * 5000, "nested")],
+    [('\ncluster =\u00a0"c"', r"column 10\): found the invisible character '.xa0'"), ("a=" + "[" * 5000, "nested")],
     ids=["no-break space", "depth"],
 )
 def test_a_configuration_that_is_no_toml_is_refused_with_the_cause(tmp_path: Path, text: str, cause: str) -> None:
@@ -189,7 +189,7 @@ def test_keys_may_have_the_dashes_of_the_command_line(tmp_path: Path) -> None:
     config = read_config(file)
     assert (config.data_dir, config.secret_file, config.settings.heartbeat_seconds) == ("here", "key", 0.1)
     file.write_text('data-dir = "here"\ndata_dir = "there"\n')
-    with pytest.raises(ConfigurationError, match="data_dir is there twice, once with a dash"):
+    with pytest.raises(ConfigurationError, match="data_dir is set twice, once with a dash"):
         read_config(file)
 
 

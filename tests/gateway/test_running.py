@@ -200,5 +200,5 @@ def test_a_cluster_that_has_not_turned_to_release_5_is_named(redis_server, tmp_p
             cluster.start(node, roles="acceptor,learner")
         client.kv.put("up", "", timeout=60)
         with ThreadGateway(cluster.client) as gateway:
-            refusal = b"-ERR the gateway needs release 5, and the cluster runs as release 4: upgrade all its nodes"
+            refusal = b"-ERR the gateway requires redpaxos 0.5, but the cluster runs as 0.4: upgrade all nodes"
             eventually(lambda: gateway.raw()("SET", "a", 1).startswith(refusal))

@@ -122,14 +122,14 @@ def test_a_host_that_lost_the_lock_at_its_start_writes_nothing(
         return found
 
     monkeypatch.setattr(Client, "guard", lose_it_next)
-    with pytest.raises(SystemExit, match="beat does not start: the lock was lost"):
+    with pytest.raises(SystemExit, match="beat cannot start: the lock was lost"):
         scheduler_of(held, shop, cluster, monkeypatch)
     assert not list(client.kv.items("beat/"))
 
 
 def test_beat_without_a_lock_says_how_to_start_it(shop: Celery, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("REDPAXOS_LOCK", raising=False)
-    with pytest.raises(Exception, match="start this beat by `redpaxos lock run NAME"):
+    with pytest.raises(Exception, match="start beat with `redpaxos lock run NAME"):
         Scheduler(app=shop)
 
 

@@ -112,7 +112,7 @@ def test_an_unknown_outcome_stays_unknown_when_a_repetition_is_not_done(monkeypa
 
     script(monkeypatch, take)
     with Client(MemoryTransport(MemoryHub()), "test") as client:
-        with pytest.raises(OutcomeUnknownError, match="ask again with id pay-7"):
+        with pytest.raises(OutcomeUnknownError, match="retry with id pay-7"):
             client.propose(100, id="pay-7", timeout=0.2)
         is_refusing = True
         with pytest.raises(OutcomeUnknownError, match="an earlier request with id pay-7 may have succeeded"):
@@ -126,7 +126,7 @@ def test_another_value_with_the_same_id_is_refused(group: Group) -> None:
     with group.connect() as other:
         assert client.propose("blue", id="one").mine
         assert client.propose("blue", id="one").mine
-        with pytest.raises(IdUsedError, match="id 'one' was used before, for another value") as refused:
+        with pytest.raises(IdUsedError, match="id 'one' was already used for a different value") as refused:
             other.propose("red", id="one")
         assert refused.value.decision.value == "blue"
         written = client.propose(Raw(b'{"order": 42, "paid": 1}'), id="three")
@@ -235,7 +235,7 @@ def test_a_caller_that_submits_large_values_waits_while_the_server_hangs(monkeyp
                 client.kv.submit(Put("a", b"x" * 500), timeout=0.2)
 
         try:
-            with pytest.raises(NotDoneError, match="too many operations wait"):
+            with pytest.raises(NotDoneError, match="too many operations are pending"):
                 submit_all()
         finally:
             transport.released.set()

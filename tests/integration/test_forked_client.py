@@ -13,10 +13,7 @@ from tests.integration.test_closed_client import ASK
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 
-REFUSED = (
-    "RejectedError: the client was made before this process was forked from another: "
-    "connect in the process that uses it"
-)
+REFUSED = "RejectedError: the client was created before this process was forked: connect in the process that uses it"
 
 
 def in_a_fork(call: Callable[[], object]) -> str:

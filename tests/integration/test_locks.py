@@ -192,7 +192,7 @@ def test_a_timeout_holds_after_very_many_operations_were_given_up(
 def test_a_lock_that_is_acquired_twice_is_still_held(clients: Clients) -> None:
     one, other = clients
     with one.lock("job") as lock:
-        with pytest.raises(RejectedError, match="held already"), lock:
+        with pytest.raises(RejectedError, match="already held"), lock:
             pass
         assert lock.holds()
         assert not other.lock("job").acquire(0)

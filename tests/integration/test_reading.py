@@ -138,7 +138,7 @@ def test_slots_include_operations_of_the_key_value_store(hub: MemoryHub, chronic
             ]
         assert kinds == [OpenSession, Operations, LoggedCommand]
         assert client.end_slot() > first.slot
-        with pytest.raises(RejectedError, match="slots go from 0"):
+        with pytest.raises(RejectedError, match="the slot must be from 0"):
             next(client.slots(-1))
 
 

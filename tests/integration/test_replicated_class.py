@@ -107,9 +107,9 @@ def test_a_call_that_does_not_fit_stays_out_of_the_log(start, monkeypatch):
         assert isinstance(caught.value, RejectedError)
     with pytest.raises(RejectedError, match="no such method"):
         notes.clear()
-    with pytest.raises(RejectedError, match="no replicated class"):
+    with pytest.raises(RejectedError, match="not a replicated class"):
         client.machine("total").proxy(Notes).add("a")
-    with pytest.raises(RejectedError, match="no replicated class"):
+    with pytest.raises(RejectedError, match="not a replicated class"):
         client.machine("total").proxy(int)
     with pytest.raises(AttributeError):
         notes.lines = []

@@ -74,7 +74,7 @@ def test_the_second_secret_is_a_flag_a_variable_a_key_and_an_argument(serve, red
 
 
 def test_a_second_secret_needs_a_first_one_and_is_bytes(redis_server):
-    with pytest.raises(redpaxos.AddressError, match="needs a first one"):
+    with pytest.raises(redpaxos.AddressError, match="requires a primary secret"):
         redpaxos.connect(redis_server.url, cluster="c", second_secret=NEW)
     with pytest.raises(redpaxos.RejectedError, match="the second secret must be bytes, found str"):
         redpaxos.connect(redis_server.url, cluster="c", secret=OLD, second_secret="text")

@@ -108,7 +108,7 @@ def test_a_watch_of_dropped_changes_raises(chronicle: Chronicle) -> None:
     try:
         for _ in range(20):
             group.kv.put("a", b"")
-        with pytest.raises(HistoryLostError, match="changes of revision 1 are not kept"):
+        with pytest.raises(HistoryLostError, match="changes of revision 1 are no longer kept"):
             next(group.kv.watch("", 1))
     finally:
         group.stop()
@@ -158,7 +158,7 @@ def test_a_caller_that_submits_too_much_waits_and_then_gets_an_error(
 ) -> None:
     monkeypatch.setattr("redpaxos.rpc.handles._WAITING_COUNT", 2)
     futures = [stopped_group.kv.submit(Put("a", b""), timeout=20.0) for _ in range(2)]
-    with pytest.raises(NotDoneError, match="too many operations wait"):
+    with pytest.raises(NotDoneError, match="too many operations are pending"):
         stopped_group.kv.submit(Put("a", b""), timeout=0.2)
     stopped_group.start()
     assert isinstance(stopped_group.kv.submit(Put("a", b""), timeout=20.0).result(), Written)

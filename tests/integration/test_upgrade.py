@@ -99,7 +99,7 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
             waiting = f"as release {former.number}, and will finalise the upgrade to {RELEASE} when n1 is upgraded"
             eventually(lambda: Health(client.status(timeout=20)).release_line() == waiting)
             if former.number == 1:
-                eventually(lambda: "needs release 2" in run(cluster, "log trim --before 2 --timeout 0.5")[1])
+                eventually(lambda: "requires redpaxos 0.2" in run(cluster, "log trim --before 2 --timeout 0.5")[1])
             restart("n1")
             eventually(lambda: {report["cluster_release"] for report in client.status(timeout=20)} == {RELEASE})
             await_more(3)

@@ -306,7 +306,7 @@ def test_beat_goes_on_while_the_database_is_away(shop, add, monkeypatch, caplog)
             away.setattr(QuerySet, name, fail)
         assert shop.beat("12:00", running) == ["clocked", "noon"]
         assert shop.beat("12:01", running) == []
-    assert "the database failed, and beat goes on with the rows that it has: the server is gone" in caplog.text
+    assert "the database failed; beat continues with the cached schedule: the server is gone" in caplog.text
     assert shop.beat("12:02") == []
     clocked.refresh_from_db()
     assert not clocked.enabled
@@ -318,7 +318,7 @@ def test_a_row_that_cannot_be_read_stops_no_other(beat, add, models, caplog):
     add("crontab", hour="25")
     add("good", hour=12)
     assert beat("12:00") == ["good"]
-    assert all(f"task {name} is left out" in caplog.text for name in ("headers", "crontab"))
+    assert all(f"task {name} is skipped" in caplog.text for name in ("headers", "crontab"))
     assert not models.PeriodicTask.objects.get(name="arguments").enabled
 
 
@@ -353,7 +353,7 @@ def test_the_text_of_a_row_neither_forges_a_line_of_the_log_nor_controls_the_ter
     row = add("bad\nforged \x1b[2J", hour="*")
     models.CrontabSchedule.objects.filter(pk=row.crontab_id).update(minute="\x1b[2J\nforged")
     assert shop.beat("12:00") == []
-    assert r"task bad forged \x1b[2J is left out" in caplog.text
+    assert r"task bad forged \x1b[2J is skipped" in caplog.text
     assert "\nforged" not in caplog.text
     assert not any("\x1b" in record.getMessage() for record in caplog.records)
 

@@ -101,7 +101,7 @@ def test_a_caller_waits_no_longer_than_it_says(job):
 
     @job()
     def work():
-        with pytest.raises(NotDoneError, match="another caller still runs 'once/job'"):
+        with pytest.raises(NotDoneError, match="another caller is still running 'once/job'"):
             impatient()
         return "first"
 
@@ -209,7 +209,7 @@ def test_a_worker_does_not_wait_for_ever_when_only_another_cluster_answers(redis
             shutil.rmtree(cluster.data_directory("n1"))
             cluster.start()
 
-        with pytest.raises(OutcomeUnknownError, match="only another cluster of this name answers"):
+        with pytest.raises(OutcomeUnknownError, match="only another cluster with this name answers"):
             work()
 
 
@@ -313,7 +313,7 @@ def test_a_key_that_another_program_uses_is_left_alone(job, client):
         ({"wait": -1}, "wait must be a number of seconds"),
         ({"ttl": 0}, "ttl must be a number of seconds above 0"),
         ({"cluster": "redis://localhost"}, "cluster must be a client, or a function that connects"),
-        ({"cluster": lambda: None}, "the function that connects returns a client"),
+        ({"cluster": lambda: None}, "the connect function must return a client"),
     ],
 )
 def test_a_wrong_argument_is_named_before_any_work(job, options, message):

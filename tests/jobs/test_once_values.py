@@ -114,7 +114,7 @@ def test_a_key_that_other_calls_may_get_is_refused_before_any_work(client, key):
     flaws = [(order, "a memory address") for order in addresses]
     flaws += [
         (Shown(lambda _: "Order object (None)"), "a model that is not saved"),
-        (Shown(lambda _: "[0 1 ... 9]"), "a collection"),
+        (Shown(lambda _: "[0 1 ... 9]"), "a truncated collection"),
     ]
     for order, flaw in flaws:
         with pytest.raises(RejectedError, match=f"has {flaw}.*name a field"):
@@ -193,7 +193,7 @@ def test_a_field_with_a_format_prints_as_that_says(client):
 def test_a_call_waits_for_release_3_under_its_key_and_finds_that_it_died(client):
     pay = once(client, key="pay/{order}", wait=0, if_died="raise")(lambda order: "x" * 600_000)
     client.kv.put("once/pay/7.0", '{"state":"started","token":1}')
-    with client.lock("once/pay/7.0"), pytest.raises(NotDoneError, match="another caller still runs"):
+    with client.lock("once/pay/7.0"), pytest.raises(NotDoneError, match="another caller is still running"):
         pay(7.0)
     eventually(lambda: not list(client.kv.items("lock/")))
     with pytest.raises(

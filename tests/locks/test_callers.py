@@ -69,7 +69,7 @@ def test_a_caller_that_gave_up_cannot_release_the_with_of_another_and_is_warned_
         lock.release()
 
     with cluster.lock("job") as lock:
-        with pytest.raises(RejectedError, match=r"its acquire\(\) has failed"):
+        with pytest.raises(RejectedError, match=r"its acquire\(\) failed"):
             threads.submit(fail_and_release).result(60)
         assert lock.holds()
     lock.acquire()
@@ -202,7 +202,7 @@ def test_a_decorated_coroutine_function_holds_the_lock_during_each_call(run):
 
         assert len(set(await asyncio.gather(work(), work(), work())) - {0}) == 3
         assert not await lock.locked()
-        with pytest.raises(RejectedError, match="decorates an `async def`"):
+        with pytest.raises(RejectedError, match="can only decorate an `async def`"):
             lock(print)
 
     run(body)

@@ -81,13 +81,13 @@ def test_each_timeout_names_the_cluster_and_the_server():
 @pytest.mark.parametrize(
     ("call", "advice"),
     [
-        (lambda client: client.lock("a", timeout=5), "dead holder, or wait="),
-        (lambda client: client.semaphore("a", 2, timeout=5), "dead holder, or wait="),
-        (lambda client: client.read_write_lock("a", timeout=5), "dead holder, or wait="),
+        (lambda client: client.lock("a", timeout=5), "holder dies, or wait="),
+        (lambda client: client.semaphore("a", 2, timeout=5), "holder dies, or wait="),
+        (lambda client: client.read_write_lock("a", timeout=5), "holder dies, or wait="),
         (lambda client: client.semaphore("a", max_leases=2), "write permits="),
         (lambda client: client.lock("a", sleep=1), "leave it out"),
         (lambda client: client.lock("a", rentrant=True), "did you mean reentrant=?"),
-        (lambda client: client.lock("a").acquire(ttl=5), "pass ttl= to the client's method"),
+        (lambda client: client.lock("a").acquire(ttl=5), "pass ttl= to the client method"),
         (lambda client: client.lead("a", repr, timeout=5), "write ttl="),
         (lambda client: client.party("a", identifier="b"), "write holder="),
         (lambda client: client.barrier("a", 2, timeout=5), "timeout= in the call that waits"),

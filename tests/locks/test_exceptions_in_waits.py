@@ -53,7 +53,7 @@ def test_an_iteration_raises_after_an_exception_has_ended_it(begin, monkeypatch)
             with pytest.raises(TimeLimit):
                 next(items)
         for _ in range(2):
-            with pytest.raises(RejectedError, match="TimeLimit has ended this iteration"):
+            with pytest.raises(RejectedError, match="TimeLimit interrupted this iteration"):
                 next(items)
     assert list(items) == []
 
@@ -68,7 +68,7 @@ def test_an_asynchronous_iteration_raises_after_an_error_has_ended_it():
         items = redpaxos.asyncio.Client(client).kv.items(timeout=0.01)
         with pytest.raises(NotDoneError):
             await anext(items)
-        with pytest.raises(RejectedError, match="NotDoneError has ended this iteration"):
+        with pytest.raises(RejectedError, match="NotDoneError interrupted this iteration"):
             await anext(items)
 
     with Client(MemoryTransport(MemoryHub()), "test") as client:

@@ -89,7 +89,7 @@ def test_a_request_whose_acquire_has_failed_never_ends_the_with_of_another(clien
     with client.lock("order") as lock:
         assert not request(lock.acquire, False)
         request.use(rows)
-        with pytest.raises(RejectedError, match=r"its acquire\(\) has failed"):
+        with pytest.raises(RejectedError, match=r"its acquire\(\) failed"):
             request(lock.release)
 
 

@@ -135,7 +135,7 @@ def test_closing_the_client_stops_the_work_first(cluster, connect, works):
 def test_a_campaign_outlasts_a_cluster_that_is_away(connect, cable, works, caplog):
     cable.is_cut = True
     with connect(cable, timeout=0.2).lead("job", works.until_stopped("a"), ttl=TTL):
-        eventually(lambda: "keeps trying" in caplog.text)
+        eventually(lambda: ", retrying: " in caplog.text)
         cable.is_cut = False
         assert works.next() == ["a begins"]
 

@@ -93,7 +93,7 @@ def test_a_timeout_without_a_wait_keeps_its_meaning_and_is_explained_once(cluste
     for name in ("a", "b"):
         assert cluster.lock(name).acquire(timeout=60)
     (line,) = caplog.messages
-    assert line.endswith("waits for lock 'a' without a limit: to give up, pass wait=60")
+    assert line.endswith("not the wait for lock 'a': to give up, pass wait=60")
 
 
 def test_a_reentrant_lock_is_held_until_the_outermost_release(cluster):

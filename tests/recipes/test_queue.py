@@ -129,7 +129,7 @@ def test_a_worker_that_lost_its_claim_delays_nothing(cluster):
 
 def test_a_key_of_another_program_among_the_items_is_named(cluster):
     cluster.kv.put("queue/q/#order/stray", "")
-    with pytest.raises(RejectedError, match="'queue/q/#order/stray' is no item of queue 'q'"):
+    with pytest.raises(RejectedError, match="'queue/q/#order/stray' is not an item of queue 'q'"):
         cluster.queue("q").get()
 
 
@@ -162,7 +162,7 @@ def test_a_worker_that_lost_its_claim_writes_nothing(cluster):
     with item:
         item.done([Put("sent", b"in time")])
     assert (mails.size(), cluster.kv.get("sent").value) == (0, b"in time")
-    with pytest.raises(RejectedError, match="done or given back already"):
+    with pytest.raises(RejectedError, match="already done or released"):
         item.done()
 
 
@@ -269,7 +269,7 @@ def test_a_worker_without_a_limit_outlasts_a_server_that_is_away(hub, threads, c
         with pytest.raises(NotDoneError, match="the server is away"):
             client.queue("outage").get(timeout=60)
         waiting = threads.submit(client.queue("outage").get)
-        wait_until(lambda: "goes on waiting for the cluster" in caplog.text, "a try has failed")
+        wait_until(lambda: "is still waiting for the cluster" in caplog.text, "a try has failed")
         transport.is_away = False
         producer.queue("outage").put("late")
         item = waiting.result(60)
@@ -280,5 +280,5 @@ def test_a_worker_without_a_limit_outlasts_a_server_that_is_away(hub, threads, c
 def test_closing_its_client_ends_a_worker_that_waits_for_a_server(hub, threads, caplog):
     with Client(Unplugged(hub), "test", timeout=0.05) as client:
         waiting = threads.submit(client.queue("outage").get)
-        wait_until(lambda: "goes on waiting for the cluster" in caplog.text, "a try has failed")
+        wait_until(lambda: "is still waiting for the cluster" in caplog.text, "a try has failed")
     assert isinstance(waiting.exception(60), NotDoneError)

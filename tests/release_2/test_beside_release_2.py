@@ -23,13 +23,13 @@ def test_members_change_before_and_after_the_turn_and_an_old_disk_with_old_code_
             lose_disk(cluster, "n2")
             cluster.start("n5", options=("--replaces", "n2"), release=releases[2])
             await_voters(cluster, 2)
-            assert "removing a member needs release 3, and the cluster runs as release 2" in refusal(
+            assert "removing a member requires redpaxos 0.3, but the cluster runs as 0.2" in refusal(
                 cluster, "member remove n5 --force"
             )
 
             old_disk = lose_disk(cluster, "n5")
             cluster.start("n5", options=WAITS)
-            assert "under the name n5 again needs release 3" in refusal(cluster, "member replace n5")
+            assert "under the name n5 again requires redpaxos 0.3" in refusal(cluster, "member replace n5")
             assert cluster.terminate("n1") == 0
             cluster.start("n1")
             assert run(cluster, "member replace n5") == (0, "the members are n1,n4,n5")

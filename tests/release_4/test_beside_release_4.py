@@ -67,7 +67,9 @@ def test_release_4_neither_reads_nor_keeps_a_time_and_still_extends_a_lock(redis
             cluster.start(node, roles="acceptor,learner")
         client.kv.put("offer", "1", ttl=600, timeout=60)
         for use in (lambda: client.kv.ttl("offer"), lambda: client.kv.put("offer", "2", keep_ttl=True)):
-            with pytest.raises(RejectedError, match="time to live needs release 5, and the cluster runs as release 4"):
+            with pytest.raises(
+                RejectedError, match=r"time to live requires redpaxos 0\.5, but the cluster runs as 0\.4"
+            ):
                 use()
         with redis.Redis.from_url(redis_server.url) as server, Lock(server, "job", 600, cluster=client) as lock:
             assert lock.extend(600)

@@ -15,7 +15,7 @@ def test_the_same_text_is_read_from_each_encoding(encoding):
 @pytest.mark.parametrize(
     ("content", "cause"),
     [
-        ("grün".encode("utf-16-le"), "zero bytes, like UTF-16 without a byte order mark"),
+        ("grün".encode("utf-16-le"), "NUL bytes, like UTF-16 without a byte order mark"),
         (b"one\ntw\xf6", "line 2 is not UTF-8"),
     ],
 )
