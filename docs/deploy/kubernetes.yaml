@@ -101,9 +101,10 @@ spec:
             httpGet: {path: /ready, port: http}
             periodSeconds: 5
             timeoutSeconds: 5
-          # No limit on CPU: a leader that is throttled misses its heartbeats. Memory grows with the key-value store.
+          # No CPU limit: a throttled leader misses its heartbeats.
+          # A node needs twice the quota (1 GiB by default) plus 500 MB. Change the request and the quota together.
           resources:
-            requests: {cpu: 500m, memory: 512Mi}
+            requests: {cpu: 500m, memory: 2560Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -6,5 +6,7 @@ saving       writes a replica's state as a backup, decides which file it may rep
 source       `redpaxos backup`: the state of a running cluster, or of one node without a quorum
 directories  `redpaxos backup --data-dir`: the state in the directories of stopped nodes
 stand_ins    follow the sizes of the users' machines that such a backup lacks
+retention    `redpaxos backup --keep`: dated files, and which of them may be deleted
+progress     the callback that reports progress
 restore      `redpaxos restore`
 """

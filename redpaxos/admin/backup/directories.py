@@ -26,6 +26,7 @@ from redpaxos.actors.storage.base import StorageError, StoreDamagedError
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.actors.storage.system import lock_file, require_disk_stores
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
+from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.admin.backup.saving import State, save
 from redpaxos.admin.backup.scratch import scratch_in
 from redpaxos.admin.backup.stand_ins import StandIn
@@ -92,6 +93,7 @@ def back_up_directories(
     force: bool = False,
     machines: Machines = (),
     allow_missing_machines: bool = False,
+    progress: Progress | None = None,
 ) -> tuple[Header, Summary]:
     """Write a backup of all that the directories of stopped nodes have together, and return what the backup has.
 
@@ -112,14 +114,17 @@ def back_up_directories(
         except OSError as error:
             what = path if isinstance(path, Path) else "temporary files"
             raise NotDoneError(f"cannot write {what}: {error.strerror}") from error
-        copies = [copy for directory in directories for copy in _open_copies(directory, scratch, cluster, stack)]
+        sources = tracked(directories, progress, "reading directories", len(directories))
+        copies = [copy for directory in sources for copy in _open_copies(directory, scratch, cluster, stack)]
         cluster_id = _common_id(copies, cluster_id)
         _check_one_history(copies)
         try:
             empty = SqliteStorage.open(scratch / "log.sqlite3", cluster=cluster, node=copies[0].node)
             stack.callback(empty.close)
             state = _recover(copies, empty, cluster_id, machines)
-            return save(state, cluster, path, force=force, allow_missing_machines=allow_missing_machines)
+            return save(
+                state, cluster, path, force=force, allow_missing_machines=allow_missing_machines, progress=progress
+            )
         except StorageError as error:
             raise NotDoneError(f"cannot use the copies of the directories: {error}") from error
         except PaxosError as error:

@@ -15,7 +15,8 @@ from itertools import zip_longest
 from msgspec.msgpack import encode
 from msgspec.structs import astuple, replace
 
-from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, Header, KeyRecord, MachineRecord
+from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, Header, KeyRecord, MachineRecord, R
+from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.admin.backup.source import ATTEMPT_SECONDS, Source, ask
 from redpaxos.admin.report import read_reports
 from redpaxos.client import Client, thread_of
@@ -42,7 +43,9 @@ _POLL_SECONDS = 0.003
 _REVISION_GAP = 10**9
 
 
-def restore_backup(client: Client, backup: BackupFile, *, timeout: float = 10.0) -> bool:
+def restore_backup(
+    client: Client, backup: BackupFile, *, timeout: float = 10.0, progress: Progress | None = None
+) -> bool:
     """Restore and verify a backup, or go on with that. Return False if the cluster had finished it before.
 
     Raises RejectedError if the cluster has other data or lacks a machine, NotDoneError if this call wrote nothing, and
@@ -50,11 +53,11 @@ def restore_backup(client: Client, backup: BackupFile, *, timeout: float = 10.0)
     """
     # Keys are restored with their times to live, and users' machines need a still later release.
     thread_of(client).require_release(LOADING_RELEASE if backup.header.machines else TTL_RELEASE, "a restore", timeout)
-    progress = _progress(Source(client, timeout), backup)
-    if progress.is_done:
+    restoration = _restoration(Source(client, timeout), backup)
+    if restoration.is_done:
         return False
     try:
-        _Loader(client, backup, timeout).load(progress.step_count)
+        _Loader(client, backup, timeout, progress).load(restoration.step_count)
     except (NotDoneError, OutcomeUnknownError) as error:
         why = error if isinstance(error, NotDoneError) else f"no answer within {timeout} s"
         message = f"the restore has stopped, and goes on if you run it again: {why}"
@@ -91,7 +94,7 @@ def revision_after(header: Header, now_seconds: float) -> int:
     return max(now, header.key_revision + _REVISION_GAP + age)
 
 
-def _progress(cluster: Source, backup: BackupFile) -> Restoration:
+def _restoration(cluster: Source, backup: BackupFile) -> Restoration:
     """Return how far this backup is restored. Raises RejectedError if the cluster has other data."""
     moment = cluster.moment
     if lacking := [name for name in backup.header.machines if name not in moment.machines]:
@@ -122,7 +125,8 @@ def _progress(cluster: Source, backup: BackupFile) -> Restoration:
 class _Loader:
     """Writes one backup to one cluster. Each of its writes may be repeated."""
 
-    def __init__(self, client: Client, backup: BackupFile, timeout: float) -> None:
+    def __init__(self, client: Client, backup: BackupFile, timeout: float, progress: Progress | None) -> None:
+        self._progress = progress
         self._client = client
         self._backup = backup
         self._timeout = timeout
@@ -134,7 +138,7 @@ class _Loader:
         step = 0  # This step has no keys. It begins the restore, and sets the revision at which the store goes on.
         # The store ignores a step that is done, so a restore that goes on may send this one again.
         self._execute(Restore(checksum, step, revision=revision_after(self._backup.header, time.time())))
-        pieces = (piece for key in self._backup.records(KeyRecord) for piece in _pieces(key))
+        pieces = (piece for key in self._records(KeyRecord, "restoring keys") for piece in _pieces(key))
         for step, keys in enumerate(in_pages(pieces, _size_in_step, _STEP_BYTES), 1):
             if step >= done_count:
                 self._execute(Restore(checksum, step, keys))
@@ -142,8 +146,11 @@ class _Loader:
         self._load_machines()
         self._load_log()
         self._load_decrees()
-        _verify(Source(self._client, self._timeout), self._backup)
+        _verify(Source(self._client, self._timeout), self._backup, self._progress)
         self._execute(Restore(checksum, step + 1, is_last=True))
+
+    def _records(self, kind: type[R], stage: str) -> Iterator[R]:
+        return tracked(self._backup.records(kind), self._progress, stage, self._backup.count(kind))
 
     def _execute(self, step: Restore) -> None:
         self._client.kv.submit(step, timeout=self._timeout).result()
@@ -156,7 +163,7 @@ class _Loader:
 
     def _load_machines(self) -> None:
         """Send every piece. Each replica skips those that it has, and compares the digest of the restored machine."""
-        for piece in self._backup.records(MachineRecord):
+        for piece in self._records(MachineRecord, "restoring state machine chunks"):
             try:
                 self._client.machine(LOADER).call(encode(LoadPiece(*astuple(piece))), timeout=self._timeout)
             except CommandRaisedError as error:
@@ -171,7 +178,7 @@ class _Loader:
             # The backup's entries begin at the first one whose id still counts, and have to keep their revisions.
             self._client.begin_log_at(summary.first_id_revision, timeout=self._timeout)
         begin = self._log_end()
-        entries = (entry for entry in self._backup.records(EntryRecord) if entry.revision >= begin)
+        entries = (entry for entry in self._records(EntryRecord, "restoring log entries") if entry.revision >= begin)
         lacking = (Command(entry.id, entry.json.encode()) for entry in entries)
         # `first` is the revision of a page's first command, and `end` the first revision that the log lacks.
         first = begin
@@ -217,7 +224,7 @@ class _Loader:
 
     def _load_decrees(self) -> None:
         """Decide the backup's decrees, many at a time, and then forget those that were forgotten."""
-        decided = (decree for decree in self._backup.records(DecreeRecord) if decree.json is not None)
+        decided = (decree for decree in self._records(DecreeRecord, "restoring decrees") if decree.json is not None)
         with ThreadPoolExecutor(_DECREE_THREAD_COUNT, "redpaxos-restore") as threads:
             for decrees in in_pages(decided, lambda decree: len(decree.json or "") + _KEY_BYTES, _STEP_BYTES):
                 # list() waits for the whole page, and raises the first error.
@@ -250,23 +257,25 @@ def _pieces(key: KeyRecord) -> Iterator[SavedKey]:
         )
 
 
-def _verify(cluster: Source, backup: BackupFile) -> None:
+def _verify(cluster: Source, backup: BackupFile, progress: Progress | None) -> None:
     """Read everything back. Raises RejectedError at the first difference."""
-    for found_key, key in zip_longest(cluster.saved_keys(), backup.records(KeyRecord)):
+    found_keys = tracked(cluster.saved_keys(), progress, "verifying keys", backup.count(KeyRecord))
+    for found_key, key in zip_longest(found_keys, backup.records(KeyRecord)):
         if found_key != key:
             raise _differs(f"key {(key or found_key).key!r}")
-    _verify_log(cluster, backup)
+    _verify_log(cluster, backup, progress)
     # A decree of which the backup has only votes is decided in the restored cluster.
     decrees = (replace(decree, is_unconfirmed=False) for decree in backup.records(DecreeRecord))
-    for found, decree in zip_longest(cluster.decrees(), decrees):
+    found_decrees = tracked(cluster.decrees(), progress, "verifying decrees", backup.count(DecreeRecord))
+    for found, decree in zip_longest(found_decrees, decrees):
         if found != decree:
             raise _differs(f"decree {min(one.name for one in (found, decree) if one)!r}")
 
 
-def _verify_log(cluster: Source, backup: BackupFile) -> None:
+def _verify_log(cluster: Source, backup: BackupFile, progress: Progress | None) -> None:
     """Compare the entries. The settings of the new cluster may have trimmed more of them."""
     saved = backup.records(EntryRecord)
-    for found in cluster.entries():
+    for found in tracked(cluster.entries(), progress, "verifying log entries", backup.count(EntryRecord)):
         # `saved` is one iterator, so this skips the entries that the cluster has trimmed away.
         entry = next((entry for entry in saved if entry.revision == found.revision), None)
         if entry is not None and entry.revision < cluster.summary.first_revision:

@@ -25,6 +25,7 @@ from redpaxos.admin.backup.file import (
     write_file,
     write_records,
 )
+from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.machines.loading import Image
 from redpaxos.paxos.messages.backups import BackupPage, ReadBackup, Section
@@ -130,7 +131,13 @@ class State(ABC):
 
 
 def save(
-    state: State, cluster: str, target: Path | BinaryIO, *, force: bool, allow_missing_machines: bool = False
+    state: State,
+    cluster: str,
+    target: Path | BinaryIO,
+    *,
+    force: bool,
+    allow_missing_machines: bool = False,
+    progress: Progress | None = None,
 ) -> tuple[Header, Summary]:
     """Write a state to a file or a stream, and return what the backup has.
 
@@ -166,7 +173,12 @@ def save(
             "or save the rest with --allow-missing-machines"
         )
     records: Iterator[Record] = chain(
-        [header], state.saved_keys(), _pieces(images), state.entries(), state.decrees(), [state.summary]
+        [header],
+        tracked(state.saved_keys(), progress, "saving keys", moment.key_count),
+        tracked(_pieces(images), progress, "saving state machine chunks"),
+        tracked(state.entries(), progress, "saving log entries"),
+        tracked(state.decrees(), progress, "saving decrees"),
+        [state.summary],
     )
     if not isinstance(target, Path):
         write_records(target, records)
@@ -209,7 +221,7 @@ def check_replaceable(path: Path, header: Header, summary: Summary) -> None:
         return
     try:
         with path.open("rb") as file:
-            why = _why_kept(read_header(file, "it"), header) or _more_decrees(file, summary)
+            why = why_kept(read_header(file, "it"), header) or _more_decrees(file, summary)
     except RejectedError as error:
         why = str(error)
     except OSError as error:
@@ -218,7 +230,7 @@ def check_replaceable(path: Path, header: Header, summary: Summary) -> None:
         raise RejectedError(f"{path} is kept, because {why}; {KEEP_ADVICE}")
 
 
-def _why_kept(former: Header, header: Header) -> str:
+def why_kept(former: Header, header: Header) -> str:
     """Return why the former backup is of another history or later than the new one; empty if it is neither.
 
     If the former backup has no cluster id, only the cluster's name and the revisions can tell.

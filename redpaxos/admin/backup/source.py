@@ -13,6 +13,7 @@ from typing import BinaryIO
 from msgspec.structs import replace
 
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
+from redpaxos.admin.backup.progress import Progress
 from redpaxos.admin.backup.saving import KEEP_ADVICE, State, has_content, save
 from redpaxos.admin.report import Report, read_reports
 from redpaxos.client import Client, thread_of
@@ -160,6 +161,7 @@ def take_backup(
     force: bool = False,
     allow_missing_machines: bool = False,
     timeout: float = 10.0,
+    progress: Progress | None = None,
 ) -> tuple[Header, Summary]:
     """Write a backup of a running cluster to a file or a stream, and return what it has.
 
@@ -171,4 +173,4 @@ def take_backup(
     # Without a quorum this node may lack acknowledged writes, so its state replaces no existing file unasked.
     if not source.has_quorum and not force and isinstance(path, Path) and has_content(path):
         raise NotDoneError(f"no quorum answered, and {path} may have more than node {source.node}: {KEEP_ADVICE}")
-    return save(source, cluster, path, force=force, allow_missing_machines=allow_missing_machines)
+    return save(source, cluster, path, force=force, allow_missing_machines=allow_missing_machines, progress=progress)

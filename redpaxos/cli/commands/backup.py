@@ -1,13 +1,16 @@
 """`redpaxos backup` and `redpaxos restore`."""
 
 import io
+import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager, redirect_stdout
+from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
+from itertools import takewhile
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
 from click.core import ParameterSource
@@ -15,16 +18,18 @@ from click.core import ParameterSource
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.commands.node import imported_machines
 from redpaxos.cli.exit_codes import say
-from redpaxos.cli.options import Cluster
+from redpaxos.cli.options import Cluster, output_option
 from redpaxos.cli.output import print_json, print_line
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.cli.signals import available_signals
 
 if TYPE_CHECKING:
-    from redpaxos.admin.backup.file import Header, Summary
+    from redpaxos.admin.backup.file import BackupFile, Header, Summary
+    from redpaxos.admin.backup.progress import Progress
     from redpaxos.paxos.context import Machines
 
 _STOP_SIGNALS = available_signals("SIGTERM", "SIGHUP", "SIGQUIT")
+_REDRAW_SECONDS = 0.2
 
 
 def _offline_machines(context: click.Context, parameter: click.Parameter, texts: tuple[str, ...]) -> "Machines":
@@ -36,7 +41,14 @@ def _offline_machines(context: click.Context, parameter: click.Parameter, texts:
 
 
 @click.command(cls=CheckedCommand)
-@click.argument("file", type=click.Path(dir_okay=False, readable=False, allow_dash=True))
+@click.argument("file", type=click.Path(readable=False, allow_dash=True))
+@click.option(
+    "--keep",
+    type=click.IntRange(min=1),
+    metavar="COUNT",
+    help="Treat FILE as a directory: add a dated backup, verify it, and keep this cluster's newest COUNT backups."
+    " Implies --require-quorum.",
+)
 @click.option(
     "--require-quorum", is_flag=True, help="Exit with 4 if there is no quorum, instead of saving what one node has."
 )
@@ -69,6 +81,7 @@ def _offline_machines(context: click.Context, parameter: click.Parameter, texts:
 def backup(
     *,
     file: str,
+    keep: int | None,
     require_quorum: bool,
     force: bool,
     directories: Sequence[Path],
@@ -85,16 +98,27 @@ def backup(
 
     An existing FILE is replaced atomically, and only if it is an older backup of the same cluster. If no quorum
     responds within --timeout, saves the data of the most up-to-date node and warns about what may be missing.
+
+    To verify a backup file without a cluster, use `redpaxos restore --verify-only FILE`.
     """
     from redpaxos.admin.backup.directories import back_up_directories
+    from redpaxos.admin.backup.retention import dated_path, verify_and_prune
     from redpaxos.admin.backup.source import take_backup
 
+    is_directory = file != "-" and os.path.isdir(file)
+    if is_directory and not keep:
+        raise click.BadParameter(f"{file!r} is a directory: name a file, or add --keep", param_hint="FILE")
+    if keep and not is_directory:
+        raise click.BadParameter(f"--keep needs an existing directory, and {file!r} is not one", param_hint="FILE")
+    if keep and (directories or force):
+        raise click.UsageError("--keep cannot be combined with --data-dir or --force")
     if machines and not directories:
         raise click.UsageError("--machines goes with --data-dir; running nodes save their machines themselves")
     if directories and require_quorum:
         raise click.UsageError("--require-quorum needs running nodes, so it cannot go with --data-dir")
-    with _cleaning_up_at_signals(), ExitStack() as stack:
-        target = stack.enter_context(_standard_output()) if file == "-" else Path(file)
+    path = dated_path(Path(file), cluster.name) if keep else Path(file)
+    with _cleaning_up_at_signals(), _progress_line() as progress, ExitStack() as stack:
+        target = stack.enter_context(_standard_output()) if file == "-" else path
         if directories:
             header, summary = back_up_directories(
                 directories,
@@ -104,6 +128,7 @@ def backup(
                 force=force,
                 machines=machines,
                 allow_missing_machines=allow_missing_machines,
+                progress=progress,
             )
         else:
             client = stack.enter_context(cluster.connect())
@@ -111,18 +136,54 @@ def backup(
                 client,
                 cluster.name,
                 target,
-                needs_quorum=require_quorum,
+                needs_quorum=require_quorum or bool(keep),
                 force=force,
                 allow_missing_machines=allow_missing_machines,
+                progress=progress,
                 timeout=timeout,
             )
+        warnings = verify_and_prune(path, keep, progress) if keep else []
     # If the backup itself has gone to standard output, the report must not follow it there.
     with redirect_stdout(sys.stderr if file == "-" else sys.stdout):
-        _report("saved", header, summary, as_json=as_json)
+        _report("saved and verified" if keep else "saved", header, summary, *warnings, as_json=as_json)
 
 
-@click.command(cls=CheckedCommand)
+_verify_only_option = click.option(
+    "--verify-only",
+    is_flag=True,
+    expose_value=False,
+    allow_from_autoenv=False,
+    help="Only check that FILE is a complete, undamaged backup. Needs no cluster or Redis; takes no option but -o.",
+)
+
+
+@click.command("restore", cls=CheckedCommand)
 @click.argument("file", type=click.File("rb"))
+@_verify_only_option
+@output_option
+def _verify(*, file: BinaryIO, as_json: bool) -> None:
+    """Verify a backup file without a cluster. Exits with 3 if it is truncated, damaged or not a backup."""
+    saved = _read_backup(file)
+    header = saved.header
+    _report("verified", header, saved.summary, as_json=as_json)
+    if not as_json:
+        print_line(f"cluster {header.cluster}, ID {header.cluster_id or 'none'}, taken {header.taken_at.isoformat()}")
+
+
+class _RestoreCommand(CheckedCommand):
+    """Parses `restore --verify-only` as a separate command, which does not require the cluster's options."""
+
+    def make_context(
+        self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
+    ) -> click.Context:
+        if "--verify-only" in takewhile(lambda word: word != "--", args):
+            return _verify.make_context(info_name, args, parent, **extra)
+        return super().make_context(info_name, args, parent, **extra)
+
+
+@click.command(cls=_RestoreCommand)
+@click.argument("file", type=click.File("rb"))
+@_verify_only_option
 @client_options()
 def restore(*, file: BinaryIO, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Load a backup into a new cluster.
@@ -133,18 +194,57 @@ def restore(*, file: BinaryIO, cluster: Cluster, timeout: float, as_json: bool) 
     Exits with 3, without writing anything, if FILE is corrupt or the cluster has other data. After an interruption or
     exit code 5, run the command again to resume. Warns if the original cluster is still running.
     """
-    from redpaxos.admin.backup.file import BackupFile
     from redpaxos.admin.backup.restore import restore_backup
 
-    if file.isatty():
-        raise click.BadParameter("a backup cannot come from a terminal: name a file, or use a pipe", param_hint="FILE")
-    saved = BackupFile(file)
-    with cluster.connect() as client:
-        is_new = restore_backup(client, saved, timeout=timeout)
+    saved = _read_backup(file)
+    with cluster.connect() as client, _progress_line() as progress:
+        is_new = restore_backup(client, saved, timeout=timeout, progress=progress)
     if not is_new:
         say("this backup was restored into this cluster before; nothing was changed now, and later writes stay")
     outcome = "restored and verified" if is_new else "already restored"
     _report(outcome, saved.header, saved.summary, *_of_former_cluster(cluster, saved.header), as_json=as_json)
+
+
+def _read_backup(file: BinaryIO) -> "BackupFile":
+    """Read and verify a whole backup."""
+    from redpaxos.admin.backup.file import BackupFile
+
+    if file.isatty():
+        raise click.BadParameter("a backup cannot come from a terminal: name a file, or use a pipe", param_hint="FILE")
+    with _progress_line() as progress:
+        return BackupFile(file, progress=progress)
+
+
+@contextmanager
+def _progress_line() -> Iterator["Progress | None"]:
+    """Yield a callback that shows progress on standard error, or None if that is not a terminal.
+
+    The line is erased at the end, so that the result or error starts on a clean line.
+    """
+    if not sys.stderr.isatty():
+        yield None
+        return
+    shown = ""
+    redraw_at = 0.0
+
+    def draw(text: str) -> None:
+        nonlocal shown
+        with suppress(OSError):  # A closed terminal must not fail a backup.
+            os.write(sys.stderr.fileno(), f"\r{' ' * len(shown)}\r{text}".encode())
+        shown = text
+
+    def show(stage: str, count: int, total: int) -> None:
+        nonlocal redraw_at
+        now = time.monotonic()
+        if count in (1, total) or now >= redraw_at:
+            redraw_at = now + _REDRAW_SECONDS
+            draw(f"{stage}: {count:,} of {total:,}" if total else f"{stage}: {count:,}")
+
+    try:
+        yield show
+    finally:
+        if shown:
+            draw("")
 
 
 def _of_former_cluster(cluster: Cluster, header: "Header") -> Iterator[str]:

@@ -1,0 +1,71 @@
+# A daily backup of the cluster in kubernetes.yaml. Each run writes a dated file, verifies it, and keeps the newest seven.
+#
+# Set the image below. Then apply this file, and run a first backup:
+#
+#   kubectl apply -f kubernetes-backup.yaml
+#   kubectl create job --from=cronjob/redpaxos-backup first-backup
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: redpaxos-backups
+spec:
+  accessModes: [ReadWriteOnce]
+  # Allow for eight files, because the oldest is deleted last. Use storage that is independent of the nodes' volumes.
+  resources:
+    requests: {storage: 20Gi}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: redpaxos-backup
+spec:
+  schedule: "0 3 * * *"
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      # A run that hangs must not block the next one.
+      activeDeadlineSeconds: 21600
+      template:
+        metadata:
+          # With the nodes' label, the Service and the disruption budget would count this pod.
+          labels: {app.kubernetes.io/name: redpaxos-backup}
+        spec:
+          restartPolicy: Never
+          enableServiceLinks: false
+          automountServiceAccountToken: false
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: {type: RuntimeDefault}
+          containers:
+            - name: backup
+              image: registry.example/redpaxos:latest
+              args: [backup, /backups, --keep, "7", --timeout, "60"]
+              env:
+                - name: REDPAXOS_REDIS
+                  valueFrom:
+                    secretKeyRef: {name: redpaxos, key: redis}
+                - {name: REDPAXOS_CLUSTER, value: main}
+                # Use the same ID as the nodes.
+                # - {name: REDPAXOS_CLUSTER_ID, value: "0123456789abcdef"}
+                - {name: REDPAXOS_SECRET_FILE, value: /etc/redpaxos/secret}
+              # Keys and log entries are streamed. Custom state machines are held in memory, so allow more for them.
+              resources:
+                requests: {cpu: 100m, memory: 256Mi}
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}
+              volumeMounts:
+                - {name: backups, mountPath: /backups}
+                - {name: secret, mountPath: /etc/redpaxos, readOnly: true}
+          volumes:
+            - name: backups
+              persistentVolumeClaim: {claimName: redpaxos-backups}
+            - name: secret
+              secret: {secretName: redpaxos, defaultMode: 288} # 0440
