@@ -5,41 +5,42 @@
 
     with redpaxos.connect("redis://localhost:6379", cluster="demo") as cluster:
         with cluster.lock("invoices", wait=5) as lock:
-            cluster.kv.txn([lock.guard], [Put("invoice/42", b"paid")])  # carried out only while the lock is held
+            # Applied only while the lock is held.
+            cluster.kv.txn([lock.guard], [Put("invoice/42", b"paid")])
 
 For users
-    client/        the client, which makes all the rest
+    client/        the client, which creates everything else
     kv             the key-value store
     locks/         locks with fencing tokens, and leaders
     recipes/       a semaphore, a read-write lock, a queue, counters, a barrier, a party
-    machine        calls a state machine of your own
+    machine        calls a custom state machine
     asyncio/       the same for asyncio
-    redis/         replaces the lock of redis-py
+    redis/         a drop-in replacement for redis-py's lock
     celery/        schedulers for Celery's beat, and a task that runs once
     once/          runs a function once for each key
     apscheduler/   a job store that several schedulers share
     decisions      the result of a proposal
-    errors         the errors, by what became of a request
+    errors         the errors, by the outcome of the request
     node/          runs a node; serve() starts one inside your program
     textbook       the three roles of Paxos, started by hand in one process
-    testing/       a whole cluster inside a test, and the tests for a transport of your own
+    testing/       a whole cluster inside a test, and the tests for a custom transport
     simulation/    simulated clusters, and fixtures for pytest
 
 Inside
     rpc/           sends a client's requests and receives the answers
     channels/      the names of the channels, and the numbers of the frames on them
     admin/         what operators do: health, members, backups
-    tracing/       shows the protocol: events, lines and ladders
+    tracing/       shows the protocol: events, lines and sequence diagrams
     gateway/       answers Redis clients, for `redpaxos gateway run`
     config         reads options and secrets, from the environment and the configuration file
     raised         makes the caller's copy of an exception that a replicated class has raised
-    iteration      keeps a watch or another iteration from ending in silence after an exception
+    iteration      keeps a watch or another iteration from ending silently after an exception
     invalid        says in plain words why a value has the wrong type
     text           text that users chose: reads it from files, and escapes it for terminals
     version        the version of the package, which is `redpaxos.__version__`
     cli/           the command line
 
-Parts that lie at the top of the repository
+Packages at the top of the repository
     paxos/         the protocol, pure
     actors/        the Pykka actors that run it
     transport/     carries their messages
@@ -126,19 +127,18 @@ def connect(
     """Return a client of a cluster. Close it when done, or use it in a `with`.
 
     - `url` is the Redis that the cluster uses: redis://, rediss://, valkey://, valkeys://, unix://, sentinel:// or
-      sentinels://, or a client of redis-py or valkey-py, whose settings are copied. It may be unreachable at first. Of
-      a list, any one that works suffices.
-    - `cluster` is the cluster's name, and `secret` its secret, if it has one: the bytes of the file, whose last line
-      end does not count.
-    - `timeout` is how many seconds a call waits for the cluster, unless the call has a `timeout` of its own. The
-      default is 10. Like every duration, it may be a `timedelta`.
+      sentinels://, or a client of redis-py or valkey-py, whose settings are copied. It may be unreachable at first.
+      With a list, one working server is enough.
+    - `cluster` is the cluster's name, and `secret` its secret, if it has one: the bytes of the file, without a trailing
+      newline.
+    - `timeout` is how many seconds a call waits for the cluster, unless the call has its own `timeout`. The default is
+      10. Like every duration, it may be a `timedelta`.
     - `cluster_id` is the id that `redpaxos status` shows. The client trusts only that cluster; by default, the first
       that answers.
-    - `second_secret` is accepted too, but signs nothing. Use it to change the secret without downtime.
-    - `login_file` holds a password for Redis that changes, or `login_command` prints one. A user's name may precede it
-      on its own line.
-    - `transport` replaces Redis and `url`: a transport of your own, which the client closes, or a function that opens
-      one.
+    - `second_secret` is accepted too, but signs nothing. Use it to rotate the secret without downtime.
+    - `login_file` holds a rotating Redis password, or `login_command` prints one. A username may precede it on its own
+      line.
+    - `transport` replaces Redis and `url`: a custom transport, which the client closes, or a function that opens one.
 
     Unless you pass `cluster` with `url` or `transport`, the missing arguments are found as the command line finds them:
     in REDPAXOS_REDIS, REDPAXOS_CLUSTER, REDPAXOS_SECRET_FILE and the other variables, and then in the file that
@@ -150,9 +150,9 @@ def connect(
     If you pass both, only a configured cluster id applies, and only if the configuration names the same cluster and
     server. A warning is logged for the options that are ignored, unless the configuration names another cluster.
 
-    A forked process cannot use the client, and has to connect itself. Raises AddressError if the URL, the name or the
-    environment is invalid, RejectedError if the secret or the timeout is, and NotDoneError if an ACL of Redis refuses
-    the client's channel.
+    A forked process cannot use the client, and must connect itself. Raises AddressError if the URL, the name or the
+    environment is invalid, RejectedError if the secret or the timeout is, and NotDoneError if a Redis ACL denies the
+    client's channel.
     """
     from redpaxos.client.environment import Target
     from redpaxos.client.explicit import options_for

@@ -9,7 +9,7 @@ class Decision(Struct, frozen=True):
     """A value that was chosen for the log or for a decree.
 
     Requests with the same `id` count as one, and all get the same result. If only one of many callers is to win a
-    decree, each has to call decide() without an id.
+    decree, each must call decide() without an id.
 
     - `json` is the text that was proposed, and `value` is read from it.
     - `ballot` is the round and the node of the ballot at which it was proposed.

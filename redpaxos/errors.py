@@ -1,24 +1,26 @@
-"""Define the errors of redpaxos, which say what became of a request::
+"""Exceptions, grouped by the outcome of the request::
 
     RedpaxosError
-     +- RejectedError         not done, and never possible as it was asked
+     +- RejectedError         not done, and a retry will not help
      |   +- IdUsedError       the log has another value under this id
      |   +- UndecidedError    the decree has no value yet
-     |   +- HistoryLostError  the changes are so old that they are no longer kept
+     |   +- HistoryLostError  the changes are no longer kept
      |   |   +- TrimmedError  the log begins at a later revision
-     |   +- ForgottenError    the decree was decided, and forgotten on purpose
-     |   +- AddressError      the URL, or the name of a cluster or node, is invalid
-     |   +- NotAwaitedError   redpaxos.asyncio.connect() was used as a client, without an `await`
-     +- NotDoneError          not done: no quorum, no answer, or no connection to Redis; try again later
+     |   +- ForgottenError    the decree was decided, then forgotten
+     |   +- AddressError      invalid URL, cluster name or node name
+     |   +- NotAwaitedError   redpaxos.asyncio.connect() was not awaited
+     +- NotDoneError          not done: no quorum, answer or connection; retry
      |   +- LockTimeoutError  a `with` did not get its lock in time
      |   +- OtherClusterError only another cluster of this name answers
-     +- OutcomeUnknownError   perhaps done, now or later; ask again with the same id to find out
-     +- CommandRaisedError    done, but your state machine raised an exception; the command may have changed state
-     +- LockLostError         the lock was lost while it was needed, and others may have held it since
-     +- NodeFailedError       the node stopped because it could not go on safely
+     +- OutcomeUnknownError   maybe done, now or later; retry with the same id
+     +- CommandRaisedError    done, but your state machine raised;
+                               the command may have changed state
+     +- LockLostError         the lock was lost while in use;
+                               others may have held it since
+     +- NodeFailedError       the node stopped because continuing was unsafe
 
-After NotDoneError every request may be repeated. After OutcomeUnknownError repeat it with the same id, or it may be
-done twice.
+After NotDoneError any request can be retried. After OutcomeUnknownError, retry with the same id, or the request may be
+executed twice.
 """
 
 from typing import TYPE_CHECKING
@@ -43,7 +45,7 @@ class RedpaxosError(Exception):
 
 
 class RejectedError(RedpaxosError):
-    """The request was not done, and never will be as it was asked.
+    """The request was not executed, and retrying it unchanged will not help.
 
     An argument is invalid, or the cluster refuses the request.
     """
@@ -65,7 +67,7 @@ class UndecidedError(RejectedError):
 
 
 class HistoryLostError(RejectedError):
-    """The changes are so old that they are no longer kept. Read the present state, and watch from its revision on."""
+    """The requested changes are no longer kept. Read the current state, and watch from its revision."""
 
 
 class TrimmedError(HistoryLostError):
@@ -95,7 +97,7 @@ class NotAwaitedError(RejectedError, AttributeError):
 
 
 class NotDoneError(RedpaxosError):
-    """The request was not carried out, and never will be.
+    """The request was not executed, and never will be.
 
     An earlier request with the same id may still have been done. If this client has made one whose outcome is unknown,
     it raises OutcomeUnknownError instead. A client of a restarted program knows of none.
@@ -103,23 +105,23 @@ class NotDoneError(RedpaxosError):
 
 
 class LockTimeoutError(NotDoneError, TimeoutError):
-    """A `with` did not get its lock, because other callers held it for as long as it would wait."""
+    """A `with` timed out waiting for a lock that other callers held."""
 
 
 class OtherClusterError(NotDoneError):
-    """Only another cluster of this name answers, such as one that began on emptied disks.
+    """Only another cluster with this name answers, such as one that was bootstrapped on wiped disks.
 
-    The client works again when its own is back.
+    The client works again when its own cluster is back.
 
     Revisions, tokens and ids of one cluster mean nothing in another. To use the other cluster, connect again.
     """
 
 
 class OutcomeUnknownError(RedpaxosError):
-    """The request may have been carried out, or may be later.
+    """The request may have been executed, or may be later.
 
-    Repeat it with `request_id` as its `id` to find out; it is not done twice. `request_id` is empty if the request
-    takes no id.
+    Retry it with `request_id` as its `id` to find out; it is not done twice. `request_id` is empty if the request takes
+    no id.
     """
 
     def __init__(self, message: str, request_id: str) -> None:
@@ -135,7 +137,8 @@ class CommandRaisedError(RedpaxosError):
 
     The command ran once, and what it changed until then stays.
 
-    `type_name` is the name of the exception's class, such as "ValueError". `text` is its text, cut to 1,000 characters.
+    `type_name` is the name of the exception's class, such as "ValueError". `text` is its message, truncated to 1,000
+    characters.
     """
 
     def __init__(self, message: str, type_name: str, text: str) -> None:
@@ -148,8 +151,8 @@ class CommandRaisedError(RedpaxosError):
 
 
 class LockLostError(RedpaxosError):
-    """The lock was lost while it was needed. Only writes that checked its token are safe."""
+    """The lock was lost while in use. Only writes that checked its token are safe."""
 
 
 class NodeFailedError(RedpaxosError):
-    """The node stopped because it could not go on safely."""
+    """The node stopped because it could not continue safely."""

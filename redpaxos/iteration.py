@@ -85,7 +85,7 @@ class Iteration(Generator[T, None, None]):
     def stop(self) -> None:
         """End the iteration without an error; idempotent. Any thread or signal handler may call this.
 
-        It does not wait. A `next()` that waits ends at once, and one that has its item already still returns it.
+        It does not wait. A `next()` that waits ends immediately, and one that has its item already still returns it.
         """
         self._stopped.finish()
 

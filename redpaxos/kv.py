@@ -7,11 +7,11 @@
 - Any number of threads may share the store, and requests that they make at the same time are sent together.
 - Keys are text of at most 1024 characters. Values are bytes; text is stored as UTF-8, and comes back as bytes.
 - Every command that changes anything gets the next revision: 1, 2, 3 and so on, over all keys.
-- A write is executed only once, whatever is lost or repeated on the way. It raises RejectedError if it is invalid,
+- A write is executed only once, even if messages are lost or duplicated. It raises RejectedError if it is invalid,
   NotDoneError if it was not done, and OutcomeUnknownError if it may have been, the last two within `timeout` seconds. A
-  failed comparison is no error.
+  failed comparison is not an error.
 - A read raises RejectedError if it is invalid, and NotDoneError if there is no answer within `timeout` seconds.
-- Without a `timeout`, a call has the time limit of its client.
+- Without a `timeout`, a call uses the client's timeout.
 """
 
 import reprlib
@@ -209,14 +209,14 @@ class KeyValueStore(AdvisesOnNames, Described):
     ) -> Written:
         """Write a value, and return the revision of the write.
 
-        With `previous`, the result also has what the key had before.
+        With `previous`, the result also includes the key's previous item.
 
         An `ephemeral` key is removed when the client that wrote it last is closed, or has not been heard from for a
         minute; `client.on_ephemeral_lost` reports that.
 
-        With `ttl` the key is removed after that many seconds, and never earlier. Each write replaces the key's
-        time to live, or takes it away, unless it has `keep_ttl`. Each election can delay the expiry by up to a tenth of
-        the TTL or a second, whichever is more, but never by more than a minute.
+        With `ttl` the key is removed after that many seconds, and never earlier. Each write replaces the key's TTL, or
+        clears it, unless it has `keep_ttl`. Each election can delay the expiry by up to a tenth of the TTL or a second,
+        whichever is more, but never by more than a minute.
         """
         command = Put(checked_key(key), checked_value(value), previous, ephemeral)
         if keep_ttl:
@@ -226,7 +226,7 @@ class KeyValueStore(AdvisesOnNames, Described):
     def delete(self, key: str, *, previous: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT) -> Deleted:
         """Remove a key.
 
-        `count` of the result is 0 if it did not exist. With `previous`, the result also has what the key had.
+        `count` of the result is 0 if it did not exist. With `previous`, the result also includes the deleted item.
         """
         return expect(self.call(Delete(checked_key(key), previous=previous), timeout), Deleted)
 
@@ -276,11 +276,11 @@ class KeyValueStore(AdvisesOnNames, Described):
         *,
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Branch:
-        """Carry out `then` if all conditions are true, and `otherwise` if not, in one step.
+        """Atomically execute `then` if all conditions are true, and `otherwise` if not.
 
         Each list has at most 128 entries. A transaction reads at most 2 MiB: a result beyond that has no items, and
-        `more` is true. `Expiring(Put(key, value), ttl=30)` writes a key with a time to live, here and in submit().
-        `KeepTtl(Put(key, value))` keeps the time that the key has, and `GetTtl(key)` reads it.
+        `more` is true. `Expiring(Put(key, value), ttl=30)` writes a key with a TTL, here and in submit().
+        `KeepTtl(Put(key, value))` keeps the key's current TTL, and `GetTtl(key)` reads it.
         """
         for name, entries in (("conditions", conditions), ("then", then), ("otherwise", otherwise)):
             if not isinstance(entries, Sized):
@@ -303,9 +303,9 @@ class KeyValueStore(AdvisesOnNames, Described):
     ) -> "Future[KeyValueResult]":
         """Start a command, and return a future with its result or its error.
 
-        The result is a Written, Deleted, Refused, Found or Branch. One thread may have thousands of commands under way,
-        which may be executed in any order. If too many wait, this waits for room, and raises NotDoneError if there is
-        none within `timeout` seconds.
+        The result is a Written, Deleted, Refused, Found or Branch. One thread may have thousands of commands in flight,
+        which may be executed in any order. If too many are pending, this blocks until there is room, and raises
+        NotDoneError if there is none within `timeout` seconds.
 
         The future's callbacks run on the client's only thread, so they cannot make a call that waits for the cluster.
         """
@@ -314,12 +314,12 @@ class KeyValueStore(AdvisesOnNames, Described):
         return self._start(command, seconds, InterruptibleFuture())
 
     def hand_in(self, command: KeyValueCommand, reply: InterruptibleFuture[KeyValueResult], *, timeout: float) -> None:
-        """Start a command that has no time limit, as submit() does, and finish `reply` with its outcome."""
+        """Start a command that has no timeout, as submit() does, and finish `reply` with its outcome."""
         self.session.await_room(timeout)
         self._start(command, FOREVER_SECONDS, reply)
 
     def give_back(self, command: CompareAndSet | Delete, *, is_awaited: bool = False) -> "Future[KeyValueResult]":
-        """Start a command that has no time limit. Unlike submit(), never wait because too many commands are under way.
+        """Start a command that has no timeout. Unlike submit(), never wait because too many commands are in flight.
 
         `is_awaited` has no effect. It stays for programs that were written against an earlier release.
         """
@@ -328,7 +328,7 @@ class KeyValueStore(AdvisesOnNames, Described):
     def keep_alive(self, *, timeout: float) -> "Future[None]":
         """Tell the cluster that this client is alive.
 
-        Its ephemeral keys then last for their whole time, counted from this call.
+        Its ephemeral keys then live for their full TTL, counted from this call.
         """
         self.session.await_room(timeout)
         reply = InterruptibleFuture[None]()
@@ -343,7 +343,7 @@ class KeyValueStore(AdvisesOnNames, Described):
 
     @property
     def release(self) -> int:
-        """Return the release of redpaxos as which the cluster ran at its last answer; 1 before the first."""
+        """Return the release that the cluster ran as at its last answer, such as 5 for 0.5; 1 before any answer."""
         return self.session.thread.engine.connection.release
 
     def why_silent(self, advice: str) -> str:
@@ -369,7 +369,7 @@ class KeyValueStore(AdvisesOnNames, Described):
         return found.items[0] if found.items else None
 
     def ttl(self, key: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> float | None:
-        """Return the seconds that a key has left: `math.inf` without a time to live, and None if it does not exist.
+        """Return a key's remaining TTL in seconds: `math.inf` without a TTL, and None if it does not exist.
 
         Unless it is written, the key lasts at least that long from the start of this call. The read is linearizable.
         """
@@ -397,7 +397,7 @@ class KeyValueStore(AdvisesOnNames, Described):
 
         - With `end`, it has the keys from `prefix` up to, not including, `end`.
         - A page has at most `limit` items, never over 1000 or about 256 KiB. If `more` is true, pass the last key as
-          `after` to go on.
+          `after` to continue.
         - With `descending` the last key comes first. For the next page, pass the last key as `end`.
         - `revision` is that of the store: watch(prefix, revision + 1) yields what has changed since.
         """
@@ -443,16 +443,16 @@ class KeyValueStore(AdvisesOnNames, Described):
         node: str = "",
         timeout: float | timedelta | None = None,
     ) -> Iteration[Change]:
-        """Yield every change to keys that begin with `prefix`, in order, with none missing and none twice.
+        """Yield every change to keys that begin with `prefix`, in order, without gaps or duplicates.
 
         - It begins at `from_revision`, or with the first change after the call.
-        - It waits for further changes, for ever or until there was none for `timeout` seconds.
-        - Without `timeout` it outlasts any outage once it has begun. Without `from_revision`, this call itself reads
-          the revision, for which it waits the client's timeout, or with `timeout=math.inf` for ever.
+        - It waits for further changes, forever or until there was none for `timeout` seconds.
+        - Without `timeout` it survives any outage once it has begun. Without `from_revision`, this call itself reads
+          the revision, for which it waits the client's timeout, or with `timeout=math.inf` forever.
         - `stop()` of the result ends it from any thread, perhaps between two changes of one revision.
 
         Raises HistoryLostError if changes that it may have missed are no longer kept. Raises NotDoneError if the
-        cluster does not answer when the time is over, up to three seconds later. After any exception, also
+        cluster does not answer when the timeout expires, up to three seconds later. After any exception, including
         Ctrl-C, each further `next()` raises RejectedError.
         """
         timeout = to_seconds(timeout)
@@ -499,7 +499,7 @@ class KeyValueStore(AdvisesOnNames, Described):
     # ---- sending commands and queries --------------------------------------------------------------------------------
 
     def call(self, command: KeyValueCommand, timeout: float | timedelta) -> KeyValueResult:
-        """Have a command executed, and return its result."""
+        """Execute a command, and return its result."""
         reply: Reply[KeyValueResult] = Reply()
         self._start(command, self.seconds(timeout), reply)
         return self.session.thread.result_of(reply)

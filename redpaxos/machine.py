@@ -1,13 +1,14 @@
-"""Call a replicated state machine of your own. A plain class is called through a proxy, which has its methods::
+"""Call a custom replicated state machine. A plain class is called through a proxy, which has its methods::
 
-    account = client.machine("account").proxy(Account)  # the nodes run it: machines={"account": Account}
+    # The nodes run with machines={"account": Account}.
+    account = client.machine("account").proxy(Account)
     account.deposit(100)
 
-A machine with the six methods of the port takes bytes that only it understands::
+A low-level state machine, which has the six methods of `Machine`, takes opaque bytes::
 
     votes = client.machine("votes")
-    votes.call(b"ann")                      # executed once, in the same order on every node
-    votes.ask(b"ann")                       # linearizable, from any node, without a write
+    votes.call(b"ann")  # executed once, in the same order on every node
+    votes.ask(b"ann")   # linearizable, from any node, without a write
 
 call() raises the same errors as writes to the key-value store, and ask() the same as reads (redpaxos/kv.py). If the
 machine itself raises, call() raises CommandRaisedError, and ask() raises RejectedError.
@@ -73,9 +74,9 @@ T = TypeVar("T")
 
 
 class MachineClient(Described):
-    """A client of one state machine; `client.machine(name)` makes one.
+    """A client of one state machine; `client.machine(name)` creates one.
 
-    The nodes have to run the machine::
+    The nodes must run the machine::
 
         cluster.machine("votes").call(b"ann")
     """
@@ -89,7 +90,7 @@ class MachineClient(Described):
         return f"{self._name!r}, {self._session.thread.where}"
 
     def call(self, command: bytes, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> bytes:
-        """Have the machine execute a command once, and return its result.
+        """Execute a command once on the state machine, and return its result.
 
         Raises CommandRaisedError if the machine raised, even RecursionError or SystemExit, or did not return bytes.
         MemoryError, OSError and subclasses such as TimeoutError stop the node instead.
@@ -112,7 +113,7 @@ class MachineClient(Described):
         node: str = "",
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> bytes:
-        """Return the machine's answer to a question.
+        """Query the state machine, and return its answer.
 
         By default it reflects every call that was done before; see Consistency.
         """
@@ -166,9 +167,9 @@ class MachineClient(Described):
 
 
 class Proxy:
-    """Has the public methods of a replicated class, and hands each call to `send` with its encoding.
+    """Exposes the public methods of a replicated class, and passes each call to `send` with its encoding.
 
-    A client makes one::
+    A client creates one::
 
         account = cluster.machine("account").proxy(Account)
     """

@@ -1,8 +1,8 @@
 """Start the proposers, acceptors and learners of textbook Paxos by hand, as Pykka actors in one process.
 
 They are the actors of real nodes, each with one role, on a network of your choice and with storage in memory. Together
-they decide one value, once. Use them for learning, teaching and tests. A cluster that has to survive its processes
-needs nodes (redpaxos.node).
+they decide one value, once. Use them for learning, teaching and tests. A cluster that must survive its processes needs
+nodes (redpaxos.node).
 
 Start all acceptors first. They vote only after they have met each other, so that none can have lost an earlier vote.
 From then on any majority is enough.
@@ -10,9 +10,10 @@ From then on any majority is enough.
 A name is text or a number. A number gets the first letter of its role, so acceptor 1 is a1, and proposer 1 is p1.
 
 >>> network = memory_network()
->>> acceptors = [Acceptor.start(network, number, acceptors=[1, 2, 3]) for number in (1, 2, 3)]
+>>> acceptors = [Acceptor.start(network, n, [1, 2, 3]) for n in (1, 2, 3)]
 >>> learner = Learner.start(network, 1, acceptors)
->>> alice, bob = (Proposer.start(network, name, acceptors) for name in ("alice", "bob"))
+>>> alice = Proposer.start(network, "alice", acceptors)
+>>> bob = Proposer.start(network, "bob", acceptors)
 >>> with network.record() as recording:
 ...     alice.propose("Hello, Paxos!").mine
 ...     recording.wait_for("chosen").value
@@ -92,12 +93,13 @@ class Network:
 class Recording:
     """The messages that the actors of a network have sent to decide their value. print() shows one line for each.
 
-    `network.record()` makes one. Its events have the fields of `redpaxos trace -o json`, with `source` and `target` for
-    from and to.
+    `network.record()` creates one. Its events have the fields of `redpaxos trace -o json`, with `source` and `target`
+    for from and to.
 
     >>> network = memory_network()
     >>> recording = network.record()
-    >>> with recording, Acceptor.start(network, 1, [1]), Proposer.start(network, 1, [1]) as proposer:
+    >>> acceptor = Acceptor.start(network, 1, [1])
+    >>> with recording, acceptor, Proposer.start(network, 1, [1]) as proposer:
     ...     _ = proposer.propose("blue")
     ...     print(recording.wait_for("accept").label(names_group=False))
     accept 1.p1 "blue"
@@ -124,13 +126,13 @@ class Recording:
 
     @property
     def events(self) -> list[ProtocolEvent]:
-        """The events so far, in the order in which they were heard."""
+        """The events so far, in the order in which they were received."""
         while self._read(timeout=0.0):  # Take all frames that have arrived.
             pass
         return list(self._events)
 
     def ladder(self) -> str:
-        """Return the events so far as a ladder: a column for each actor, and an arrow for each message."""
+        """Return the events so far as a sequence diagram: a column for each actor, and an arrow for each message."""
         return draw_events(self.events, self._listener.decoder.audiences)
 
     def wait_for(self, kind: EventKind, *, timeout: float | timedelta = 10.0) -> ProtocolEvent:
@@ -182,7 +184,8 @@ def redis_network(client: Any) -> Network:
     """Return a network over the server of a `redis.Redis` or `fakeredis.FakeRedis` client.
 
     >>> import fakeredis
-    >>> Acceptor.start(redis_network(fakeredis.FakeRedis()), "a1", acceptors=["a1"]).stop()
+    >>> network = redis_network(fakeredis.FakeRedis())
+    >>> Acceptor.start(network, "a1", acceptors=["a1"]).stop()
     """
     return Network(lambda: open_transport(client))
 
@@ -220,7 +223,7 @@ class Member:
         self.stop()
 
     def stop(self) -> None:
-        """End the actor; idempotent."""
+        """Stop the actor; idempotent."""
         self._roles.pop(self.name, None)
         self._node.stop()
 
@@ -246,7 +249,7 @@ class _MemberWithClient(Member):
         self._client = Client(network(), network.cluster, node=self.name)
 
     def stop(self) -> None:
-        """End the actor and its client; idempotent."""
+        """Stop the actor and its client; idempotent."""
         self._client.close()
         super().stop()
 

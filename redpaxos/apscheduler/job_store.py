@@ -37,7 +37,10 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
     """A job store that any number of schedulers share. Each run of a job is started by at most one of them::
 
         scheduler = BackgroundScheduler(jobstores={"default": JobStore(cluster)})
-        scheduler.add_job("shop:send_invoices", "cron", hour=12, id="invoices", replace_existing=True)
+        scheduler.add_job(
+            "shop:send_invoices", "cron", hour=12,
+            id="invoices", replace_existing=True,
+        )
         scheduler.start()
 
     - `cluster` is a client, or a function that connects, which each process calls once. By default that is
@@ -45,7 +48,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
     - Stores with the same `name` have the same jobs.
     - At the cluster's quota, jobs keep running. Only adding a new job after `start()` raises RejectedError.
 
-    Raises RejectedError if the installed APScheduler lacks a private part that the store uses.
+    Raises RejectedError if the installed APScheduler lacks a private attribute that the store uses.
     """
 
     def __init__(self, cluster: Cluster = None, *, name: str = "default") -> None:
@@ -67,12 +70,12 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         self._forget_reservations()  # This makes `_reservations`.
 
     def start(self, scheduler: Any, alias: str) -> None:
-        """Begin to serve a scheduler."""
+        """Start serving a scheduler."""
         super().start(scheduler, alias)
         self._host.start(scheduler, alias)
 
     def shutdown(self) -> None:
-        """Give back the runs that were reserved and not started."""
+        """Release the runs that were reserved and not started."""
         self._reservations.give_up()
 
     def lookup_job(self, job_id: str) -> Job | None:
@@ -92,7 +95,8 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
     def get_due_jobs(self, now: datetime) -> Iterator[Job]:
         """Reserve and yield a batch of the due jobs that the scheduler can start.
 
-        If more jobs are due, get_next_run_time() returns the present, so that the scheduler asks again at once.
+        If more jobs are due, get_next_run_time() returns the current time, so that the scheduler asks again
+        immediately.
         """
         with self._calling():
             yield from self._reservations.look(now)
@@ -117,7 +121,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
             raise ConflictingIdError(job.id)
 
     def update_job(self, job: Job) -> None:
-        """Replace a job. If the job's schedule is the same, the run that waits stays.
+        """Replace a job. If the job's schedule is the same, its pending run is kept.
 
         Raises JobLookupError if the store does not have the job.
         """

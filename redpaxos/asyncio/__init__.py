@@ -1,18 +1,19 @@
 """Use a cluster from asyncio: the client of `redpaxos.connect`, with `await`, `async for` and `async with`::
 
-    async with redpaxos.asyncio.connect("redis://localhost:6379", cluster="demo") as cluster:
+    url = "redis://localhost:6379"
+    async with redpaxos.asyncio.connect(url, cluster="demo") as cluster:
         await cluster.propose({"order": 44}, id="order-44")
         async with cluster.lock("invoices") as lock:
             await cluster.kv.txn([lock.guard], [Put("invoice/7", b"paid")])
 
-No call takes a thread, so a thousand tasks may wait for locks. A cancelled task stops waiting at once: it leaves the
-queue for a lock, and any other request of it may be done, now or later.
+No call occupies a thread, so a thousand tasks may wait for locks. A cancelled task stops waiting immediately: it leaves
+the queue for a lock, and any other request that it made may be executed, now or later.
 
     lock     a lock for tasks
     leader   runs a coroutine on one of many processes
     recipes  the semaphore, the queue and the other recipes for tasks
-    node     a node inside the program
-    bridge   awaits the calls of the client for threads
+    node     an embedded node
+    bridge   awaits the calls of the synchronous client
 """
 
 from asyncio import CancelledError
@@ -57,7 +58,7 @@ __all__ = ["Client", "Event", "KeyValueStore", "Leader", "Lock", "MachineClient"
 
 
 class KeyValueStore(AsyncWrapper[kv.KeyValueStore], kv.AdvisesOnNames):
-    """The replicated key-value store (redpaxos/kv.py). What many tasks ask for at the same time travels together.
+    """The replicated key-value store (redpaxos/kv.py). Concurrent requests are batched.
 
     Its calls are awaited::
 
@@ -83,7 +84,7 @@ class KeyValueStore(AsyncWrapper[kv.KeyValueStore], kv.AdvisesOnNames):
         node: str = "",
         timeout: float | timedelta | None = None,
     ) -> AsyncItems[kv.Change]:
-        """Yield every change to keys that begin with `prefix`, in order, with none missing and none twice.
+        """Yield every change to keys that begin with `prefix`, in order, without gaps or duplicates.
 
         Without `from_revision` it begins when the first change is awaited, not when this is called. Everything else is
         as in kv.KeyValueStore.watch().
@@ -113,9 +114,9 @@ class MachineClient(AsyncWrapper[machine.MachineClient]):
 
 
 class Client(RecipeFactories):
-    """A client (redpaxos/client/) for any number of tasks. It wraps a client for threads, and shares its connection.
+    """A client (redpaxos/client/) for any number of tasks. It wraps a synchronous client, and shares its connection.
 
-    `connect` makes one::
+    `connect` creates one::
 
         async with redpaxos.asyncio.connect() as cluster:
             await cluster.propose({"order": 44})
@@ -146,7 +147,7 @@ class Client(RecipeFactories):
 
     @property
     def cluster_id(self) -> str:
-        """Return the id of the only cluster that this client trusts; empty until it was given or has heard one."""
+        """Return the id of the only cluster that this client trusts; empty until one is given or a cluster answers."""
         return self._wrapped.cluster_id
 
     @property
@@ -170,7 +171,7 @@ class Client(RecipeFactories):
     def lock(
         self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0, **options: Unpack[locks.LockOptions]
     ) -> Lock:
-        """Return the lock of this name, not acquired yet. See client.Client.lock()."""
+        """Return the lock with this name, without acquiring it. See client.Client.lock()."""
         return Lock(self._wrapped.lock(name, holder=holder, ttl=ttl, **options))
 
     @hides_unknown
@@ -185,7 +186,7 @@ class Client(RecipeFactories):
     ) -> Leader:
         """Campaign for leadership in a task, and run `work(term)` whenever this process leads.
 
-        At a loss the work is cancelled.
+        The work is cancelled if leadership is lost.
         """
         if unknown:
             raise unknown_keyword(Client.lead, next(iter(unknown)))
@@ -196,9 +197,9 @@ class Client(RecipeFactories):
         return MachineClient(self._wrapped.machine(name))
 
     async def close(self) -> None:
-        """Close the client, after its leaders' work. Requests under way end with NotDoneError or OutcomeUnknownError.
+        """Close the client, after its leaders' work. Requests in flight end with NotDoneError or OutcomeUnknownError.
 
-        If the task is cancelled meanwhile, the closing goes on without it, in the same order.
+        If the task is cancelled meanwhile, closing continues without it, in the same order.
         """
         await run_in_greenlet(self._wrapped.close)
 

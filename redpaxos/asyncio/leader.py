@@ -31,7 +31,7 @@ from redpaxos.rpc.futures import Reply, wait_for
 class Term(Struct, frozen=True):
     """One period of leadership, as in `redpaxos.locks.Term`. When `stop` is set, the task of the work is cancelled.
 
-    So the work need not look at it::
+    So the work need not check it::
 
         async def index(term):
             while True:
@@ -45,7 +45,7 @@ class Term(Struct, frozen=True):
 
 
 class Leader(AsyncWrapper[locks.Leader]):
-    """A campaign for leadership in a task, which `client.lead` starts. All is as in `redpaxos.locks.Leader`.
+    """A campaign for leadership in a task, which `client.lead` starts. It behaves like `redpaxos.locks.Leader`.
 
     Stop it when done, or use it in an `async with`::
 

@@ -134,7 +134,7 @@ def _logging_failure() -> Iterator[None]:
 class Event(AsyncWrapper[locks.Event]):
     """An event that is set once, with the methods of `asyncio.Event` that a waiting task needs.
 
-    Its `wait` takes a time limit too::
+    Its `wait` also takes a timeout::
 
         while not await lock.lost.wait(5):
             await refresh()
@@ -151,11 +151,12 @@ class Event(AsyncWrapper[locks.Event]):
 
 
 class Lock(AsyncWrapper[locks.Lock]):
-    """A lock that tasks may share, as they share one of `asyncio`. All is as in `redpaxos.locks.Lock`.
+    """A lock that tasks may share, like an `asyncio.Lock`. It behaves like `redpaxos.locks.Lock`.
 
     `on_lost` may be a coroutine function::
 
-        async with cluster.lock("invoices", wait=5, on_lost=asyncio.current_task().cancel) as lock:
+        cancel = asyncio.current_task().cancel
+        async with cluster.lock("invoices", wait=5, on_lost=cancel) as lock:
             await cluster.kv.txn([lock.guard], [Put("invoice/7", b"paid")])
     """
 
@@ -191,7 +192,7 @@ class Lock(AsyncWrapper[locks.Lock]):
 
     @property
     def lost(self) -> Event:
-        """Return an event that is set when the holder has to stop, before the cluster can give the lock to another."""
+        """Return an event that is set when the holder must stop, before the cluster can give the lock to another."""
         return Event(self._wrapped.lost)
 
     def release_nowait(self) -> None:

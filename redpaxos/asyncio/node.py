@@ -23,12 +23,12 @@ _POLL_SECONDS = 0.05
 
 
 class Node(Generic[Connecting]):
-    """A node (redpaxos/node/) for tasks. `await` it to start it, or use it in an `async with`, which also leaves::
+    """An embedded node for asyncio. `await` it to start it, or use `async with`, which calls leave() on exit::
 
         node = await redpaxos.asyncio.serve("n1")
         await node.wait()
 
-    It has threads of its own, so a busy loop does not stop it.
+    It runs on its own threads, so a busy event loop does not stop it.
     """
 
     def __init__(
@@ -50,7 +50,7 @@ class Node(Generic[Connecting]):
 
     @property
     def is_standing_by(self) -> bool:
-        """Return whether the node waits for a directory that another process has."""
+        """Return whether the node is waiting for a data directory that another process holds."""
         return self._node.is_standing_by
 
     def connect(self, *, timeout: float | timedelta | None = None) -> Connecting:
@@ -60,8 +60,8 @@ class Node(Generic[Connecting]):
     async def wait(self, timeout_seconds: float | timedelta | None = None) -> bool:
         """Wait until the node has stopped or failed.
 
-        Returns False if the time is over. Raises NodeFailedError if the node fails meanwhile, or has failed and does
-        not run again yet.
+        Returns False on timeout. Raises NodeFailedError if the node fails meanwhile, or has failed and has not
+        restarted yet.
         """
         timeout_seconds = to_seconds(timeout_seconds)
         # The node's own wait would block the event loop, so this only asks it, again and again.
@@ -81,7 +81,7 @@ class Node(Generic[Connecting]):
         await asyncio.shield(asyncio.to_thread(self._node.leave))
 
     async def stop(self) -> None:
-        """Stop without a transfer; idempotent."""
+        """Stop without transferring leadership; idempotent."""
         await asyncio.shield(asyncio.to_thread(self._node.stop))
 
     def __await__(self) -> Generator[Any, None, Self]:

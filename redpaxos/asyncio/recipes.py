@@ -1,4 +1,4 @@
-"""Let tasks use the recipes of `redpaxos.recipes`. Each class has the methods of the one with its name there."""
+"""Async versions of `redpaxos.recipes`. Each class has the same methods as its synchronous counterpart."""
 
 from datetime import timedelta
 from functools import partial
@@ -21,13 +21,14 @@ class SharedLock(Lock):
 
     It can list them::
 
-        print([claim.holder for claim in await cluster.read_write_lock("prices").read.holders()])
+        claims = await cluster.read_write_lock("prices").read.holders()
+        print([claim.holder for claim in claims])
     """
 
     _wrapped: recipes.Semaphore | recipes.ReadLock | recipes.WriteLock
 
     async def holders(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[Claim]:
-        """Return the claims that hold it, the oldest first. claims() also has those that wait."""
+        """Return the claims that hold it, the oldest first. claims() also includes the waiters."""
         return await run_in_greenlet(partial(self._wrapped.holders, timeout=timeout))
 
 
@@ -69,7 +70,7 @@ class ReadWriteLock(AsyncWrapper[recipes.ReadWriteLock]):
 class QueueItem(AsyncWrapper[recipes.QueueItem]):
     """An item that this worker has claimed.
 
-    An `async with` calls done() at its end, or gives the item back after an exception::
+    An `async with` calls done() at its end, or releases the item after an exception::
 
         async with await mails.get() as item:
             await send(item.value)
@@ -101,7 +102,7 @@ class QueueItem(AsyncWrapper[recipes.QueueItem]):
 
 
 class Queue(AsyncWrapper[recipes.Queue]):
-    """A queue of items, first in and first out for each priority.
+    """A priority queue, FIFO within each priority.
 
     A task that is cancelled in get() leaves no claim::
 
@@ -125,7 +126,7 @@ class Queue(AsyncWrapper[recipes.Queue]):
 
 
 class Counter(AsyncWrapper[recipes.Counter]):
-    """A whole number that starts at 0.
+    """An atomic integer counter that starts at 0.
 
     An addition returns the new value::
 
@@ -141,7 +142,7 @@ class Counter(AsyncWrapper[recipes.Counter]):
 
 
 class Ids(AsyncWrapper[recipes.Ids]):
-    """The numbers 1, 2, 3 and so on.
+    """A generator of unique ids: 1, 2, 3 and so on.
 
     Each goes to one caller::
 
@@ -156,7 +157,7 @@ class Ids(AsyncWrapper[recipes.Ids]):
 
 
 class Barrier(AsyncWrapper[recipes.Barrier]):
-    """A point that `parties` callers pass together, again and again.
+    """A reusable barrier for `parties` callers.
 
     A task that is cancelled counts as one that died::
 
@@ -192,7 +193,7 @@ class Party(AsyncWrapper[recipes.Party]):
 
     @property
     def lost(self) -> Event:
-        """Return an event that is set before the others can see this member go. Then call join() again."""
+        """Return an event that is set before the others can see this member leave. Then call join() again."""
         return Event(self._wrapped.lost)
 
     @property
@@ -226,34 +227,34 @@ class RecipeFactories(AsyncWrapper[client.Client]):
         ttl: float | timedelta = 10.0,
         **options: Unpack[LockOptions],
     ) -> Semaphore:
-        """Return the semaphore of this name, which admits `permits` holders at a time."""
+        """Return the semaphore with this name, which admits `permits` holders at a time."""
         return Semaphore(self._wrapped.semaphore(name, permits, holder=holder, ttl=ttl, **options))
 
     def read_write_lock(
         self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0, **options: Unpack[LockOptions]
     ) -> ReadWriteLock:
-        """Return the lock of this name for many readers or one writer."""
+        """Return the lock with this name for many readers or one writer."""
         return ReadWriteLock(self._wrapped.read_write_lock(name, holder=holder, ttl=ttl, **options))
 
     @checks_keywords()
     def queue(self, name: str, *, ttl: float | timedelta = 10.0) -> Queue:
-        """Return the queue of this name."""
+        """Return the queue with this name."""
         return Queue(self._wrapped.queue(name, ttl=ttl))
 
     def counter(self, name: str) -> Counter:
-        """Return the counter of this name."""
+        """Return the counter with this name."""
         return Counter(self._wrapped.counter(name))
 
     def ids(self, name: str) -> Ids:
-        """Return the source of ids with this name."""
+        """Return the id generator with this name."""
         return Ids(self._wrapped.ids(name))
 
     @checks_keywords()
     def barrier(self, name: str, parties: int, *, ttl: float | timedelta = 10.0) -> Barrier:
-        """Return the barrier of this name for `parties` callers."""
+        """Return the barrier with this name for `parties` callers."""
         return Barrier(self._wrapped.barrier(name, parties, ttl=ttl))
 
     @checks_keywords()
     def party(self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0) -> Party:
-        """Return the party of this name, not joined yet."""
+        """Return the party with this name, without joining it."""
         return Party(self._wrapped.party(name, holder=holder, ttl=ttl))

@@ -1,4 +1,4 @@
-"""Celery on several hosts.
+"""Highly available Celery beat, and tasks that run once.
 
 scheduler           sends the tasks of `beat_schedule`, each run at most once
 database_scheduler  the same for the tables of django-celery-beat

@@ -31,8 +31,8 @@ _LONGEST_REST = timedelta(seconds=15)
 class DatabaseScheduler(Scheduler):
     """Send the tasks of django-celery-beat's tables from one of many hosts, each run at most once.
 
-    It takes the place of django-celery-beat's own scheduler, and is started like `Scheduler`. Name it with
-    `-S redpaxos.celery:DatabaseScheduler`, or in Django's settings::
+    It replaces django-celery-beat's own scheduler, and is started like `Scheduler`. Name it with `-S
+    redpaxos.celery:DatabaseScheduler`, or in Django's settings::
 
         CELERY_BEAT_SCHEDULER = "redpaxos.celery:DatabaseScheduler"
     """
@@ -55,12 +55,12 @@ class DatabaseScheduler(Scheduler):
             self.update_from_dict({"celery.backend_cleanup": cleanup})
 
     def update_from_dict(self, tasks: dict[str, Any]) -> None:
-        """Write tasks of the settings into their rows."""
+        """Write tasks from the settings into their rows."""
         for name, fields in tasks.items():
             self._tables.add(name, fields, self.app, self._failures)
 
     def schedules_equal(self, old: Any, new: Any) -> bool:
-        """Spare beat the comparison of all entries in each tick. This scheduler plans again when they change."""
+        """Skip beat's comparison of all entries in each tick. This scheduler plans again when they change."""
         return True
 
     def apply_entry(self, entry: RowEntry, producer: Any = None) -> None:

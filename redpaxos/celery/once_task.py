@@ -45,7 +45,7 @@ _log = getLogger(__name__)
 
 
 class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
-    """A task that one worker at a time carries out. Every other delivery gets the stored result::
+    """A task that runs on one worker at a time. Every other delivery gets the stored result::
 
         @app.task(base=OnceTask, once_key="invoice/{number}", once_if_died="raise")
         def pay(number):
@@ -59,9 +59,10 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     With `once_keep=0` a task runs one at a time, and again afterwards. Its default key is then its name with its
     arguments.
 
-    The broker delivers the task again if its worker dies. A worker that cannot begin, because the cluster is away or
-    `once_wait` is over, puts the task back into its queue. A message whose job is done never fails because of its
-    result: if that is lost, or Celery cannot write it, the task succeeds with `{"ResultNotStoredError": reason}`.
+    The broker delivers the task again if its worker dies. A worker that cannot begin, because the cluster is
+    unreachable or `once_wait` has expired, puts the task back into its queue. A message whose job is done never fails
+    because of its result: if that is lost, or Celery cannot serialize it, the task succeeds with
+    `{"ResultNotStoredError": reason}`.
     """
 
     acks_late = True

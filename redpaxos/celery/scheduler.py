@@ -91,7 +91,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         super().__init__(*arguments, **options)
 
     def setup_schedule(self) -> None:
-        """Connect to the cluster, and go on where the last holder of the lock has ended."""
+        """Connect to the cluster, and resume where the previous lock holder stopped."""
         if missing := [name for name in _VARIABLES if not os.environ.get(name)]:
             raise ImproperlyConfigured(f"{', '.join(missing)}: start beat with `redpaxos lock run NAME -- celery …`")
         lock, token, _, url = (os.environ[name] for name in _VARIABLES)
@@ -110,14 +110,14 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
             raise
 
     def update_from_dict(self, dict_: dict[Any, Any]) -> None:
-        """Schedule these tasks of the settings."""
+        """Schedule these tasks from the settings."""
         for name, fields in dict_.items():
             with self._failures.contain(name, "from the settings is skipped"):
                 super().update_from_dict({name: fields})
 
     @property
     def producer(self) -> Any:
-        """Return a producer that connects when it is used. Celery's own would wait here for a broker that is away."""
+        """Return a producer that connects on first use. Celery's own would wait here for an unreachable broker."""
         return self.Producer(self.connection, auto_declare=False)
 
     @wraps(Beat.tick)
@@ -138,7 +138,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         return min(pause, _WATCHDOG_SECONDS) if watchdog_file else pause
 
     def apply_async(self, entry: ScheduleEntry, producer: Any = None, advance: bool = True, **options: Any) -> Any:
-        """Note that the task is sent, and send it. An error is logged. Raises SystemExit if the lock was lost."""
+        """Record that the task is sent, and send it. An error is logged. Raises SystemExit if the lock was lost."""
         result = None
         with self._failures.contain(entry.name, "failed to be sent"):
             self._reach_broker(entry)
@@ -233,7 +233,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         return now.astimezone(UTC)
 
     def close(self) -> None:
-        """Leave the cluster."""
+        """Disconnect from the cluster."""
         super().close()
         if self._cluster is not None:
             self._cluster.close()

@@ -53,13 +53,13 @@ _STATUS_SECONDS = 3.0
 
 
 class Client(Described):
-    """A client of one cluster; `redpaxos.connect` makes one. Close it when done, or use it in a `with`.
+    """A client of one cluster; `redpaxos.connect` creates one. Close it when done, or use it in a `with`.
 
     >>> cluster.decide("colour", "blue").value
     'blue'
 
-    - Any number of threads may share it. A forked process cannot use it, and has to connect itself.
-    - A call without a `timeout` of its own waits for the cluster as long as the client's `timeout` says.
+    - Any number of threads may share it. A forked process cannot use it, and must connect itself.
+    - A call without its own `timeout` uses the client's.
     - The client closes `transport`, which belongs to it alone. With `node`, it proposes only to that node and reads the
       log only there.
     - If nothing refers to the client any more, nor to its `kv`, locks and machines, it is closed with a
@@ -113,9 +113,9 @@ class Client(Described):
     def close(self) -> None:
         """Close the client and its transport; idempotent. Any thread, signal handler or finalizer may call this.
 
-        - It first stops the client's leaders, and waits a limited time for their work and for unlocks that are under
-          way. If an exception ends the caller's wait, the closing goes on in that order.
-        - Other requests under way end with NotDoneError or OutcomeUnknownError. Later requests raise NotDoneError.
+        - It first stops the client's leaders, and waits a limited time for their work and for unlocks that are in
+          flight. If an exception interrupts the caller, closing continues in that order.
+        - Other requests in flight fail with NotDoneError or OutcomeUnknownError. Later requests raise NotDoneError.
         - In a forked process this does nothing, because the transport belongs to the parent.
         """
         self._thread.close()
@@ -147,8 +147,8 @@ class Client(Described):
     def on_ephemeral_lost(self, callback: Callable[[], object]) -> Callable[[], None]:
         """Call `callback()` each time that this client learns that its ephemeral keys are gone.
 
-        It runs on a thread of its own, and may write the keys again. Its exceptions are logged. Closing the client
-        does not call it. Returns a function that removes the callback.
+        It runs on its own thread, and may write the keys again. Its exceptions are logged. Closing the client does not
+        call it. Returns a function that removes the callback.
         """
         self._thread.check_process()
         return add_callback(self._ephemeral_keys, callback)
@@ -157,7 +157,7 @@ class Client(Described):
     def lock(
         self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0, **options: Unpack[LockOptions]
     ) -> Lock:
-        """Return the lock of this name, not acquired yet.
+        """Return the lock with this name, without acquiring it.
 
         - `holder` is what others see as the lock's holder, by default HOST:PID.
         - The lock is lost when the client is closed, or when the cluster has not heard from it for `ttl` seconds (at
@@ -192,20 +192,20 @@ class Client(Described):
     ) -> Leader:
         """Campaign for leadership in the background, and run `work(term)` on a thread whenever this process leads.
 
-        Returns at once.
+        Returns immediately.
 
-        `work` has to return soon after `term.stop` is set. The leader holds the lock `name`; `holder` and `ttl` are as
-        in lock(). Raises RejectedError if an argument is invalid.
+        `work` must return soon after `term.stop` is set. The leader holds the lock `name`; `holder` and `ttl` are as in
+        lock(). Raises RejectedError if an argument is invalid.
         """
         if unknown:
             raise unknown_keyword(Client.lead, next(iter(unknown)))
         return Leader(self._store(ttl), name, work, holder).start()
 
     def observe(self, name: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iteration[Claim | None]:
-        """Yield the claim of the leader or lock holder of this name, or None if there is none.
+        """Yield the claim of the leader or lock holder with this name, or None if there is none.
 
-        The present claim comes first, and then each change. Raises NotDoneError if the first answer takes `timeout`
-        seconds, and when the client is closed. It outlasts any later outage. `stop()` of the result ends it from any
+        The current claim comes first, and then each change. Raises NotDoneError if the first answer takes `timeout`
+        seconds, and when the client is closed. It survives any later outage. `stop()` of the result ends it from any
         thread.
         """
         return ClaimQueue(self.kv, name).observe(timeout=timeout)
@@ -227,7 +227,7 @@ class Client(Described):
         ttl: float | timedelta = 10.0,
         **options: Unpack[LockOptions],
     ) -> Semaphore:
-        """Return the semaphore of this name, which admits `permits` holders at a time.
+        """Return the semaphore with this name, which admits `permits` holders at a time.
 
         The other arguments are those of lock().
         """
@@ -237,31 +237,31 @@ class Client(Described):
     def read_write_lock(
         self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0, **options: Unpack[LockOptions]
     ) -> ReadWriteLock:
-        """Return the lock of this name for many readers or one writer.
+        """Return the lock with this name for many readers or one writer.
 
-        The arguments are those of lock(), and hold for both sides.
+        The arguments are those of lock(), and apply to both sides.
         """
         return ReadWriteLock(self._store(ttl), name, holder, **options)
 
     @checks_keywords()
     def queue(self, name: str, *, ttl: float | timedelta = 10.0) -> Queue:
-        """Return the queue of this name.
+        """Return the queue with this name.
 
         Claimed items return to the queue if this client is silent for `ttl` seconds.
         """
         return Queue(self._store(ttl), name)
 
     def counter(self, name: str) -> Counter:
-        """Return the counter of this name."""
+        """Return the counter with this name."""
         return Counter(self.kv, name)
 
     def ids(self, name: str) -> Ids:
-        """Return the source of ids with this name, which gives each number to only one caller."""
+        """Return the id generator with this name, which gives each number to only one caller."""
         return Ids(self.kv, name)
 
     @checks_keywords()
     def barrier(self, name: str, parties: int, *, ttl: float | timedelta = 10.0) -> Barrier:
-        """Return the barrier of this name for `parties` callers.
+        """Return the barrier with this name for `parties` callers.
 
         A caller that is silent for `ttl` seconds stops counting.
         """
@@ -269,7 +269,7 @@ class Client(Described):
 
     @checks_keywords()
     def party(self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0) -> Party:
-        """Return the party of this name, not joined yet.
+        """Return the party with this name, without joining it.
 
         `holder` is what the others see of this member, by default HOST:PID.
         """
@@ -328,13 +328,13 @@ class Client(Described):
         needs_quorum: bool = False,
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Iterator[Decision]:
-        """Yield the log from a revision on, in order, with nothing missing and nothing twice.
+        """Yield the log from a revision on, in order, without gaps or duplicates.
 
         - It yields every value that was chosen before the reading began, because a quorum confirms the end.
         - If no quorum does so within `timeout` seconds (at most 10), it yields what one node has, and logs a warning.
           With `needs_quorum` it raises NotDoneError instead of the warning.
         - With `follow`, it waits for further entries, until any thread calls `stop()` of the result. With
-          `timeout=math.inf` it outlasts any outage.
+          `timeout=math.inf` it survives any outage.
         - With `node`, it reads from this node, which may lag behind. Only `needs_quorum` then asks a quorum.
 
         Raises TrimmedError if the log begins later, RejectedError if the revision is below 1, and NotDoneError if for
@@ -410,7 +410,7 @@ class Client(Described):
     def transfer_lead(self, node: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Make a node the leader of the log, and return once it leads.
 
-        Raises RejectedError if the node can never lead, NotDoneError if the present leader stays, and
+        Raises RejectedError if the node can never lead, NotDoneError if the current leader stays, and
         OutcomeUnknownError if the node may still take over.
         """
         try:
@@ -448,7 +448,7 @@ class Client(Described):
         )
 
     def trim(self, before: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
-        """Forget the values of the entries below a revision, on every node and for good. Return where the log begins.
+        """Permanently delete the values of the entries below a revision on every node. Return the first revision left.
 
         Their ids stay used for `kept_id_days`, a setting of the nodes. Raises RejectedError if the log has not reached
         that revision.
@@ -458,9 +458,9 @@ class Client(Described):
         return first
 
     def begin_log_at(self, revision: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
-        """Let a log that has no entry yet begin at this revision, as a restore does.
+        """Make an empty log start at this revision, as a restore does.
 
-        Raises RejectedError if it has one.
+        Raises RejectedError if the log is not empty.
         """
         begin = partial(trim_log, self._thread.engine, revision, self._thread.seconds(timeout), is_beginning=True)
         first_revision = self._thread.run(begin)
@@ -482,7 +482,7 @@ class Client(Described):
         yield from (name for name, is_forgotten in listed if is_forgotten == forgotten)
 
     def forget(self, name: str, *, prefix: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
-        """Forget the value of a decree for good, and return how many decrees lost their value.
+        """Permanently forget the value of a decree, and return how many decrees lost their value.
 
         A forgotten name is never decided again, and raises ForgottenError. With `prefix`, this forgets every decree
         whose name begins with `name`, and `timeout` applies to each page of names.

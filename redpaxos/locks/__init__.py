@@ -1,4 +1,4 @@
-"""Locks with fencing tokens, and leaders.
+"""Distributed locks with fencing tokens, and leader election.
 
 A caller that wants a lock appends a key, its *claim*, to a queue in the key-value store. The first claim holds the
 lock.

@@ -112,7 +112,7 @@ class ClaimQueue:
     def locked(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> bool:
         """Return whether a new caller would have to wait: for a lock, whether any caller holds it.
 
-        It first waits up to `timeout` seconds for unlocks of this client that are under way.
+        It first waits up to `timeout` seconds for unlocks of this client that are in flight.
         """
         thread = self._store.session.thread
         seconds = self._store.seconds(timeout)
@@ -124,9 +124,9 @@ class ClaimQueue:
 
     @never_ends_silently
     def observe(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
-        """Yield the holder's claim, or None if there is none: first the present one, and then at each change.
+        """Yield the holder's claim, or None if there is none: first the current one, and then at each change.
 
-        A holder that came and went between two reads is left out. Raises NotDoneError if the first answer takes
+        A holder that came and went between two reads is skipped. Raises NotDoneError if the first answer takes
         `timeout` seconds, and when the client is closed or only another cluster answers. After the first answer, it
         waits for a cluster that is down. `stop()` of the result ends it from any thread.
         """

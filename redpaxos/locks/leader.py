@@ -40,7 +40,7 @@ _WITHDRAW_SECONDS = 2.0
 class Term(Struct, frozen=True):
     """One period of leadership, which `client.lead` passes to the work.
 
-    The work has to return soon after `stop` is set::
+    The work must return soon after `stop` is set::
 
         def index(term):
             while not term.stop.wait(5):
@@ -61,7 +61,7 @@ class Leader(Described):
     True
 
     - If leadership is lost or the work raises, this process campaigns again, behind the other candidates. The error is
-      logged. That holds for SystemExit too, which cannot end the program from another thread.
+      logged. That applies to SystemExit too, which cannot exit the program from another thread.
     - If the work returns without being told to, the campaign ends, and the next candidate leads.
     """
 
@@ -137,7 +137,7 @@ class Leader(Described):
         self.stop(timeout=0 if kind is GeneratorExit else None)
 
     def start(self) -> Self:
-        """Campaign on a thread of its own, which does not keep the program from ending."""
+        """Campaign on its own thread, which does not keep the program from exiting."""
 
         def run() -> None:
             self._thread = threading.current_thread()

@@ -39,20 +39,22 @@ T = TypeVar("T")
 
 
 class LockOptions(TypedDict, total=False):
-    """The further arguments of `client.lock`.
+    """Additional keyword arguments of `client.lock`.
 
     - `wait`: how many seconds `with` and `acquire()` wait for other callers; by default without a limit.
     - `blocking_timeout`: the same, as redis-py calls it. `blocking=False` is `wait=0`.
-    - `on_lost`: called without arguments when `lost` is set, on a thread of its own. In asyncio the event loop calls
-      it. Its exceptions are logged, including SystemExit, which ends an event loop but cannot end the program from
-      another thread.
+    - `on_lost`: called without arguments when `lost` is set, on its own thread. In asyncio the event loop calls it. Its
+      exceptions are logged, including SystemExit, which ends an event loop but cannot end the program from another
+      thread.
     - `reentrant`: the caller that holds the lock may acquire it again, also through another reentrant object of this
       client.
     - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. That saves
       one of the two round trips of a free lock. In return, other callers see the lock held a moment longer, and a loss
       that `lost` has not noticed raises no error.
 
-    >>> lock = cluster.lock("report", wait=5, on_lost=lambda: print("stop!"), reentrant=True)
+    >>> lock = cluster.lock(
+    ...     "report", wait=5, on_lost=lambda: print("stop!"), reentrant=True
+    ... )
     """
 
     wait: float | timedelta | None
@@ -64,7 +66,7 @@ class LockOptions(TypedDict, total=False):
 
 
 class Lock(ClaimQueue, Described):
-    """A lock, which `client.lock` makes. Threads may share it, as they share one of `threading`.
+    """A distributed lock, created by `client.lock`. Threads may share it, like a `threading.Lock`.
 
     >>> from redpaxos.kv import Put
     >>> with cluster.lock("invoices", wait=5) as lock:
@@ -81,7 +83,7 @@ class Lock(ClaimQueue, Described):
     acquires the lock twice gets RejectedError, unless the lock is reentrant.
 
     Two jobs on one thread are two callers if their pool copies the context, as `asyncio.to_thread` and FastAPI do. A
-    plain `ThreadPoolExecutor` does not copy it, so each of its jobs has to release what it acquires. All calls that one
+    plain `ThreadPoolExecutor` does not copy it, so each of its jobs must release what it acquires. All calls that one
     Django request makes through `sync_to_async` are one caller.
 
     Each acquisition has its own `token`, `guard` and `lost`:
@@ -91,17 +93,17 @@ class Lock(ClaimQueue, Described):
     - Any other thread reads those of the only holder. If several callers have acquired the object, the thread gets
       RejectedError, so pass it the token or the guard instead.
 
-    A `with` releases what it has acquired, even if it ends on another thread, as a dependency of FastAPI does.
+    A `with` releases what it has acquired, even if it ends on another thread, as a FastAPI dependency does.
 
-    **When a program ends.** You may release a lock, a permit or a queue item anywhere: in a signal handler, in
+    **When a program exits.** You may release a lock, a permit or a queue item anywhere: in a signal handler, in
     `__del__`, in a generator that the garbage collector closes, and in an exit handler.
 
     - An exception, Ctrl-C or `sys.exit()` that leaves a `with` releases the lock.
     - So does an exception from another thread, such as dramatiq's time limit. It ends a wait for the lock within half a
       second.
-    - If the program ends without a release, the lock is released after the last exit handler. That also holds in a
+    - If the program exits without a release, the lock is released after the last exit handler. That also holds in a
       child of `multiprocessing`. The program waits up to two seconds for the cluster; after that, `ttl` frees the lock.
-    - If a daemon thread holds the lock at the end, the lock stays for its `ttl`, because the thread may still work.
+    - If a daemon thread holds the lock at exit, the lock stays for its `ttl`, because the thread may still be running.
     - If a signal kills the program, as with `Pool.terminate()`, the lock stays for its `ttl`. A handler that calls
       `sys.exit()` avoids that.
     - After a fork the lock stays with the parent. In the child, `token` is 0 and `lost` is set.
@@ -178,11 +180,11 @@ class Lock(ClaimQueue, Described):
 
     @property
     def lost(self) -> Event:
-        """Return an event that is set when the holder has to stop.
+        """Return an event that is set when the holder must stop.
 
-        That is a third of `ttl` before the cluster can give the lock to another. The event is set when the cluster has
-        confirmed nothing for two thirds of `ttl`, the client is closed, or the claim is found removed. A paused process
-        finds it set as soon as it runs again. It stays set; each acquisition has an event of its own.
+        That is a third of `ttl` before the cluster can give the lock to another caller. The event is set when the
+        cluster has confirmed nothing for two thirds of `ttl`, the client is closed, or the claim is found removed. A
+        paused process finds it set as soon as it runs again. It stays set; each acquisition has its own event.
 
         After a suspended host wakes up, or `kv del` removes the lock, the event can take up to a third of `ttl`.
         """
@@ -200,10 +202,10 @@ class Lock(ClaimQueue, Described):
     ) -> bool:
         """Acquire the lock, and return True. Returns False if other callers held it for `wait` seconds.
 
-        `wait`, `blocking` and `blocking_timeout` replace those of LockOptions. As in `threading`, `acquire(False)`
-        means `blocking=False`. `wait=None` waits without a limit. `timeout` limits the wait for each answer of the
+        `wait`, `blocking` and `blocking_timeout` override those of LockOptions. As in `threading`, `acquire(False)`
+        means `blocking=False`. `wait=None` waits without a limit. `timeout` limits the wait for each answer from the
         cluster, not the wait for other callers. Raises NotDoneError if an answer is too late, and RejectedError if the
-        caller would wait for itself.
+        caller would deadlock with itself.
 
         A call with a `wait` above 0 ends at most two seconds after that time, even if the cluster is unreachable.
         """
@@ -249,9 +251,8 @@ class Lock(ClaimQueue, Described):
 
         If so, it stays held for its whole `ttl`, counted from the beginning of this call.
 
-        Plan to finish a little earlier, because the clocks of two machines never run quite alike. Raises NotDoneError
-        if there is no answer within `timeout` seconds. Then count on the lock only for `ttl` from the start of the last
-        call that returned True.
+        Plan to finish a little earlier, to allow for clock drift. Raises NotDoneError if there is no answer within
+        `timeout` seconds. Then count on the lock only for `ttl` from the start of the last call that returned True.
         """
         timeout = self._store.seconds(timeout)
         holding = self._holding()
@@ -265,17 +266,19 @@ class Lock(ClaimQueue, Described):
         """Release the lock. Even if this fails, the lock is free after its `ttl` at the latest.
 
         - Any caller may release a lock that is not reentrant. If it has not acquired the lock, it releases the oldest
-          acquisition. Of a semaphore or a read lock, it first takes those without a `with`, and of these its thread's.
-        - With `confirm_release=False` this returns at once, unless `lost` is set.
-        - It also returns at once, and reports no loss, in a finalizer that runs on the client's own thread, because no
-          answer can arrive there.
+          acquisition. For a semaphore or a read lock, it prefers acquisitions made without a `with`, and among those
+          its own thread's.
+        - With `confirm_release=False` this returns immediately, unless `lost` is set.
+        - It also returns immediately, and reports no loss, in a finalizer that runs on the client's own thread, because
+          no answer can arrive there.
         - A release after the caller's own failed acquire() is likely a mistake. It logs a warning, or raises as below.
 
         Raises
 
         - LockLostError if the lock was not held until now. If `lost` was set and the session has ended, the lock counts
           as lost, though the unlock may have arrived before that end.
-        - OutcomeUnknownError if the cluster does not tell within `timeout` seconds whether the lock was held until now.
+        - OutcomeUnknownError if the cluster does not confirm within `timeout` seconds whether the lock was held until
+          now.
         - RejectedError if the lock was not acquired, or if a caller whose acquire() has failed would end the `with` of
           another.
         """

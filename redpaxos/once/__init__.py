@@ -1,4 +1,4 @@
-"""Carry out a job once, however many processes call it, and give its result to all of them.
+"""Run a job once, however many processes call it, and give its result to all of them.
 
 decorator  `once`, for functions and coroutine functions
 keys       the key of a call, which is the same in every process

@@ -31,7 +31,7 @@ def once(
     wait: float | timedelta = FOREVER_SECONDS,
     ttl: float | timedelta = 10.0,
 ) -> Callable[[Callable[P, T]], Callable[P, T]]:
-    """Let a function or a coroutine function run once for each key. Other callers wait, and get the stored result::
+    """Run a function or a coroutine function once for each key. Other callers wait, and get the stored result::
 
         @once(cluster, key="invoice/{number}")
         def pay(number: int) -> str:
@@ -43,11 +43,11 @@ def once(
       arguments. A key that would hold a memory address raises RejectedError.
     - `if_died` says what the next caller does if a worker died in the job: "repeat" the job, or "raise"
       WorkerDiedError.
-    - `keep` is how many seconds the result is kept, by default without end. After that the job runs again.
-      With 0, only the callers that waited get the result: the job runs one at a time, and again afterwards.
+    - `keep` is how many seconds the result is kept, by default forever. After that the job runs again. With 0, only the
+      callers that waited get the result: the job runs one at a time, and again afterwards.
     - `wait` is how many seconds a caller waits for another one. Then it raises NotDoneError, as it does if the cluster
-      is away.
-    - `ttl` is after how many seconds a silent worker counts as dead.
+      is unreachable.
+    - `ttl` is the number of seconds after which a silent worker counts as dead.
 
     The caller that does the work gets the function's own value, and the others an equal one or ResultNotStoredError. A
     return annotation that cannot be stored raises RejectedError before the work. An exception is not stored: the next

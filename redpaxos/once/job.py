@@ -54,9 +54,9 @@ _log = getLogger(__name__)
 
 
 class WorkerDiedError(OutcomeUnknownError):
-    """An earlier caller started the job and left no result, so the job may be done, in part or whole.
+    """An earlier caller started the job and left no result, so the job may be partly or fully done.
 
-    Find out what became of it. To let it run again, delete its note::
+    Check what the job did. To let it run again, delete its key::
 
         cluster.kv.delete("once/invoice/7")
     """
@@ -65,7 +65,7 @@ class WorkerDiedError(OutcomeUnknownError):
 class ResultNotStoredError(RedpaxosError):
     """The job is done, but its result could not be stored.
 
-    Only the caller that did the work got the result. A caller that needs none can go on::
+    Only the caller that did the work got the result. A caller that needs none can continue::
 
         with contextlib.suppress(ResultNotStoredError):
             pay(7)
@@ -77,7 +77,10 @@ def current_token() -> int:
 
     Give it to the database that the job writes to::
 
-        database.execute("UPDATE stock SET count = 6, token = :token WHERE token <= :token", {"token": current_token()})
+        database.execute(
+            "UPDATE stock SET count = 6, token = :token WHERE token <= :token",
+            {"token": current_token()},
+        )
     """
     working = _working.get()
     if working is None or working.process != os.getpid():

@@ -30,8 +30,11 @@ class PruneResult:
 
     A key that changed between being read and being deleted is kept, and is in none of the counts.
 
-    >>> prune(cluster, older_than=3600, dry_run=True)
-    PruneResult(pruned_count=0, pruned_bytes=0, recent_count=0, undated_count=0, unfinished_count=0)
+    >>> result = prune(cluster, older_than=3600, dry_run=True)
+    >>> result.pruned_count, result.pruned_bytes
+    (0, 0)
+    >>> result.recent_count, result.undated_count, result.unfinished_count
+    (0, 0, 0)
     """
 
     pruned_count: int

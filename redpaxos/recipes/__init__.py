@@ -1,4 +1,4 @@
-"""Recipes on the key-value store. A client makes them: `cluster.semaphore(...)`, `cluster.queue(...)` and so on.
+"""Recipes on the key-value store. A client creates them: `cluster.semaphore(...)`, `cluster.queue(...)` and so on.
 
 semaphore        a number of holders at a time
 read_write_lock  many readers or one writer

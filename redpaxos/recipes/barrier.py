@@ -24,7 +24,7 @@ _LOST = "the caller lost its place"
 
 
 class Barrier(Described):
-    """A point that `parties` callers pass together, again and again; `client.barrier` makes one. Threads may share it.
+    """A reusable barrier for `parties` callers, created by `client.barrier`. Threads may share it.
 
     >>> from concurrent.futures import ThreadPoolExecutor
     >>> with ThreadPoolExecutor(3) as threads:
@@ -47,7 +47,7 @@ class Barrier(Described):
         return f"{self.name!r}, {self.parties} parties, {self._store.session.thread.where}"
 
     def wait(self, timeout: float | timedelta | None = None) -> None:
-        """Return when `parties` callers wait, this one included.
+        """Block until `parties` callers are waiting, including this one.
 
         `timeout` limits the wait for them; by default there is no limit. Raises NotDoneError if the caller has left and
         was not counted. Raises OutcomeUnknownError if it may have been counted: the cluster did not hear from it for

@@ -23,7 +23,7 @@ SYSTEM_RANDOM = SystemRandom()
 
 
 class Counter(Described):
-    """A whole number that starts at 0; `client.counter` makes one. Threads may share it.
+    """An atomic integer counter that starts at 0; `client.counter` creates one. Threads may share it.
 
     >>> seats = cluster.counter("seats")
     >>> seats.add(10), seats.add(-3), seats.value()
@@ -90,7 +90,7 @@ class Counter(Described):
 
 
 class Ids(Described):
-    """The numbers 1, 2, 3 and so on, each for one caller; `client.ids` makes them. Threads may share them.
+    """A generator of unique ids (1, 2, 3 and so on), created by `client.ids`. Threads may share it.
 
     >>> invoices = cluster.ids("invoices")
     >>> invoices.next(), invoices.next()

@@ -25,7 +25,7 @@ from redpaxos.rpc.reprs import Described
 
 
 class Party(Described):
-    """A group of live processes, which this one may join; `client.party` makes one.
+    """A group of live processes, which this one may join; `client.party` creates one.
 
     >>> with cluster.party("workers", holder="10.0.0.7:8000") as party:
     ...     party.members()
@@ -51,7 +51,7 @@ class Party(Described):
 
     @property
     def lost(self) -> Event:
-        """Return an event that is set before the others can see this member go, as `Lock.lost` is.
+        """Return an event that is set before the others can see this member leave, as `Lock.lost` is.
 
         Then call join() again.
         """
@@ -66,16 +66,16 @@ class Party(Described):
         return self._place().guard
 
     def join(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
-        """Become a member, unless this object is one.
+        """Join the party, unless this object is already a member.
 
         Raises NotDoneError if there is no answer within `timeout` seconds.
         """
         self._join(timeout, Block())  # A placeholder: no `with` will end this membership.
 
     def leave(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
-        """Stop being a member, if this object is one.
+        """Leave the party, if this object is a member.
 
-        After OutcomeUnknownError it is gone when `ttl` is over at the latest.
+        After OutcomeUnknownError the membership ends when `ttl` expires, at the latest.
         """
         if (place := self._place()).token:
             with suppress(LockLostError):  # A member that has lost its place is gone too.
@@ -87,10 +87,10 @@ class Party(Described):
 
     @never_ends_silently
     def observe(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iterator[list[str]]:
-        """Yield the members now, and then whenever they differ.
+        """Yield the current members, and again after each change.
 
-        Raises NotDoneError if the cluster is away for `timeout` seconds, by default the client's timeout. With
-        `timeout=math.inf` it outlasts any outage. `stop()` of the result ends it from any thread.
+        Raises NotDoneError if the cluster is unreachable for `timeout` seconds, by default the client's timeout. With
+        `timeout=math.inf` it survives any outage. `stop()` of the result ends it from any thread.
         """
 
         def read(seconds: float) -> tuple[int, list[str]]:

@@ -71,8 +71,8 @@ class EmptyError(NotDoneError, queue.Empty):
 class QueueItem(Described):
     """An item that this worker has claimed.
 
-    A `with` calls done() at its end, or gives the item back after an exception. Unless it is done or given back, the
-    claim lasts until the client is closed, even if nothing refers to this object any more.
+    A `with` calls done() at its end, or releases the item after an exception. Unless it is done or released, the claim
+    lasts until the client is closed, even if nothing refers to this object any more.
 
     >>> mails = cluster.queue("mails")
     >>> id = mails.put("to ann")
@@ -103,19 +103,19 @@ class QueueItem(Described):
         return self._holding.watch()
 
     def done(self, then: Sequence[Operation] = (), *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
-        """Remove the item from the queue, and carry out `then` in the same transaction.
+        """Remove the item from the queue, and execute `then` in the same transaction.
 
         So these writes are done once for each item. Raises LockLostError if the claim has ended, and nothing was done.
-        After NotDoneError the item is given back. After OutcomeUnknownError it is either done or given back.
+        After NotDoneError the item is released. After OutcomeUnknownError it is either done or released.
         """
         # The claim's key begins with the entry's key, so deleting that prefix removes both.
         self._end_claim([Delete(self._entry_key, prefix=True), Delete(self._value_key)], then, timeout)
 
     def release(self, *, delay: float | timedelta = 0, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
-        """Give the item back to the queue, at its former place.
+        """Return the item to its original position in the queue.
 
         With a `delay`, no worker gets it for that many seconds. Raises the errors of `Lock.release`, or with a delay
-        those of done(). After an error the item comes back all the same, but perhaps without the delay.
+        those of done(). After an error the item is still requeued, but perhaps without the delay.
         """
         if to_seconds(delay) == 0:
             self._check_claimed()
@@ -165,7 +165,7 @@ class QueueItem(Described):
 
 
 class Queue(Described):
-    """A queue of items, first in and first out for each priority; `client.queue` makes one. Threads may share it.
+    """A priority queue, FIFO within each priority, created by `client.queue`. Threads may share it.
 
     >>> mails = cluster.queue("mails")
     >>> ids = mails.put("newsletter"), mails.put("password", priority=1)
@@ -173,8 +173,8 @@ class Queue(Described):
     ...     item.value, mails.size()
     (b'password', 2)
 
-    If the cluster has not heard from a worker for `ttl` seconds, its items come back. So an item may be worked on more
-    than once.
+    If the cluster has not heard from a worker for `ttl` seconds, its items are requeued. So an item may be processed
+    more than once.
     """
 
     def __init__(self, store: KeyValueStore, name: str) -> None:
@@ -205,8 +205,8 @@ class Queue(Described):
     def get(self, *, timeout: float | timedelta | None = None, **unknown: Never) -> QueueItem:
         """Claim the first free item, and return it. `timeout` limits the wait for one; by default there is no limit.
 
-        Without a limit, it also waits for a cluster that is away. It then raises NotDoneError only when the client is
-        closed, or only another cluster answers.
+        Without a limit, it also waits for a cluster that is unreachable. It then raises NotDoneError only when the
+        client is closed, or only another cluster answers.
 
         With a limit, it raises EmptyError if no item was free in time. It raises NotDoneError if the cluster does not
         answer within the client's timeout, or is silent when a `timeout` above 0 ends.

@@ -31,7 +31,7 @@ class _Side(Lock):
     def holders(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[Claim]:
         """Return the claims that hold the lock: those of readers, or that of one writer.
 
-        claims() also has those that wait.
+        claims() also includes the waiters.
         """
         readers: list[Claim] = []
         for item in self._store.items(self._prefix, timeout=timeout):
@@ -72,14 +72,14 @@ class WriteLock(_Side):
 
 
 class ReadWriteLock(Described):
-    """Two locks, `read` and `write`; `client.read_write_lock` makes them. Threads may share them.
+    """Two locks, `read` and `write`; `client.read_write_lock` creates them. Threads may share them.
 
     >>> prices = cluster.read_write_lock("prices")
     >>> with prices.read:
     ...     prices.read.locked(), prices.write.locked()
     (False, True)
 
-    A caller that holds one side has to release it before it acquires the other. Otherwise it waits for itself.
+    A caller that holds one side must release it before it acquires the other. Otherwise it deadlocks.
     """
 
     def __init__(self, store: KeyValueStore, name: str, holder: str = "", **options: Unpack[LockOptions]) -> None:

@@ -20,9 +20,10 @@ from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
 
 class Semaphore(Lock):
-    """A lock for up to `permits` holders; `client.semaphore` makes one. It has the arguments and methods of Lock.
+    """A lock for up to `permits` holders; `client.semaphore` creates one. It has the arguments and methods of Lock.
 
-    >>> with cluster.semaphore("exports", 2, holder="ann"), cluster.semaphore("exports", 2, holder="bob") as second:
+    >>> first = cluster.semaphore("exports", 2, holder="ann")
+    >>> with first, cluster.semaphore("exports", 2, holder="bob") as second:
     ...     [claim.holder for claim in second.holders()], second.locked()
     (['ann', 'bob'], True)
 
@@ -49,7 +50,7 @@ class Semaphore(Lock):
         return f"of {self.permits} {super()._describe()}"
 
     def holders(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[Claim]:
-        """Return the claims that have a permit, the oldest first. claims() also has those that wait."""
+        """Return the claims that have a permit, the oldest first. claims() also includes the waiters."""
         holders: list[Claim] = []
         allowed = math.inf  # The smallest number of permits among the claims so far.
         for item in self._store.items(self._prefix, timeout=timeout):

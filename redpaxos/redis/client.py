@@ -15,11 +15,12 @@ __all__ = ["Redis"]
 
 
 class Redis(redis.Redis):
-    """The client of redis-py, whose `lock()` returns a lock that the cluster keeps. All else goes to Redis as before.
+    """A redis-py client whose `lock()` returns the drop-in Lock. Everything else still goes to Redis.
 
     With this option of django-redis, Django's `cache.lock()` returns such a lock::
 
-        CACHES["default"]["OPTIONS"]["REDIS_CLIENT_CLASS"] = "redpaxos.redis.client.Redis"
+        options = CACHES["default"]["OPTIONS"]
+        options["REDIS_CLIENT_CLASS"] = "redpaxos.redis.client.Redis"
     """
 
     def lock(  # noqa: PLR0917 - those of redis-py.

@@ -14,7 +14,7 @@ __all__ = ["Lock", "LockError", "LockNotOwnedError"]
 
 
 class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is of another class.
-    """The lock of redis-py, with its arguments, methods and errors, kept by a cluster.
+    """A drop-in replacement for redis-py's lock, backed by a cluster, with the same arguments, methods and errors.
 
     `cluster` is a client or the cluster's name, by default that in REDPAXOS_CLUSTER. The lock reaches the cluster over
     the Redis that the environment names, or else over that of `redis`::
@@ -25,10 +25,12 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
     With `thread_local=False`, a thread that has not acquired the lock may release or extend the latest acquisition, as
     in redis-py. That raises LockError if two acquisitions are unreleased and one of them is in a `with`::
 
-        with lock:  # The lock's timeout ends inside this block, and a second caller acquires the same object.
-            pool.submit(lock.release)  # Refused, because it could release the second caller's lock.
+        with lock:
+            # The lock expires here, and a second caller acquires the same object.
+            # This is refused, because it could release the second caller's lock.
+            pool.submit(lock.release)
 
-    extend() adds to the time that the lock has left, whichever object has set that time.
+    extend() adds to the lock's remaining TTL, whichever object set it.
 
     A forked child has no token. Pass it `lock.local.token`, and call `do_release(token)` there.
     """
@@ -40,10 +42,10 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         blocking_timeout: float | timedelta | None = None,
         token: str | bytes | None = None,
     ) -> bool:
-        """Acquire the lock, and return whether that worked in time.
+        """Acquire the lock, and return whether it was acquired in time.
 
-        Callers get it in the order of asking, and do not poll. So `sleep`, redis-py's pause between two tries, has only
-        one effect: if it is longer than `blocking_timeout`, the caller does not wait, as in redis-py.
+        Callers get it in FIFO order, and do not poll. So `sleep`, redis-py's pause between attempts, has only one
+        effect: if it is longer than `blocking_timeout`, the caller does not wait, as in redis-py.
         """
         begin_flow()  # So later calls recognise this caller, and the tasks and threads that have its context.
         return self._acquire(token, blocking, blocking_timeout, sleep)
@@ -64,11 +66,11 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
             self.do_release(acquisition.token)
 
     def extend(self, additional_time: float | timedelta, replace_ttl: bool = False) -> Literal[True]:
-        """Add to the time that the lock has left, or replace it."""
+        """Add to the lock's remaining TTL, or replace it."""
         return self.do_extend(additional_time, replace_ttl)
 
     def reacquire(self) -> Literal[True]:
-        """Give the lock its whole `timeout` again."""
+        """Reset the lock's TTL to `timeout`."""
         return self.do_reacquire()
 
     def do_acquire(self, token: str | bytes) -> bool:
@@ -81,11 +83,11 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         self._release(self.local.with_token(expected_token))
 
     def do_extend(self, additional_time: float | timedelta, replace_ttl: bool) -> Literal[True]:
-        """Do the work of extend()."""
+        """Implement extend()."""
         return self._renew("extend", additional_time, adds=not replace_ttl)
 
     def do_reacquire(self) -> Literal[True]:
-        """Do the work of reacquire()."""
+        """Implement reacquire()."""
         return self._renew("reacquire", self.timeout or 0)
 
     def __enter__(self) -> Self:

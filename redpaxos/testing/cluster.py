@@ -47,7 +47,7 @@ class LocalCluster:
     """
 
     name: str
-    """The cluster's name: `test`, with a random ending on a server that other tests may use at the same time."""
+    """The cluster's name: `test`, with a random suffix on a server that other tests may use at the same time."""
     members: tuple[str, ...]
     """The names of the nodes."""
     server: Any
@@ -124,7 +124,7 @@ class LocalCluster:
     def open_transport(self) -> Transport:
         """Return a new transport to the nodes.
 
-        Pass this method as the `transport` of redpaxos.connect() or of its twin for asyncio.
+        Pass this method as the `transport` of redpaxos.connect() or redpaxos.asyncio.connect().
         """
         return self._open()
 
@@ -151,7 +151,7 @@ class LocalCluster:
         return self._wait_for(self._common_leader, "the nodes have no leader", to_seconds(timeout))
 
     def stop(self, node: str) -> None:
-        """Stop a node as a crash would: it hands nothing over, and keeps its stores.
+        """Stop a node as a crash would: it does not transfer leadership, and keeps its stores.
 
         Raises NodeFailedError if it had failed.
         """
@@ -168,7 +168,7 @@ class LocalCluster:
         self._wait_for(lambda: self._nodes[node].is_ready, f"node {node} has not started")
 
     def cut_off(self, who: str | Client) -> None:
-        """Drop all messages from and to a node, or a client of connect(), which goes on running."""
+        """Drop all messages from and to a node, or a client of connect(), which keeps running."""
         self._link_of(who).is_cut = True
 
     def reconnect(self, who: str | Client) -> None:

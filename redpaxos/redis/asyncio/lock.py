@@ -45,11 +45,12 @@ def _for_its_caller(method: F) -> F:
 
 
 class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `local` is of another class.
-    """The lock of redis.asyncio, kept by a cluster. All is as in `redpaxos.redis.lock.Lock`.
+    """A drop-in replacement for redis.asyncio's lock. It behaves like `redpaxos.redis.lock.Lock`.
 
     A cancelled task leaves the queue::
 
-        async with Lock(redis.asyncio.Redis(), "invoices", timeout=60, blocking_timeout=5) as lock:
+        client = redis.asyncio.Redis()
+        async with Lock(client, "invoices", timeout=60, blocking_timeout=5) as lock:
             await send_invoices(lock.fencing_token)
     """
 
@@ -62,10 +63,10 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         *,
         sleep: float | timedelta | None = None,
     ) -> bool:
-        """Acquire the lock, and return whether that worked in time.
+        """Acquire the lock, and return whether it was acquired in time.
 
-        Callers get it in the order of asking, and do not poll. So `sleep`, redis-py's pause between two tries, has only
-        one effect: if it is longer than `blocking_timeout`, the caller does not wait, as in redis-py.
+        Callers get it in FIFO order, and do not poll. So `sleep`, redis-py's pause between attempts, has only one
+        effect: if it is longer than `blocking_timeout`, the caller does not wait, as in redis-py.
         """
         return await run_in_greenlet(partial(self._acquire, token, blocking, blocking_timeout, sleep))
 
@@ -87,12 +88,12 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
     def extend(
         self, additional_time: float | timedelta, replace_ttl: bool = False
     ) -> Coroutine[Any, Any, Literal[True]]:
-        """Add to the time that the lock has left, or replace it."""
+        """Add to the lock's remaining TTL, or replace it."""
         self._acquired("extend")  # As in redis-py, this raises before it is awaited.
         return self.do_extend(additional_time, replace_ttl)
 
     def reacquire(self) -> Coroutine[Any, Any, Literal[True]]:
-        """Give the lock its whole `timeout` again."""
+        """Reset the lock's TTL to `timeout`."""
         self._acquired("reacquire")
         return self.do_reacquire()
 
@@ -106,11 +107,11 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         await run_in_greenlet(partial(self._release, self.local.with_token(expected_token)))
 
     async def do_extend(self, additional_time: float | timedelta, replace_ttl: bool) -> Literal[True]:
-        """Do the work of extend()."""
+        """Implement extend()."""
         return await run_in_greenlet(partial(self._renew, "extend", additional_time, adds=not replace_ttl))
 
     async def do_reacquire(self) -> Literal[True]:
-        """Do the work of reacquire()."""
+        """Implement reacquire()."""
         return await run_in_greenlet(partial(self._renew, "reacquire", self.timeout or 0))
 
     async def __aenter__(self) -> Self:
