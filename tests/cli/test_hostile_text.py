@@ -64,7 +64,7 @@ LARGE = {
     "operations behind a comment": ("kv txn -", b'// export\n{"then":[', b"[],", b"[]]}", 2, "not JSON"),
     "a long operation": ("kv txn -", b'{"then":[["put","k","' + EMOJI, b"xyz", b'"]]}', 3, "a value has at most"),
     "a plan": ("sim replay --plan FILE", b"[", b"[],", b"]", 2, "is not a plan"),
-    "a configuration": ("status --config FILE", b"a = [", b"[],", b"]", 2, "more than 1 MiB"),
+    "a configuration": ("status --config FILE", b"a = [", b"[],", b"]", 2, "larger than 1 MiB"),
     "a backup": ("restore FILE", b'["' + EMOJI, b"xyz", b'"]', 3, "is not a backup"),
 }
 
