@@ -3,7 +3,7 @@
 #   docker build -f docker/Dockerfile -t redpaxos .
 #
 # Behind a package mirror, add --secret id=pip.conf,src=FILE. FILE is a pip.conf, followed by the certificate (PEM) of the mirror's
-# authority if it has its own. No layer keeps any of it. `make up PIP_CONF=FILE` passes the same secret.
+# private CA, if any. Neither is stored in a layer. `make up PIP_CONF=FILE` passes the same secret.
 
 FROM python:3.11-slim-bookworm AS builder
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_CACHE_DIR=/var/cache/pip
@@ -30,7 +30,7 @@ FROM python:3.11-slim-bookworm
 LABEL org.opencontainers.image.title="redpaxos" \
       org.opencontainers.image.description="Paxos for the Redis you already run" \
       org.opencontainers.image.licenses="MIT"
-# A fixed number, so that volumes and security policies can name it. A fresh named volume takes this folder's owner.
+# A fixed UID, so that volumes and security policies can name it. A fresh named volume takes this folder's owner.
 RUN groupadd --gid 10001 redpaxos \
     && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin redpaxos \
     && install --directory --owner 10001 --group 10001 --mode 0700 /var/lib/redpaxos
@@ -42,7 +42,7 @@ ENV PATH=/opt/redpaxos/bin:$PATH \
     PYTHONUNBUFFERED=1 \
     REDPAXOS_DATA_DIR=/var/lib/redpaxos
 USER 10001:10001
-# No VOLUME: an anonymous volume would be thrown away with its container, and an acceptor may not forget. Mount one by name.
+# No VOLUME: an anonymous volume would be thrown away with its container, and votes must persist. Mount a named volume.
 # No HEALTHCHECK: what is healthy depends on the subcommand. For a node or a gateway it is /ready, as compose.yaml has it.
 ENTRYPOINT ["redpaxos"]
 CMD ["--help"]

@@ -6,8 +6,8 @@
 # value is chosen, so that `--wait` ends with a cluster that has decided something, or fails. A node's own health does not ask for
 # that: an idle cluster is a healthy one.
 #
-# `down` keeps the nodes' disks. `down --volumes` forgets all three together, which starts a new history. A node whose volume alone is
-# lost comes back without its promises. It waits, and is not healthy, until `make replace NODE=n3` lets it take its place again.
+# `down` keeps the nodes' disks. `down --volumes` deletes all three, which resets the cluster. A node whose volume alone is
+# lost comes back without its promises. It waits, and is not healthy, until `make replace NODE=n3` replaces it.
 name: redpaxos
 
 x-hardened: &hardened
@@ -22,7 +22,7 @@ x-hardened: &hardened
 
 x-environment: &environment
   REDPAXOS_CLUSTER: demo
-  # After the first start, put the id that `redpaxos status` shows here. Emptied volumes then begin no second cluster.
+  # After bootstrap, set the ID from `redpaxos status`, so that empty volumes cannot start a second cluster.
   # REDPAXOS_CLUSTER_ID: "0123456789abcdef"
   REDPAXOS_MEMBERS: n1,n2,n3
   REDPAXOS_REDIS: redis://redis:6379 redis://redis2:6379
@@ -102,7 +102,7 @@ services:
     ports: ["127.0.0.1::6380", "127.0.0.1::9400"]
 
   # Its id makes the proposal safe to repeat: proposed twice, executed once, also after a restart. A one-shot service would be
-  # simpler, but compose takes any that ends, even with success, for a failure of `--wait`.
+  # simpler, but compose fails `--wait` when any service exits, even successfully.
   hello:
     <<: *redpaxos
     init: true

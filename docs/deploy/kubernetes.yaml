@@ -1,4 +1,4 @@
-# Three nodes, and an application with a gateway, to start from.
+# A template for three nodes and an application with a gateway sidecar.
 #
 # Build docker/Dockerfile, push the image to your registry, and name it below. Then:
 #
@@ -14,7 +14,7 @@ metadata:
   labels: {app.kubernetes.io/name: redpaxos}
 spec:
   clusterIP: None
-  # Prometheus should also find a node that is in trouble.
+  # Prometheus should also scrape nodes that are not ready.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: redpaxos}
   ports:
@@ -35,7 +35,7 @@ metadata:
   name: redpaxos
 spec:
   serviceName: redpaxos
-  # This number does not change the members, and no autoscaler may: see docs/members.md.
+  # Scaling does not change the membership, so do not use an autoscaler. See docs/deployment.md.
   replicas: 3
   # After an outage no pod should wait for another, since any two are a quorum.
   podManagementPolicy: Parallel
@@ -81,10 +81,10 @@ spec:
               valueFrom:
                 secretKeyRef: {name: redpaxos, key: redis}
             - {name: REDPAXOS_CLUSTER, value: main}
-            # After the first start, put the id that `redpaxos status` shows here. Emptied volumes then begin no second cluster.
+            # After bootstrap, set the ID from `redpaxos status`, so that empty volumes cannot start a second cluster.
             # - {name: REDPAXOS_CLUSTER_ID, value: "0123456789abcdef"}
             - {name: REDPAXOS_MEMBERS, value: "redpaxos-0,redpaxos-1,redpaxos-2"}
-            # A pod with a new, empty volume takes its old place. Never give it the old volume back.
+            # A pod with a new, empty volume takes its old place. Never reattach the old volume.
             # If it has heard another pod run under its name, it waits for `redpaxos member replace NAME`.
             - {name: REDPAXOS_REJOINS, value: "1"}
             - {name: REDPAXOS_DATA_DIR, value: /var/lib/redpaxos}
@@ -184,7 +184,7 @@ spec:
             - {name: secret, mountPath: /etc/redpaxos, readOnly: true}
             - {name: tmp, mountPath: /tmp}
       containers:
-        # It stands for your application, and has redis-cli.
+        # A placeholder for your application, with redis-cli.
         - name: application
           image: redis:7-bookworm
           command: [sleep, infinity]

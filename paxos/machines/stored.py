@@ -39,7 +39,7 @@ from redpaxos.paxos.storage.snapshot import split_into_parts
 
 OLD_STATE_ADVICE = (
     "if a replicated class has changed since release 4 ran it, start this node with the former version of the class, "
-    "and change it after its conversion (docs/upgrading.md)"
+    "and change it after its conversion (CHANGELOG.md)"
 )
 """What a node says when its version of a class does not fit the old state or the old calls."""
 

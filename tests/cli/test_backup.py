@@ -121,7 +121,7 @@ def test_a_survivor_gives_what_it_learned_or_else_voted_for_and_names_other_mach
         stores.get,
         machines=machines,
     )
-    told = "(is_unconfirmed): 1\nredpaxos: your own state machines are not in the backup: mine"
+    told = "(is_unconfirmed): 1\nredpaxos: custom state machines are not in the backup: mine"
     words = ("--timeout", "0.3", "--cluster", "alone", "--redis", redis_server.unix_url)
     allow = "--allow-missing-machines"
     node.start()
@@ -171,15 +171,13 @@ def test_a_backup_goes_through_a_pipe_and_the_restore_names_the_cluster_that_sti
     piped = run("backup", "-", "-o", "json")
     assert (json.loads(piped.stderr)["keys"], BackupFile(io.BytesIO(piped.stdout_bytes)).summary.keys) == (1, 1)
     assert run("backup", tmp_path / "nightly").exit_code == run("backup", tmp_path / "nightly").exit_code == 0
-    assert "own cluster still answers" in said(run("restore", tmp_path / "nightly"))
+    assert "original cluster is still running" in said(run("restore", tmp_path / "nightly"))
 
     _, rehearsal, run = start("rehearsal")
     restored = run("restore", "-", input=piped.stdout_bytes)
     assert (restored.exit_code, rehearsal.kv.get("order").value) == (0, b"paid")
     # The question waits a second for its answers, which a busy node may miss.
-    eventually(
-        lambda: "own cluster original still answers (n1)" in run("restore", "-", input=piped.stdout_bytes).stderr
-    )
+    eventually(lambda: "cluster original is still running (n1)" in run("restore", "-", input=piped.stdout_bytes).stderr)
 
     nodes.kill("n1")
     shutil.rmtree(nodes.directory)
@@ -187,7 +185,7 @@ def test_a_backup_goes_through_a_pipe_and_the_restore_names_the_cluster_that_sti
     eventually(lambda: emptied.status() and emptied.cluster_id)
     restored = run("restore", tmp_path / "nightly")
     assert (restored.exit_code, restored.stderr) == (0, "")
-    assert f"another history: its cluster had the id '{client.cluster_id}'" in said(run("backup", tmp_path / "nightly"))
+    assert f"another cluster: its cluster had the id '{client.cluster_id}'" in said(run("backup", tmp_path / "nightly"))
     assert run("backup", tmp_path / "nightly", "--force").exit_code == 0
 
 

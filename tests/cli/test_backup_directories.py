@@ -100,7 +100,7 @@ def test_the_command_says_what_may_be_missing_and_keeps_a_later_file(directory, 
     assert "n2 had learned the most" in missing
     assert "log entries after revision 2" in missing
     assert "never saw decided: 1." in unconfirmed
-    assert "it is later" in said(redpaxos(*words))
+    assert "it is newer" in said(redpaxos(*words))
     assert redpaxos(*words, "--require-quorum").exit_code == 2
     assert redpaxos(*words, "--force").stdout.startswith("saved: keys 0, log entries 0")
     assert sorted(path.name for path in tmp_path.iterdir()) == ["file", "n1", "n2"]
@@ -129,7 +129,7 @@ def test_the_backup_has_the_id_that_all_stores_have(directory):
     one, other = "1" * 16, "2" * 16
     first, without = directory("n1", acceptor=ClusterId().adopt(one)), directory("n2", log=[])
     assert backup_of(without, first).header.cluster_id == one
-    with pytest.raises(RejectedError, match=f"different histories .*n3 has the cluster id {other}"):
+    with pytest.raises(RejectedError, match=f"different clusters .*n3 has the cluster id {other}"):
         backup_of(first, directory("n3", log=ClusterId().adopt(other)))
     with pytest.raises(RejectedError, match=f"{one}, expected {other}"):
         back_up_directories([first], "shop", io.BytesIO(), cluster_id=other)
@@ -137,11 +137,11 @@ def test_the_backup_has_the_id_that_all_stores_have(directory):
 
 def test_directories_that_are_of_no_use_are_refused(directory, tmp_path):
     good = directory("n1", log=[learned(0, RED)])
-    with pytest.raises(RejectedError, match="has no store"):
+    with pytest.raises(RejectedError, match="has no redpaxos store"):
         backup_of(tmp_path)
     with pytest.raises(RejectedError, match="belongs to cluster 'shop'"):
         back_up_directories([good], "other", io.BytesIO())
-    with pytest.raises(RejectedError, match="different histories"):
+    with pytest.raises(RejectedError, match="different clusters"):
         backup_of(good, directory("n2", log=[learned(0, BLUE, RIVAL)]))
     (good / "log.sqlite3").write_bytes(b"garbage")
     with pytest.raises(RejectedError, match=r"n1/log\.sqlite3 is damaged: .*leave out"):

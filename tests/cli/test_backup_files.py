@@ -106,7 +106,7 @@ def test_a_backup_that_fails_leaves_the_former_file(tmp_path):
 @pytest.mark.parametrize(
     ("former", "new", "why"),
     [
-        ({"cluster_id": ONE}, {"cluster_id": OTHER, "key_revision": 99, "slot": 99}, "another history"),
+        ({"cluster_id": ONE}, {"cluster_id": OTHER, "key_revision": 99, "slot": 99}, "another cluster"),
         ({"cluster_id": ONE}, {}, "this one has none"),
         ({"cluster_id": ONE, "slot": 41}, {"cluster_id": ONE}, "slot 41"),
         ({"cluster": "other"}, {}, "cluster 'other'"),

@@ -103,7 +103,7 @@ def test_commas_in_a_value_are_no_words_of_its_transaction():
 
 
 def test_a_pipe_without_a_backup_is_refused_by_its_beginning():
-    with pytest.raises(RejectedError, match="is not a backup of redpaxos"):
+    with pytest.raises(RejectedError, match="is not a backup file"):
         BackupFile(io.BufferedReader(Endless(2 * MIB)))
 
 

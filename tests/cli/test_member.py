@@ -212,7 +212,7 @@ def test_a_cluster_shrinks_to_one_member_and_grows_again_under_the_former_names(
 @pytest.mark.slow
 def test_the_commands_of_the_page_print_what_it_shows(redis_server, tmp_path):
     """Five nodes start, and the members change four times."""
-    (block,) = blocks("docs/members.md")
+    (block,) = (block for block in blocks("docs/maintenance.md") if "redpaxos member" in block.text)
     with Cluster(redis_server, tmp_path, name="page") as cluster, cluster.client() as client:
         cluster.start()
         cluster.start("n4", "n5", options=WAITS)

@@ -19,7 +19,7 @@ from tests.integration.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventu
 from tests.integration.test_own_machine import Sum, make_storage
 from tests.releases import EARLIER, OldClientError
 
-MANUAL = Path(__file__).parents[2] / "docs" / "upgrading.md"
+MANUAL = Path(__file__).parents[2] / "CHANGELOG.md"
 VOTES = """
 class Votes:
     total = 0

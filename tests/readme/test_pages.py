@@ -61,8 +61,8 @@ def test_a_page_names_who_acts_and_keeps_no_diary(page):
     assert _RIDDLE.findall(text) + _DIARY.findall(text) == []
 
 
-@pytest.mark.parametrize("page", sorted(set(PAGES) - {"docs/upgrading.md"}))
-def test_only_the_page_on_upgrading_names_a_release_or_the_turn(page):
+@pytest.mark.parametrize("page", PAGES)
+def test_no_page_names_a_release_or_the_turn(page):
     assert _HISTORY.findall(read(page)) == []
 
 

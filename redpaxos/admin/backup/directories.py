@@ -141,7 +141,7 @@ def _open_copies(directory: Path, scratch: Path, cluster: str, stack: ExitStack)
     if copies[0] is None or not copies[0].end_slot:
         copies += [_open_copy(aside, scratch, cluster, stack) for aside in sorted(directory.glob("set-aside-*"))]
     if not any(copies):
-        raise RejectedError(f"{directory} has no store of redpaxos: name the directory that has {' or '.join(_STORES)}")
+        raise RejectedError(f"{directory} has no redpaxos store: name the directory that has {' or '.join(_STORES)}")
     return [copy for copy in copies if copy is not None]
 
 
@@ -206,7 +206,7 @@ def _common_id(copies: Sequence[_Copy], given: str) -> str:
     found = {cluster_id: copy.directory for copy in copies for cluster_id in copy.cluster_ids}
     listed = ", ".join(f"{directory} has the cluster id {cluster_id}" for cluster_id, directory in found.items())
     if len(found) > 1:
-        raise RejectedError(f"the stores are of different histories ({listed}): back up each by itself")
+        raise RejectedError(f"the stores belong to different clusters ({listed}): back up each separately")
     if given and given not in found:
         raise RejectedError(
             f"{listed or 'no directory has a cluster id'}, expected {given}: "
@@ -225,7 +225,7 @@ def _check_one_history(copies: Sequence[_Copy]) -> None:
         values = {_untrimmed_part(learned) for copy in (one, other) if (learned := copy.learned(slot))}
         if len(values) > 1:
             raise RejectedError(
-                f"{one.directory} and {other.directory} are of different histories: back up each by itself"
+                f"{one.directory} and {other.directory} belong to different clusters: back up each separately"
             )
 
 

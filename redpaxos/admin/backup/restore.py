@@ -1,7 +1,7 @@
 """Load a backup into a new cluster.
 
 The key-value store records which backup is being restored and how many steps are done, and the log shows its own
-progress. So a restore keeps nothing outside the cluster, and goes on from any host that has the file.
+progress. So a restore keeps nothing outside the cluster, and continues from any host that has the file.
 
 A *step* is one command that loads a portion of the keys. A *piece* is a part of a large value, or of the saved state of
 a user's machine.
@@ -31,7 +31,7 @@ from redpaxos.paxos.releases import LOADING_RELEASE, QUOTA_RELEASE, TTL_RELEASE
 from redpaxos.paxos.values import Command
 from redpaxos.rpc.leaders import leads
 
-# These three divide the keys into steps. A restore that goes on counts steps, so they belong to the file's format.
+# These three divide the keys into steps. A restore that continues counts steps, so they belong to the file's format.
 _STEP_BYTES = 60_000
 _PIECE_BYTES = 48_000
 _KEY_BYTES = 48
@@ -46,7 +46,7 @@ _REVISION_GAP = 10**9
 def restore_backup(
     client: Client, backup: BackupFile, *, timeout: float = 10.0, progress: Progress | None = None
 ) -> bool:
-    """Restore and verify a backup, or go on with that. Return False if the cluster had finished it before.
+    """Restore and verify a backup, or resume doing so. Return False if the cluster had finished it before.
 
     Raises RejectedError if the cluster has other data or lacks a machine, NotDoneError if this call wrote nothing, and
     OutcomeUnknownError if the cluster may have a part of the backup: then call it again.
@@ -60,7 +60,7 @@ def restore_backup(
         _Loader(client, backup, timeout, progress).load(restoration.step_count)
     except (NotDoneError, OutcomeUnknownError) as error:
         why = error if isinstance(error, NotDoneError) else f"no answer within {timeout} s"
-        message = f"the restore has stopped, and goes on if you run it again: {why}"
+        message = f"the restore was interrupted; run it again to resume: {why}"
         raise OutcomeUnknownError(message, request_id="") from error
     return True
 
@@ -115,7 +115,7 @@ def _restoration(cluster: Source, backup: BackupFile) -> Restoration:
     }
     if kinds := [kind for kind, some in found.items() if some]:
         is_own = bool(cluster.cluster_id) and cluster.cluster_id == backup.header.cluster_id
-        which = "the backup's own cluster still answers, and" if is_own else "the cluster"
+        which = "the original cluster is still running, and" if is_own else "the cluster"
         raise RejectedError(
             f"{which} has other data ({', '.join(kinds)}): restore into a new one, with a new name and new directories"
         )
@@ -135,8 +135,8 @@ class _Loader:
     def load(self, done_count: int) -> None:
         """Load all but the first `done_count` steps of keys, verify everything, and open the store to clients."""
         checksum = self._backup.checksum
-        step = 0  # This step has no keys. It begins the restore, and sets the revision at which the store goes on.
-        # The store ignores a step that is done, so a restore that goes on may send this one again.
+        step = 0  # This step has no keys. It begins the restore, and sets the revision at which the store continues.
+        # The store ignores a step that is done, so a restore that continues may send this one again.
         self._execute(Restore(checksum, step, revision=revision_after(self._backup.header, time.time())))
         pieces = (piece for key in self._records(KeyRecord, "restoring keys") for piece in _pieces(key))
         for step, keys in enumerate(in_pages(pieces, _size_in_step, _STEP_BYTES), 1):

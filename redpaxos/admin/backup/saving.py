@@ -118,7 +118,7 @@ class State(ABC):
     def _read(self, section: Section, position: int) -> BackupPage:
         page = self._ask(ReadBackup(0, self._backup_number, section, position))
         if page.problem:
-            raise NotDoneError(f"node {self.node} cannot go on, because {page.problem}: try again")
+            raise NotDoneError(f"node {self.node} cannot continue, because {page.problem}: try again")
         return page
 
     @abstractmethod
@@ -192,10 +192,10 @@ def save(
 def _why_left_out(state: State) -> str:
     """Return why a state has no image of a machine, and what to do."""
     if not state.cluster_id:
-        return "Backups have them once the cluster has turned to release 4: upgrade its nodes"
+        return "Backups have them once the cluster runs 0.4 or later: upgrade its nodes"
     if state.stopped_nodes:
         return "Name each with --machines, with a class that can restore its own snapshot"
-    return f"Node {state.node} cannot restore them from their snapshots: mend their classes"
+    return f"Node {state.node} cannot restore them from their snapshots: fix their classes"
 
 
 def _pieces(images: dict[str, Image]) -> Iterator[MachineRecord]:
@@ -239,7 +239,7 @@ def why_kept(former: Header, header: Header) -> str:
         return f"it is a backup of cluster {former.cluster!r}"
     if former.cluster_id not in ("", header.cluster_id):
         return (
-            "it is of another history: "
+            "it belongs to another cluster: "
             f"its cluster had the id {former.cluster_id!r}, and this one has {header.cluster_id or 'none'}"
         )
     if lost := [name for name in former.machines if name not in header.machines]:
@@ -253,7 +253,7 @@ def why_kept(former: Header, header: Header) -> str:
         reached.append(("slot", former.slot, header.slot))
     for what, then, now in reached:
         if then > now:
-            return f"it is later: it has {what} {then}, and the new backup only {now}"
+            return f"it is newer: it has {what} {then}, and the new backup only {now}"
     return ""
 
 
@@ -270,7 +270,7 @@ def _more_decrees(file: BinaryIO, summary: Summary) -> str:
     # An unconfirmed decree was only voted for, and may never have been chosen. So the new backup need not have it.
     then = former.decrees + former.forgotten_decrees - former.unconfirmed_decrees
     now = summary.decrees + summary.forgotten_decrees
-    return f"it is later: it has {then} decrees, and the new backup only {now}" if then > now else ""
+    return f"it is newer: it has {then} decrees, and the new backup only {now}" if then > now else ""
 
 
 def shortcomings(header: Header, summary: Summary) -> Iterator[str]:
@@ -283,7 +283,7 @@ def shortcomings(header: Header, summary: Summary) -> Iterator[str]:
         else:
             source = f"node {nodes} alone, without a quorum"
         yield (
-            f"this backup is of {source}. These may be missing, even if they were acknowledged: "
+            f"this backup was taken from {source}. These may be missing, even if they were acknowledged: "
             f"writes to keys after revision {header.key_revision}, log entries after revision {header.log_revision}, "
             f"and decrees that were decided without {nodes}"
         )
@@ -303,4 +303,4 @@ def shortcomings(header: Header, summary: Summary) -> Iterator[str]:
             f"{summary.ephemeral_keys_left_out}"
         )
     if header.machines_left_out:
-        yield f"your own state machines are not in the backup: {', '.join(header.machines_left_out)}"
+        yield f"custom state machines are not in the backup: {', '.join(header.machines_left_out)}"

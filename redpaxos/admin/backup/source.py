@@ -85,9 +85,7 @@ class Source(State):
                     able, key=lambda report: (report.cluster_id == self._client.cluster_id, report.slots, report.leads)
                 )
             if replicas:
-                raise RejectedError(
-                    "nodes of release 1 know no backups: start them with this release, on the same directories"
-                )
+                raise RejectedError("redpaxos 0.1 does not support backups: upgrade the nodes first")
             if time.monotonic() >= deadline:
                 why = thread_of(self._client).why_silent()
                 raise NotDoneError(f"no node that has the data answered within {self._timeout} s: {why}")

@@ -113,9 +113,9 @@ def backup(
     if keep and (directories or force):
         raise click.UsageError("--keep cannot be combined with --data-dir or --force")
     if machines and not directories:
-        raise click.UsageError("--machines goes with --data-dir; running nodes save their machines themselves")
+        raise click.UsageError("--machines requires --data-dir; running nodes save their machines themselves")
     if directories and require_quorum:
-        raise click.UsageError("--require-quorum needs running nodes, so it cannot go with --data-dir")
+        raise click.UsageError("--require-quorum needs running nodes, so it cannot be combined with --data-dir")
     path = dated_path(Path(file), cluster.name) if keep else Path(file)
     with _cleaning_up_at_signals(), _progress_line() as progress, ExitStack() as stack:
         target = stack.enter_context(_standard_output()) if file == "-" else path
@@ -210,7 +210,7 @@ def _read_backup(file: BinaryIO) -> "BackupFile":
     from redpaxos.admin.backup.file import BackupFile
 
     if file.isatty():
-        raise click.BadParameter("a backup cannot come from a terminal: name a file, or use a pipe", param_hint="FILE")
+        raise click.BadParameter("backups cannot be read from a terminal: use a file or a pipe", param_hint="FILE")
     with _progress_line() as progress:
         return BackupFile(file, progress=progress)
 
@@ -259,11 +259,11 @@ def _of_former_cluster(cluster: Cluster, header: "Header") -> Iterator[str]:
         with cluster._replace(name=header.cluster, id=header.cluster_id).connect() as former:
             nodes = former_nodes(former, header)
     except RedpaxosError as error:
-        yield f"cannot ask whether the backup's own cluster {header.cluster} still answers: {error}"
+        yield f"cannot ask whether the original cluster {header.cluster} is still running: {error}"
         return
     if nodes:
         yield (
-            f"the backup's own cluster {header.cluster} still answers ({', '.join(nodes)}): "
+            f"the original cluster {header.cluster} is still running ({', '.join(nodes)}): "
             "its later writes are not restored, and a lock can have a holder in each cluster. "
             "Unless this is a rehearsal, stop its nodes before you start the clients"
         )
@@ -276,7 +276,7 @@ def _standard_output() -> Iterator[BinaryIO]:
     With PYTHONUNBUFFERED, Python's own stream may write only a part, so it gets a buffer here.
     """
     if sys.stdout.isatty():
-        raise click.BadParameter("a backup cannot go to a terminal: name a file, or use a pipe", param_hint="FILE")
+        raise click.BadParameter("backups cannot be written to a terminal: use a file or a pipe", param_hint="FILE")
     if not isinstance(sys.stdout.buffer, io.RawIOBase):
         yield sys.stdout.buffer
         return
