@@ -146,7 +146,7 @@ class FrameChecks:
         self._outbox.sends.append((LOG, Send(self._node, AskReport())))
         # One overdue message may only be slow, so the warning waits for the second.
         if self.loopback.is_mute and self.loopback.missed_count > 1:
-            warning = "hears others but not itself: check in ACL LOG if it may publish"
+            warning = "receives messages, but not its own: check ACL LOG for denied publishes"
             self._rejections.warn_once("unheard", self._node, warning)
 
     def refuse_sender(self, channel: str, error: EnvelopeRejectedError) -> None:

@@ -116,7 +116,9 @@ class JsonIntake:
                 self._meter.received["published_read"] += dropped_count
                 self._meter.rejected["published_read"]["overloaded"] += dropped_count
                 self._rejections.refused["too many reads"] += dropped_count
-                self._rejections.warn_once("too many reads", "JSON channel", "drops published reads: too many wait")
+                self._rejections.warn_once(
+                    "too many reads", "JSON channel", "is dropping published reads: too many are queued"
+                )
 
     def open_decrees(self, has_room: Callable[[], bool]) -> None:
         """Pass waiting requests to their decrees while there is room for open decrees."""
@@ -214,6 +216,6 @@ class JsonIntake:
         self._warned_count += count
         self._wiring.host.warn(
             "refused",
-            f"{self._node} proposer is overloaded, and has refused {count} published proposals: "
-            "limit how many are in flight, or raise the setting waiting_bytes",
+            f"{self._node} proposer is overloaded, and has rejected {count} published proposals: limit how many are "
+            "in flight, or raise the setting waiting_bytes",
         )

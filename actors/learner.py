@@ -139,7 +139,7 @@ class LearnerCycle(Cycle):
         except Exception as error:
             self._wiring.host.warn(
                 "snapshot_unusable",
-                f"{self._node} keeps its whole log, because its snapshot cannot be restored: {error}",
+                f"{self._node} cannot truncate its log, because its snapshot cannot be restored: {error}",
             )
             return False
         return True

@@ -74,6 +74,6 @@ class RollbackDriver:
             # Each item is another node's word on the highest frame number that it got from this actor on a channel.
             heard = self._detector.heard.pop()
             if heard.sequence > self._outbox.sequence_counter.last(heard.channel):
-                warning = "has forgotten messages that it sent: its machine was reverted"
+                warning = "has forgotten messages that it sent: its VM was reverted to a snapshot"
                 self._rejections.warn_once("reverted", self._node, warning)
                 self._wiring.host.restart_with(self._wiring.context.membership)

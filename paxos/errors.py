@@ -13,12 +13,12 @@ PaxosError
 """
 
 OTHER_CLUSTER = "one of them has the directory of another cluster of this name, or of an earlier one"
-NEW_CLUSTER_ADVICE = "if a majority of the members is lost, only a new cluster helps (docs/backup.md)"
+NEW_CLUSTER_ADVICE = "if a majority of the members is lost, restore a backup into a new cluster (docs/backup.md)"
 REPLACE_ADVICE = (
     f"start a node on an empty directory with --replaces, under this name or a new one; {NEW_CLUSTER_ADVICE}"
 )
 """What to do about a node whose store may have forgotten promises."""
-AFRESH_ADVICE = "start that cluster's nodes, or to begin afresh, stop all nodes and then empty their directories"
+AFRESH_ADVICE = "start that cluster's nodes, or to reset it, stop all nodes and then empty their data directories"
 """What to do about a node that has heard a cluster which is silent now, and so founds no other."""
 
 
@@ -34,7 +34,7 @@ class OldCopyError(InvariantViolation):
     """The log store of this node does not remember what the node did. `found` says what gave that away."""
 
     def __init__(self, found: str) -> None:
-        super().__init__(f"{found}: its log store is an old copy. Never use it again, but {REPLACE_ADVICE}")
+        super().__init__(f"{found}: its log store is stale. Do not reuse it; {REPLACE_ADVICE}")
 
 
 class StateDiffersError(InvariantViolation):

@@ -124,7 +124,8 @@ class Membership(Struct, frozen=True, gc=False):
         """
         if name in self.members and name != lost:
             raise ConfigurationError(
-                f"{name} is a member, with another store. If its disk is lost, start it with --replaces {name}"
+                f"{name} is already a member, with a different store. If its disk is lost, start it with --replaces "
+                f"{name}"
             )
         rest = self._leaving(lost, "replaced") if lost else self
         members = tuple(sorted((*rest.members, name)))
@@ -139,7 +140,7 @@ class Membership(Struct, frozen=True, gc=False):
         if self.members == (name,):
             raise ConfigurationError(f"{name} is the only member: no other node knows what was chosen")
         if name not in self.members:
-            raise ConfigurationError(f"{name} is no member, so it cannot be {how}. The members are {self.shown}")
+            raise ConfigurationError(f"{name} is not a member, so it cannot be {how}. The members are {self.shown}")
         members = tuple(member for member in self.members if member != name)
         newcomers = tuple((newcomer, store_id) for newcomer, store_id in self.newcomers if newcomer != name)
         return Membership(self.number, members, newcomers, (*self.former, name))

@@ -120,7 +120,7 @@ class Login:
             if self._answer is not None and not lacks_urgent_answer:
                 return self._answer
             if self._is_asking or self._error is None:
-                raise TransportDownError(f"{self.name} gives no answer within {ASK_SECONDS:g} s")
+                raise TransportDownError(f"{self.name} did not respond within {ASK_SECONDS:g} s")
             # Many callers get this same error, whose traceback would grow with each raise.
             raise self._error.with_traceback(None)
 
@@ -162,7 +162,7 @@ class Login:
             self._retry_at = now + _RETRY_SECONDS
             # Only the first failure in a row is logged. Without an earlier answer, the caller gets the error instead.
             if answer is not None and self._error is None:
-                _log.warning("%s; the last login stays in use", raised, extra={"event": "redis_login_failed"})
+                _log.warning("%s; the previous credentials stay in use", raised, extra={"event": "redis_login_failed"})
         with self._changed:
             self._answer = answer
             self._error = error
@@ -210,7 +210,7 @@ def _words(name: str, read: Callable[[], bytes], user: str | None) -> tuple[str 
     except OSError as error:
         raise TransportDownError(f"{name}: {error.strerror or error}") from None
     if len(given) > _LOGIN_BYTES:
-        raise TransportDownError(f"{name} gives more than {_LOGIN_BYTES} bytes")
+        raise TransportDownError(f"{name} returned more than {_LOGIN_BYTES} bytes")
     try:
         lines = in_utf8(given).splitlines()
     except ValueError as error:
@@ -219,7 +219,7 @@ def _words(name: str, read: Callable[[], bytes], user: str | None) -> tuple[str 
         lines.pop()
     if len(lines) not in (1, 2) or not all(lines):
         expected = "a password, or a user and a password on two lines"
-        raise TransportDownError(f"{name} gives {_describe(lines)}; expected {expected}")
+        raise TransportDownError(f"{name} returned {_describe(lines)}; expected {expected}")
     return (user, *lines) if user and len(lines) == 1 else tuple(lines)
 
 
@@ -264,8 +264,8 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
     if code == 0 or len(given) > _LOGIN_BYTES:  # The caller refuses an answer that is too long.
         return bytes(given)
     if code is None:
-        raise OSError(f"it did not end within {ASK_SECONDS:g} s")
-    raise OSError(f"it ended with code {code}; run it by hand to see why")
+        raise OSError(f"it did not exit within {ASK_SECONDS:g} s")
+    raise OSError(f"it exited with code {code}; run it manually to see why")
 
 
 def _collector(pipe: int, output: bytearray) -> Callable[[], None]:

@@ -28,7 +28,7 @@ _PARAMETERS = {"subscribe": ("channel", "deliver"), "publish": ("channel", "payl
 
 
 class PubSub(Protocol):
-    """The three methods that a transport of your own needs.
+    """The three methods that a custom transport must implement.
 
     It may lose, repeat, delay and reorder payloads, but not alter them::
 
@@ -46,17 +46,17 @@ class PubSub(Protocol):
         """Call `deliver(channel, payload)`, from any thread, for each payload of this channel.
 
         That includes the payloads that this transport publishes.
-        A final `*` stands for any rest of a name. Payloads of other channels may be delivered too, and are dropped.
+        A trailing `*` matches any suffix. Payloads of other channels may be delivered too, and are dropped.
         """
 
     def publish(self, channel: str, payload: bytes) -> None:
         """Send a payload to all subscribers, without waiting for them.
 
-        After an exception the payload counts as perhaps lost.
+        After an exception the payload is treated as possibly lost.
         """
 
     def close(self) -> None:
-        """End the transport's threads and connections. This is called once, perhaps within a call of `deliver`."""
+        """Stop the transport's threads and close its connections. Called once, possibly from within `deliver`."""
 
 
 OwnTransport: TypeAlias = PubSub | Callable[[], PubSub]
@@ -193,7 +193,7 @@ class _Completed:
                 if not self._is_closed:
                     deliver(channel, payload)
             except Exception:
-                _log.exception("a subscriber of %r raised", channel)
+                _log.exception("a subscriber of %r raised an exception", channel)
 
 
 @contextmanager

@@ -61,7 +61,7 @@ class MemoryTransport:
         try:
             deliver(channel, payload)
         except Exception:
-            _log.exception("a subscriber of %r raised", channel)
+            _log.exception("a subscriber of %r raised an exception", channel)
 
     def _refuse_when_closed(self) -> None:
         if self.is_closed:

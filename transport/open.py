@@ -23,8 +23,8 @@ def open_transport(servers: Servers, *, wait_seconds: float | timedelta = 0.0) -
 
         transport = open_transport("redis://localhost:6379")
 
-    It waits for a connection that is under way for two seconds, or for `wait_seconds` if that is longer.
-    Raises TransportUrlError, with a message of one line, if a URL or a client cannot be used.
+    It waits up to two seconds for a pending connection, or `wait_seconds` if that is longer.
+    Raises TransportUrlError, with a one-line message, if a URL or a client cannot be used.
     """
     # redis-py is imported here and not before, because that takes a quarter of a second.
     from redpaxos.transport.redis.threaded import open_servers

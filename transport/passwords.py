@@ -26,7 +26,7 @@ def in_utf8(content: bytes) -> bytes:
         try:
             return content.decode(encoding).encode()
         except UnicodeDecodeError:
-            raise ValueError(f"it begins like {encoding.upper()}, but is not: save it as UTF-8") from None
+            raise ValueError(f"it looks like {encoding.upper()}, but cannot be decoded: save it as UTF-8") from None
     # Without a mark, the zero bytes may also belong to a binary password, which would hardly give mostly ASCII.
     text = content.decode(encoding, errors="replace")
     ascii_count = sum(character in string.printable for character in text)
@@ -50,4 +50,6 @@ def warn_of_spaces(what: str, word: object) -> None:
     # Two threads may come here at the same moment, and setdefault() is atomic.
     own_entry = object()
     if _warned.setdefault(hashlib.sha256(ascii(word).encode()).digest(), own_entry) is own_entry:
-        _log.warning("%s begins or ends with a space, which counts as a part of it; remove it unless it is meant", what)
+        _log.warning(
+            "%s begins or ends with a space, which counts as a part of it; remove it unless it is intended", what
+        )

@@ -29,7 +29,9 @@ class SharedTransport:
     def __call__(self) -> Transport:
         """Return one more endpoint."""
         if os.getpid() != self._process:
-            raise TransportClosedError("a forked process cannot use its parent's transport, and has to connect itself")
+            raise TransportClosedError(
+                "a forked process cannot use its parent's transport, and must open its own connection"
+            )
         endpoint = _Endpoint(self)
         self.endpoints.add(endpoint)
         return endpoint

@@ -9,7 +9,7 @@ from redpaxos.actors.storage.base import StorageError, StoreDamagedError, StoreI
 from redpaxos.paxos.errors import REPLACE_ADVICE
 from redpaxos.transport.base import OPEN_FILES_ADVICE
 
-_NODE_IS_LOST = f"never use this store again, but {REPLACE_ADVICE}"
+_NODE_IS_LOST = f"do not reuse this store; {REPLACE_ADVICE}"
 # SQLITE_ERROR means damage too: the statements are constants, so only a wrong schema makes one fail.
 _DAMAGED = ("SQLITE_CORRUPT", "SQLITE_NOTADB", "SQLITE_FORMAT", "SQLITE_TOOBIG", "SQLITE_ERROR")
 _IN_USE = ("SQLITE_BUSY", "SQLITE_LOCKED", "SQLITE_PROTOCOL")
@@ -35,17 +35,17 @@ def incomplete(path: Path, found: str, expected: str) -> StoreDamagedError:
 def stale_log(path: Path) -> StoreDamagedError:
     """Return the error for a store that has all its writes, but a write-ahead log that is older than they are."""
     return StoreDamagedError(
-        f"{path} has a {path.name}-wal that is older than the database, as a second copy over a first one leaves it: "
-        "copy the stopped node's directory again with rsync --delete, or into an empty directory; "
-        f"if this is no copy, {REPLACE_ADVICE}"
+        f"{path} has a {path.name}-wal that is older than the database, which happens when one copy overwrites "
+        "another: copy the stopped node's directory again with rsync --delete, or into an empty directory; if this "
+        f"is not a copy, {REPLACE_ADVICE}"
     )
 
 
 def displaced(path: Path) -> StoreDamagedError:
     """Return the error for a file that is open, and no longer has its name."""
     return StoreDamagedError(
-        f"{path} was deleted, moved or replaced while the node ran: start the node on the files that it had; "
-        f"if they are gone, {REPLACE_ADVICE}"
+        f"{path} was deleted, moved or replaced while the node was running: start the node on its original files; if "
+        f"they are gone, {REPLACE_ADVICE}"
     )
 
 
@@ -69,7 +69,7 @@ def as_storage_error(path: Path, error: sqlite3.Error | OSError | UnicodeDecodeE
     if name.startswith(_IN_USE):
         return store_in_use(path)
     if name.startswith(_DAMAGED):
-        return damaged(path, str(error), "a sound SQLite database")
+        return damaged(path, str(error), "a valid SQLite database")
     if name.startswith("SQLITE_FULL"):
         return _full(path, str(error))
     if name.startswith(_REFUSED):
@@ -78,7 +78,7 @@ def as_storage_error(path: Path, error: sqlite3.Error | OSError | UnicodeDecodeE
 
 
 def _full(path: Path, reason: str) -> StorageError:
-    return StorageError(f"{path} has no room left ({reason}): free space on its disk, then start the node again")
+    return StorageError(f"{path} has no space left ({reason}): free space on its disk, then start the node again")
 
 
 def _refused(path: Path, reason: str) -> StorageError:

@@ -316,8 +316,9 @@ def _known_release(path: Path, format_number: int) -> int:
     """Return the release of a store's format. Raise StoreMismatchError if this node cannot read it."""
     release = release_of_store(format_number)
     if release not in KNOWN_RELEASES:
-        writer = f"release {release} of redpaxos" if release > RELEASE else "a version before release 1"
+        writer = f"redpaxos 0.{release}" if release > RELEASE else "a version before 0.1"
         raise StoreMismatchError(
-            f"{path} has format {format_number}: {writer} wrote it, and this is release {RELEASE}; run that one"
+            f"{path} has format {format_number}: {writer} wrote it, and this is 0.{RELEASE}; run the version that "
+            "wrote it"
         )
     return release

@@ -288,12 +288,16 @@ class LeadershipTransfer:
             case AwaitingReady():
                 if not phase.transferee:
                     return "the leader is stopping, and no other node was ready in time"
-                who = phase.transferee if phase.transferee in self._members else f"{phase.transferee} is no member, and"
-                return f"{who} was not ready in time: it has to run a proposer, keep up with the log and reach a quorum"
+                who = (
+                    phase.transferee
+                    if phase.transferee in self._members
+                    else f"{phase.transferee} is not a member, and"
+                )
+                return f"{who} was not ready in time: it must run a proposer, keep up with the log and reach a quorum"
             case ProposingPaused(is_told=False):
-                return "what the leader had proposed was not chosen in time"
+                return "the leader's in-flight proposals were not chosen in time"
             case ProposingPaused():
-                return f"{phase.transferee} was told to take over, but was not heard as leader in time"
+                return f"{phase.transferee} was told to take over, but did not announce its leadership in time"
             case _:
                 assert_never(phase)
 

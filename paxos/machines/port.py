@@ -1,13 +1,13 @@
 """The interface of replicated state machines.
 
-A machine is deterministic: its state and its results depend only on the commands that it has executed, in their order.
+A state machine is deterministic: its state and its results depend only on the commands it has executed, in order.
 
 - It reads no clock, draws no random number, and never iterates over a set.
 - An exception of `execute` is the result of that command, and what the command has changed stays. MemoryError and
-  OSError stop the node instead, and so does every exception before the cluster has turned to release 4.
+  OSError stop the node instead, and so does every exception until the upgrade to 0.4 is finalized.
 - Replicas regularly compare digests of their results and machines. A replica that differs from the majority stops.
 
-The author of a replicated class need not know this: its machine only applies what the leader's calls have changed.
+These rules do not apply to a replicated class, whose replicas only apply the changes that the leader's calls made.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -34,7 +34,7 @@ class Executes(Protocol):
 class Machine(Protocol):
     """A state machine, of which every replica has a copy.
 
-    docs/state-machines.md has a whole one. This is how one begins::
+    docs/state-machines.md has a complete example. The core is `execute`::
 
         class Sum:
             total = 0
@@ -52,11 +52,11 @@ class Machine(Protocol):
         ...
 
     def query(self, question: bytes) -> bytes:
-        """Answer a question without changing the state."""
+        """Answer a query without changing the state."""
         ...
 
     def digest(self) -> int:
-        """Return a checksum of the state, of 64 bits. Replicas with the same state must return the same.
+        """Return a 64-bit checksum of the state. Replicas with the same state must return the same.
 
         It is called about once a second. A small machine may compute it from the whole state; a large one should keep
         it up to date.
@@ -66,7 +66,7 @@ class Machine(Protocol):
     def snapshot(self) -> Iterator[bytes]:
         """Return the state at the time of the call, in parts. Commands that are executed later must not change them.
 
-        A generator function is run to its end at once. If that takes too long, copy what may change, and return an
+        A generator function is consumed immediately. If that takes too long, copy what may change, and return an
         iterator over the copy.
         """
         ...
@@ -76,12 +76,12 @@ class Machine(Protocol):
 
         Called only on a new machine, so there is no state to clear.
 
-        Before the log is truncated, each snapshot is tested like this: a new machine loads it, in a thread of its own.
+        Before the log is truncated, each snapshot is tested like this: a new machine loads it, in a separate thread.
         """
         ...
 
     def waiter(self, question: bytes) -> "Waiter":
-        """Return a function that answers the question, or returns b"" while there is no answer.
+        """Return a function that answers the query, or returns b"" while there is no answer.
 
         It is called now and after each change.
         """
@@ -115,7 +115,7 @@ class BatchMachine(Machine, Protocol):
 class SessionMachine(Machine, Protocol):
     """A machine that keeps something for a session until the session ends.
 
-    This one notes whose commands follow, and drops their seat in the end::
+    This one tracks the current session, and frees its seat when the session ends::
 
         def enter_session(self, session):
             self.session = session
@@ -166,10 +166,10 @@ Waiter = Callable[[], bytes]
 
 
 class WatchRegistry(Protocol):
-    """The waiters of a machine: functions that answer questions after a change."""
+    """The waiters of a machine: functions that answer queries after a change."""
 
     def waiter(self, question: bytes) -> Waiter:
-        """Return a new waiter for this question, as Machine.waiter() does."""
+        """Return a new waiter for this query, as Machine.waiter() does."""
         ...
 
     def roused(self) -> Iterable[Waiter]:
@@ -189,7 +189,7 @@ class WatchRegistry(Protocol):
 class WatchableMachine(Machine, Protocol):
     """A machine that knows which waiters a change concerns, so that very many can wait at little cost.
 
-    It returns a `WatchRegistry` of its own::
+    It returns a custom `WatchRegistry`::
 
         def watched(self) -> WatchRegistry:
             self.registry = WaitersByKey(self)

@@ -38,8 +38,8 @@ from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.paxos.storage.snapshot import split_into_parts
 
 OLD_STATE_ADVICE = (
-    "if a replicated class has changed since release 4 ran it, start this node with the former version of the class, "
-    "and change it after its conversion (CHANGELOG.md)"
+    "if a replicated class has changed since 0.4 ran it, start this node with the previous version of the class, and "
+    "change it after its conversion (CHANGELOG.md)"
 )
 """What a node says when its version of a class does not fit the old state or the old calls."""
 

@@ -68,7 +68,7 @@ def objection(group: str, command: Command, context: NodeContext, store_reader: 
     wanted = decode_members(command.value)
     # Number 0 decides no members but the cluster's id, which no client may propose.
     if group == FOUNDING:
-        return "only a leader draws the cluster's id"
+        return "only the leader generates the cluster id"
     if wanted is None or wanted.number != number:
         # Such a value changes no members, so it does no harm.
         return ""
@@ -78,10 +78,10 @@ def objection(group: str, command: Command, context: NodeContext, store_reader: 
     latest, next_number = _follow(members, store_reader)
     is_next_decree = latest == members and next_number == number
     if not is_next_decree or not wanted.succeeds(members):
-        return f"members number {number} do not follow those that {context.node} counts, {members.shown}"
+        return f"membership version {number} does not follow the one that {context.node} has, {members.shown}"
     release = context.releases.cluster
     if wanted.needed_release > release:
-        return f"this change needs release {wanted.needed_release}, and {context.node} runs as release {release}"
+        return f"this change needs 0.{wanted.needed_release}, and {context.node} runs as 0.{release}"
     return ""
 
 

@@ -59,9 +59,8 @@ class StoreBehindError(PeerStoreMismatchError):
 
     def __init__(self, node: str, store: str, reporter: str) -> None:
         super().__init__(
-            f"the {store} store of node {node} is an old copy: it lacks writes that {reporter} knew of, "
-            "and may have forgotten promises. "
-            f"Start the node with --rejoins, which sets the store aside, or {REPLACE_ADVICE}"
+            f"the {store} store of node {node} is stale: it lacks writes that {reporter} knew of, and may have "
+            f"forgotten promises. Start the node with --rejoins, which sets the store aside, or {REPLACE_ADVICE}"
         )
 
 
@@ -70,8 +69,8 @@ class CloneRunsError(PeerStoreMismatchError):
 
     def __init__(self, node: str) -> None:
         super().__init__(
-            f"another process runs as node {node} on a copy of this directory, and goes on. "
-            "To try out a clone, give it a Redis of its own; to move a node, stop it before you copy it"
+            f"another process is running as node {node} on a copy of this directory, and keeps running. To try out a "
+            "clone, give it its own Redis server; to move a node, stop it before you copy it"
         )
 
 
@@ -380,7 +379,7 @@ class Peers(RefusalNotes):
         # The first few such envelopes may come from a node that is about to restart with the new members.
         is_transient = count < _ASK_EVERY
         advice = "check --members of both, and restart the one with a typo"
-        reason = f"node {source} has other members than {mine.shown}: {advice}"
+        reason = f"node {source} has a member list that differs from {mine.shown}: {advice}"
         return EnvelopeRejectedError("other members", source, reason, answer, is_transient=is_transient)
 
     def handle_mismatch(self, source: str, message: StoreMismatch) -> str:

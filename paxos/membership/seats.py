@@ -74,5 +74,5 @@ def objection_to_seat(node: str, acceptor: StoreFacts, latest: Membership) -> st
     # A store that voted in a former seat has missed what was chosen since, even if the members name it.
     has_former_seat = node in latest.returned and not acceptor.has_seat(latest.seat_of(node))
     if is_admitted and has_former_seat:
-        return f"node {node} came back on a new disk, and this is the old one: never use store {store_id} again"
+        return f"node {node} has rejoined with a new disk, and this is the old one: do not reuse store {store_id}"
     return ""

@@ -202,7 +202,9 @@ class Codec:
         # Only a frame that does not fit the first secret costs a second check.
         if self._second_secret and hmac.compare_digest(tag, _tag(self._second_secret, channel, body)):
             return body
-        raise MalformedError("signature", "the tag is wrong: the sender has another secret, or the frame was changed")
+        raise MalformedError(
+            "signature", "invalid signature: the sender has a different secret, or the frame was changed"
+        )
 
 
 def _header(release: int, flags: int) -> bytes:

@@ -50,9 +50,7 @@ def snapshot_format(release: int) -> bytes:
 def require_known(release: int) -> None:
     """Raise ConfigurationError if the cluster turns to a release that this code does not have."""
     if release > RELEASE:
-        raise ConfigurationError(
-            f"the cluster runs as release {release}, and this node is of release {RELEASE}: upgrade it"
-        )
+        raise ConfigurationError(f"the cluster runs as 0.{release}, and this node has version 0.{RELEASE}: upgrade it")
 
 
 def recorded_release(names: Iterable[str]) -> int:

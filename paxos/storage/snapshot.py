@@ -172,7 +172,7 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
     if set(saved.machines).difference(origin.machines, saved.unused_machines or ()):
         given = ", ".join(origin.machines)
         return Verdict(
-            problem=f"the snapshot is of the machines {', '.join(saved.machines)}, this node has {given}",
+            problem=f"the snapshot contains the state machines {', '.join(saved.machines)}, this node has {given}",
             lacks_machines=True,
         )
     if last.slot > end_slot:

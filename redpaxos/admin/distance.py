@@ -41,7 +41,7 @@ def priority_advice(health: Health) -> str:
     if far < near * _NEARER_FACTOR or far < near + _NEARER_SECONDS:
         return ""
     times = f"{_milliseconds(near)} against {_milliseconds(far)}"
-    finding = f"{nearest.node} is nearer to Redis than the leader {leader.node} ({times})"
+    finding = f"{nearest.node} is closer to Redis than the leader {leader.node} ({times})"
     return f"{finding}: give {nearest.node} the highest --priority"
 
 

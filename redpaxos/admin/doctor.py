@@ -39,10 +39,10 @@ _ABOUT_LOGIN = re.compile(r"login|password|credential|\bauth", re.IGNORECASE)
 _ABOUT_TLS = re.compile(r"certificate|PEM|TLS")
 _ADVICE = {
     "TLS": "check the server's certificate, and the ssl_ options of the URL",
-    "login": "check the user and password of the URL, or what --login-file or --login-command gives",
-    "connection": "check the address, and that the server runs and can be reached from this host",
+    "login": "check the user and password of the URL, or what --login-file or --login-command returns",
+    "connection": "check the address, and that the server is running and reachable from this host",
 }
-_NOT_TOLD = "the server does not tell"
+_NOT_TOLD = "not reported by the server"
 
 
 class Finding(NamedTuple):
@@ -141,7 +141,7 @@ def _login(server: Address) -> Finding:
     if server.settings.get("password"):
         text = "accepted, from the URL; if the password expires, use --login-file or --login-command"
         return Finding("login", "ok", text)
-    text = "none is needed, so anyone who reaches the server can forge votes; use --secret-file"
+    text = "none required, so anyone who can reach the server can forge votes; use --secret-file"
     return Finding("login", "warning", text)
 
 
@@ -151,7 +151,7 @@ def _tls(socket: Any, settings: dict[str, Any]) -> Finding:
         # A path means a Unix socket. A connection from a loopback address does not leave this host either.
         if "path" in settings or socket.getsockname()[0] in ("127.0.0.1", "::1"):
             return Finding("TLS", "ok", "none, and the server is on this host")
-        text = "none, so the network sees passwords and values; use rediss:// if the server offers it"
+        text = "none, so passwords and values are sent in clear text; use rediss:// if the server offers it"
         return Finding("TLS", "warning", text)
     if not socket.context.check_hostname:
         text = f"{socket.version()}, but the server's name is not verified; trust its issuer with ?ssl_ca_certs="
@@ -168,10 +168,7 @@ def _commands(server: Address) -> tuple[Finding, bool]:
             advice = "" if is_full(refusal) else f"; allow +{command[0].lower()} and &{HEARTBEAT_PREFIX}*"
             return Finding("commands", "failed", f"{command[0]}: {refusal}{advice}"), False
     if lacks_patterns(_refusal(server, "PSUBSCRIBE", channel + "*")):
-        text = (
-            "no PSUBSCRIBE, so a channel's name does not vouch for its sender; "
-            "give all nodes and clients a --secret-file"
-        )
+        text = "no PSUBSCRIBE, so channel ACLs cannot authenticate senders; give all nodes and clients a --secret-file"
         return Finding("commands", "warning", text), False
     # A node works without CLIENT REPLY, so its lack is only mentioned.
     optional = (
@@ -197,13 +194,13 @@ def _round_trip(server: Address) -> Finding:
                 listener.read_response()
             except (redis.RedisError, OSError) as error:
                 advice = "check that the address leads to one server, and not to several"
-                text = f"what is published does not arrive ({explain_failure(error, listener)}); {advice}"
+                text = f"published messages do not arrive ({explain_failure(error, listener)}); {advice}"
                 return Finding("round trip", "failed", text)
             times.append(time.monotonic() - sent_at)
     seconds = statistics.median(times)
     text = f"{seconds * 1000:.1f} ms"
     if seconds > _FAR_SECONDS:
-        advice = "raise election_timeout_seconds, or run the nodes nearer to the server"
+        advice = "raise election_timeout_seconds, or run the nodes closer to the server"
         return Finding("round trip", "warning", f"{text}; {advice}")
     return Finding("round trip", "ok", text)
 
@@ -211,13 +208,13 @@ def _round_trip(server: Address) -> Finding:
 def _channels(server: Address, cluster: str, node: str, has_patterns: bool) -> Finding:
     """Return whether the cluster's channels are allowed: a node's, or without `node` a client's."""
     if not cluster:
-        return Finding("channels", "unknown", "give --cluster, and --name for a node")
+        return Finding("channels", "unknown", "pass --cluster, and --name for a node")
     for command, channel, *payload in _channel_commands(Channels(cluster), node, has_patterns):
         if refusal := _refusal(server, command, channel, *payload):
             text = f"{command!s} {_text(channel)}: {refusal}; docs/security.md has an ACL that works"
             return Finding("channels", "failed", text)
     if not node:
-        return Finding("channels", "ok", "those of a client; give --name to try a node's")
+        return Finding("channels", "ok", "client channels are allowed; pass --name to check a node's")
     replies = Channels(cluster).json_channel(reply_channel(""))
     if refusal := _refusal(server, "PUBLISH", replies + secrets.token_hex(8), ""):
         text = (
@@ -225,7 +222,7 @@ def _channels(server: Address, cluster: str, node: str, has_patterns: bool) -> F
             f"add &{replies}* beside +publish in its user's ACL"
         )
         return Finding("channels", "warning", text)
-    return Finding("channels", "ok", f"those of node {node} and of a client")
+    return Finding("channels", "ok", f"the channels of node {node} and of a client are allowed")
 
 
 def _channel_commands(channels: Channels, node: str, has_patterns: bool) -> Iterator[tuple[str | bytes, ...]]:
@@ -288,9 +285,9 @@ def _role(facts: dict[str, str]) -> Finding:
     if "cluster" in (facts.get("mode"), facts.get("redis_mode")):
         return Finding("role", "ok", "a node of a Redis Cluster; name two or three of its nodes")
     if "role" not in facts:
-        return Finding("role", "unknown", f"{_NOT_TOLD}; make sure that it is no replica")
+        return Finding("role", "unknown", f"{_NOT_TOLD}; make sure that it is not a replica")
     if facts["role"] in ("replica", "slave"):
-        text = "a replica, so what is published here does not reach its primary; use the primary"
+        text = "a replica, so messages published here do not reach its primary; use the primary"
         return Finding("role", "failed", text)
     return Finding("role", "ok", "a primary")
 
@@ -317,7 +314,7 @@ def _memory(facts: dict[str, str]) -> Finding:
     limit_text = f"{limit / _MIB:.0f}" if limit else "no limit"
     text = f"{used / _MIB:.0f} MiB are used, of {limit_text}"
     if limit and used > limit * _FULL_SHARE:
-        advice = "a full server may refuse new subscribers, so free some or raise maxmemory"
+        advice = "a full server may refuse new subscribers, so free memory or raise maxmemory"
         return Finding("memory", "warning", f"{text}; {advice}")
     return Finding("memory", "ok", text)
 
@@ -332,7 +329,9 @@ def _buffer(facts: dict[str, str]) -> Finding:
     if limit == 0:
         return Finding("buffer", "ok", "no limit for subscribers")
     if limit < _BUFFER_BYTES:
-        return Finding("buffer", "warning", f"a subscriber is cut off when it is {limit / _MIB:g} MiB behind; {need}")
+        return Finding(
+            "buffer", "warning", f"a subscriber is disconnected when it is {limit / _MIB:g} MiB behind; {need}"
+        )
     # Only a server that has this setting, above 0, leaves large messages out of the count.
     if uncounted_bytes := _number(facts, _UNCOUNTED_SIZE):
         danger = (

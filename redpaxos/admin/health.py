@@ -207,7 +207,7 @@ class Health:
         """Say as which release the cluster runs, and why not as a later one that some node has."""
         if not self.has_begun:
             return "the cluster has not been bootstrapped, according to the nodes that respond"
-        line = f"the cluster runs as release {self.release}"
+        line = f"the cluster runs as 0.{self.release}"
         if old := _names(report.node for report in self.reports if report.release < self.release):
             return f"{line}, and older nodes cannot participate: upgrade {old}"
         later = min((report.release for report in self.reports if report.release > self.release), default=0)
@@ -215,13 +215,13 @@ class Health:
         if not later or self._different_members():
             return line
         if conditions := self._conditions_of_turn():
-            return f"{line}, and will finalise the upgrade to {later} when {conditions}"
+            return f"{line}, and will finalize the upgrade to 0.{later} when {conditions}"
         if not (self.leader and self.quorum):
-            return f"{line}, and will finalise the upgrade to {later} when it has a leader and a quorum"
+            return f"{line}, and will finalize the upgrade to 0.{later} when it has a leader and a quorum"
         # A cluster with an empty log turns without a write only to get its id.
         gets_its_id = self.release < ID_RELEASE <= later
         soon = "in a moment" if self.end_slot or gets_its_id else "after its first write"
-        return f"{line}, and will finalise the upgrade to {later} {soon}"
+        return f"{line}, and will finalize the upgrade to 0.{later} {soon}"
 
     def _conditions_of_turn(self) -> str:
         """Say what has to happen to which nodes before the cluster turns to a later release; empty if nothing."""
@@ -257,7 +257,7 @@ class Health:
         if own.silent_actors:
             return f"its {own.silent_actors[0]} is still starting"
         if own.release < self.release:
-            return f"it runs release {own.release}, and the cluster runs as release {self.release}: upgrade it"
+            return f"it runs 0.{own.release}, and the cluster runs as 0.{self.release}: upgrade it"
         refusing_members = [report for report in refusing if report.node in self.members]
         if len(refusing_members) >= self._needed_count:  # A quorum could work without this node.
             names = _names(report.node for report in refusing)

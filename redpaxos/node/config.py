@@ -31,7 +31,7 @@ class NodeConfig(Struct, frozen=True):
 
         NodeConfig("n4", "demo", ("n1", "n2", "n3"), waits=True, http="127.0.0.1:9400")
 
-    Node checks it.
+    Node validates it.
     """
 
     name: str
@@ -56,13 +56,13 @@ class NodeConfig(Struct, frozen=True):
 
     @property
     def seeks_seat(self) -> bool:
-        """Return whether the node may have to ask for a seat, or wait for one, before it starts."""
+        """Return whether the node may have to request membership, or wait for it, before it starts."""
         asks = bool(self.replaces) or self.joins
         may_wait = self.waits or self.rejoins
         return asks or (may_wait and "acceptor" in self.roles)  # Only an acceptor has a seat to wait for.
 
     def checked(self) -> "NodeConfig":
-        """Return this configuration. Raises ConfigurationError, with a message of one line, if it is invalid."""
+        """Return this configuration. Raises ConfigurationError, with a one-line message, if it is invalid."""
         check_name("cluster", self.cluster)
         check_name("node", self.name)
         for member in self.members:
@@ -82,7 +82,7 @@ class NodeConfig(Struct, frozen=True):
         if "acceptor" in self.roles and not may_be_member:
             reason = f"node {self.name} is not among the members {','.join(self.members)}, so it cannot be an acceptor"
             raise ConfigurationError(
-                f"{reason}: at a first start, correct its name or --members; to join a cluster, add --waits"
+                f"{reason}: to bootstrap a cluster, correct its name or --members; to join a cluster, add --waits"
             )
         if "acceptor" not in self.roles and is_newcomer:
             raise ConfigurationError(f"node {self.name} would be a member without an acceptor, so it could not vote")

@@ -114,13 +114,13 @@ class Monitor:
         """Say what the node lacks; empty if nothing."""
         node = self.node
         if node is None or not health.reports:
-            return "it is starting, or waits to become a member"
-        return health.why_not_ready(self.name) if node.is_ready else "it reaches no Redis"
+            return "it is starting, or waiting to join"
+        return health.why_not_ready(self.name) if node.is_ready else "it cannot reach Redis"
 
     def overview(self) -> dict[str, Any]:
         """Return the state of the whole cluster. Raises NotDoneError if there is no connection to Redis."""
         if not self._lock.acquire(timeout=_ANSWER_SECONDS):
-            raise NotDoneError("the cluster has not answered the last question yet")
+            raise NotDoneError("the previous status request is still in flight")
         try:
             if time.monotonic() - self._overview_at > _OVERVIEW_SECONDS:
                 self._overview = self._observer.overview(self._connected()) | {"served_by": self.name}
@@ -138,7 +138,7 @@ class Monitor:
         for kind in sorted(texts.keys() - self._logged_kinds):
             _log.warning("node %s: %s", self.name, texts[kind], extra={"event": kind})
         for kind in sorted(self._logged_kinds - texts.keys()):
-            _log.info("node %s: the warning %s has ended", self.name, kind, extra={"event": "warning_ended"})
+            _log.info("node %s: the warning %s has cleared", self.name, kind, extra={"event": "warning_ended"})
         self._logged_kinds = set(texts)
 
     def look_at_others(self) -> None:
@@ -194,4 +194,4 @@ class Monitor:
                     self.log_troubles()
                 self.disconnect_if_idle()
             except Exception:
-                _log.exception("node %s could not look for early warnings, and tries again", self.name)
+                _log.exception("node %s could not check for early warnings; retrying", self.name)

@@ -53,18 +53,20 @@ _LOOK_SECONDS = 0.1
 
 
 class Node:
-    """One node, which does all that `redpaxos node run` does. Call start() once, and then leave(), stop() or wait().
+    """An embedded node, equivalent to `redpaxos node run`. Call start() once, and then leave(), stop() or wait().
 
-    `redpaxos.serve` makes and starts one. Make it yourself to choose its transport or its stores::
+    `redpaxos.serve` creates and starts one. Create it yourself to choose its transport or its stores::
 
         from redpaxos.node import Node, NodeConfig, disk_stores
         from redpaxos.transport.open import open_transport
 
         config = NodeConfig("n1", "demo", ("n1", "n2", "n3"))
-        with Node(config, open_transport("redis://localhost:6379"), disk_stores(Path("data/n1"), config)) as node:
+        transport = open_transport("redis://localhost:6379")
+        stores = disk_stores(Path("data/n1"), config)
+        with Node(config, transport, stores) as node:
             node.wait()
 
-    A `with` starts it, unless it has started, and leaves at its end. In a forked child the node does not run, and
+    A `with` block starts it if needed, and calls leave() on exit. In a forked child the node does not run, and
     cannot be stopped.
     """
 
@@ -143,7 +145,7 @@ class Node:
     def start(self) -> None:
         """Open the stores, and start the actors.
 
-        A node that stands by, or has to find a seat first, does that in the background.
+        A node that is on standby, or must join the cluster first, does that in the background.
 
         Raises StorageError if a store is in use or cannot be trusted, and ConfigurationError if the directory or `http`
         cannot be used. A node with `retries` raises only for a wrong option, and leaves other failures to wait().
@@ -189,7 +191,7 @@ class Node:
         return True
 
     def connect(self, *, timeout: float | timedelta | None = None) -> Client:
-        """Return a new client of the node's cluster, also while the node stands by.
+        """Return a new client of the node's cluster, even while the node is on standby.
 
         Close it when done, or use it in a `with`.
 
@@ -210,7 +212,7 @@ class Node:
 
     @property
     def is_standing_by(self) -> bool:
-        """Return whether the node waits for a directory that another process has."""
+        """Return whether the node is waiting for a data directory that another process has locked."""
         return bool(self._standby.reason) and not self._is_forked
 
     def reports(self, timeout_seconds: float | timedelta) -> list[dict[str, Any]]:
@@ -231,8 +233,8 @@ class Node:
     def wait(self, timeout_seconds: float | timedelta | None = None) -> bool:
         """Wait until the node has stopped or failed.
 
-        Returns False if the time is over. Raises NodeFailedError if the node fails meanwhile, or has failed and does
-        not run again yet.
+        Returns False on timeout. Raises NodeFailedError if the node fails meanwhile, or has failed and has not
+        restarted yet.
         """
         timeout_seconds = to_seconds(timeout_seconds)
         if self._is_forked:
@@ -268,7 +270,7 @@ class Node:
     def release_stores(self) -> None:
         """Wait until the node has ended and closed its stores. A busy actor may need more time than stop() gives it.
 
-        A node that has failed does not try again after this call.
+        A node that has failed does not retry after this call.
         """
         if self._thread is not None:
             with suppress(NodeFailedError):
@@ -368,11 +370,11 @@ class Node:
         if failure is None or not self._retries or self._stopping.is_set():
             return False
         if not can_pass(failure):
-            line = "node %s does not try again: correct the cause, and restart the application"
+            line = "node %s will not retry: fix the cause, and restart the application"
             _log.error(line, name, extra={"event": "given_up"})
             return False
         seconds = self._retry_pauses.after_failure()
-        _log.warning("node %s tries again in %g s", name, seconds, extra={"event": "retrying"})
+        _log.warning("node %s will retry in %g s", name, seconds, extra={"event": "retrying"})
         if self._stopping.wait(seconds):
             return False
         if isinstance(failure, NodeFailedError):  # Otherwise no actor has run.
@@ -407,7 +409,7 @@ class Node:
         """Prepare to stand by or to look for a seat again, or raise the error."""
         if self._standby.tries_again_after(error):
             self._give_up_place()
-            self._end_failure("stands by")
+            self._end_failure("is on standby")
         elif self._seat.may_wait_after(error):
             # The members have refused this node's stores, so it drops its state and waits for a new seat.
             self._close_incarnation()
@@ -426,7 +428,7 @@ class Node:
         if not isinstance(self._make_storage, DiskStores):
             raise error
         place = self._make_storage.set_aside()
-        line = "node %s has set its stores aside in %s, because they are an old copy, and goes on with empty ones"
+        line = "node %s has moved its stale stores to %s, and continues with empty ones"
         _log.warning(line, self.config.name, place, extra={"event": "set_aside"})
 
     def _take_place(self) -> None:
@@ -458,7 +460,7 @@ class Node:
         if stores.exist:
             self._has_seen_stores = True
         elif self._has_seen_stores:
-            advice = "put them back, or restart the application to go on as after a lost disk"
+            advice = "put them back, or restart the application to treat the disk as lost"
             raise StorageError(f"the stores in {stores.directory} are gone: {advice}")
 
     def _listen(self, monitor: Monitor, held: ExitStack) -> None:

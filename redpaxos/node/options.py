@@ -41,10 +41,15 @@ _served: WeakKeyDictionary[Node, Path] = WeakKeyDictionary()
 class NodeOptions(TypedDict, total=False):
     """The options that serve() takes::
 
-        redpaxos.serve("n1", config="redpaxos.toml", machines={"votes": Votes}, settings={"heartbeat_seconds": 0.05})
+        redpaxos.serve(
+            "n1",
+            config="redpaxos.toml",
+            machines={"votes": Votes},
+            settings={"heartbeat_seconds": 0.05},
+        )
 
     They are those of `redpaxos node run`, and `transport`, `secret`, `second_secret`, `settings` and `timeout`.
-    An option that is None counts as left out.
+    An option that is None is treated as omitted.
     """
 
     config: str | os.PathLike[str] | None
@@ -79,14 +84,19 @@ def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
     Use it in a `with`, or let it run until the process ends::
 
         members = ["n1", "n2", "n3"]
-        with redpaxos.serve("n1", cluster="demo", members=members, data_dir="data/n1") as node:
+        with redpaxos.serve(
+            "n1",
+            cluster="demo",
+            members=members,
+            data_dir="data/n1",
+        ) as node:
             with node.connect() as cluster:
                 cluster.kv.put("greeting", "hello")
 
-    What is left out is found as `redpaxos node run` finds it: in the environment, and then in the configuration file.
-    If another process has the directory, the node stands by, and takes over when that process ends.
+    As with `redpaxos node run`, omitted options come from the environment, and then from the configuration file.
+    If another process has locked the data directory, the node is on standby, and takes over when that process exits.
 
-    A node that fails, also at its start, logs that and lets wait() raise. It tries again if the cause can pass.
+    If the node fails, even at startup, it logs the error and wait() raises. It retries if the cause may be transient.
 
     Raises AddressError if an option is invalid, and NodeFailedError if the stores were made with another name, cluster
     or members.
@@ -164,7 +174,7 @@ def _directory(options: Mapping[str, Any], config: NodeConfig) -> Path:
     """Return the node's directory as an absolute path, because an application may change its working directory."""
     given = expand_home(options.get("data_dir", f"redpaxos-data/{config.name}"))
     if not given.strip():
-        raise ConfigurationError("--data-dir: must not be empty; leave it out to use redpaxos-data/NAME")
+        raise ConfigurationError("--data-dir: must not be empty; omit it to use redpaxos-data/NAME")
     return Path(given).absolute()
 
 
@@ -260,7 +270,7 @@ def _gather(name: str | None, arguments: Mapping[str, Any]) -> dict[str, Any]:
         )
     given = {key: value for key, value in {**arguments, "name": name}.items() if value is not None}
     if given.keys() >= {"redis", "transport"}:
-        raise ConfigurationError("give either redis or transport")
+        raise ConfigurationError("pass either redis or transport, not both")
     if "timeout" in given:
         given["timeout"] = to_seconds(given["timeout"])
     found = read_options(given.get("config"))

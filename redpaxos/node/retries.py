@@ -49,7 +49,7 @@ class Standby:
     def tries_again_after(self, error: BaseException) -> bool:
         """Return whether the node stands by after this error, and log the reason if that is new."""
         if self._is_allowed and isinstance(error, StoreInUseError):
-            self._note(logging.INFO, "another process has its directory")
+            self._note(logging.INFO, "another process has locked its data directory")
             return True
         if self.reason and isinstance(error, PortTakenError):
             # The port of a process that has died may outlast that process's lock on the directory.
@@ -68,7 +68,7 @@ class Standby:
 
     def _note(self, level: int, reason: str) -> None:
         if reason != self.reason:
-            line = "node %s stands by in process %d: %s"
+            line = "node %s is on standby in process %d: %s"
             _log.log(level, line, self._node, os.getpid(), reason, extra={"event": "standing_by"})
         self.reason = reason
 

@@ -113,7 +113,7 @@ class SeatFinder:
         is_first_member = is_admitted and seat is None
         wants_new_seat = self._asks_itself and self._config.replaces != name
         if is_first_member and wants_new_seat:
-            raise RejectedError(f"{name} was a member on this directory: only an empty one can take a new place")
+            raise RejectedError(f"{name} was a member on this directory: joining as a new member requires an empty one")
         # A store may have recorded its seat, and not vote yet. That seat counts until the members refuse the store.
         has_valid_seat = seat is not None and not self.was_refused
         if is_admitted or has_valid_seat:
@@ -247,7 +247,7 @@ class SeatFinder:
                 self._warn("waiting", "waits", error)
                 return None
             except (NotDoneError, OutcomeUnknownError) as error:
-                self._warn("joining", "is not a member yet, and asks again", error)
+                self._warn("joining", "is not a member yet, and is retrying", error)
                 if self._stopped.wait(_PAUSE_SECONDS):
                     return None
 
@@ -286,7 +286,9 @@ class SeatFinder:
         # All members restart at a change of members, and are silent for a moment.
         reports = reports or self._ask(client, store_id, _RESTART_SECONDS)
         if self._has_heard_cluster and not _has_members(reports):
-            raise NotDoneError(f"the cluster that it has heard is silent, and it founds no other: {AFRESH_ADVICE}")
+            raise NotDoneError(
+                f"the cluster that it detected is unresponsive, and it will not bootstrap another: {AFRESH_ADVICE}"
+            )
         members = reported_members(reports)
         # An operator's command asks the waiting nodes, so a change may just have been decided.
         awaits_seat = is_asked and members.store_of(name) != store_id
@@ -296,15 +298,17 @@ class SeatFinder:
         if members.store_of(name) == store_id:
             return members
         if name not in members.members:
-            advice = f"admit it with member add {name}, or member replace OLD {name}"
+            advice = f"admit it with member add {name}, or member replace OLD {name} (both need a running majority)"
             raise NotDoneError(f"it is not among the members {members.shown}; {advice}")
         if not self._config.rejoins:
             raise NotDoneError(
-                f"the members know another disk under its name; if that is gone for good, run member replace {name}"
+                "the members know a different disk under its name; if that is permanently lost, run member replace "
+                f"{name}, which needs a running majority"
             )
         if self._namesake.has_seat:
             raise NotDoneError(
-                f"another node has run under its name; if that one's disk is gone for good, run member replace {name}"
+                "another node has run under its name; if that node's disk is permanently lost, run member replace "
+                f"{name}, which needs a running majority"
             )
         # With `--rejoins`, the node has itself put in the place of its lost disk.
         return join(client, name, store_id, lost=name)

@@ -103,7 +103,7 @@ class MonitorServer(socketserver.ThreadingTCPServer):
                 case _:
                     return HTTPStatus.NOT_FOUND, "text/plain", b"there are /, /metrics, /live and /ready\n"
         except TimeoutError:
-            return _verdict("an actor does not answer: its disk may be stalled")
+            return _verdict("an actor does not respond: its disk may be stalled")
         except RedpaxosError as error:
             return _verdict(str(error))
 

@@ -137,7 +137,7 @@ def disk_stores(directory: Path, config: NodeConfig) -> MakeStorage:
 
         Node(config, transport, disk_stores(Path("data/n1"), config))
 
-    The node makes the directory at its start.
+    The node creates the directory at startup.
     """
     return DiskStores(directory, config)
 

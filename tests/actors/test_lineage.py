@@ -102,7 +102,7 @@ def test_a_store_that_is_behind_says_so_and_never_starts_again():
         play(stage, "n2", Marks((Marked("n1/acceptor/store-of-n1", (MARK,)),)))
     stage.actor.fail(found.value)
     assert stage.said == [StoreBehind()]
-    with pytest.raises(BannedStoreError, match="the acceptor store of node n1 is an old copy"):
+    with pytest.raises(BannedStoreError, match="the acceptor store of node n1 is stale"):
         check_peer_stores("n1", {"acceptor": stage.storage})
 
 

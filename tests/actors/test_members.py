@@ -112,7 +112,7 @@ def test_a_member_that_was_removed_stops() -> None:
     "named", ["new-acceptor", "acceptor-of-n3"], ids=["another store is named", "this store is named"]
 )
 def test_a_store_that_has_voted_takes_no_later_seat_of_its_name(named: str) -> None:
-    with pytest.raises(StoreMismatchError, match="n3 came back on a new disk, and this is the old one"):
+    with pytest.raises(StoreMismatchError, match="n3 has rejoined with a new disk, and this is the old one"):
         latest_members("n3", stores_of("n3", admitted("n3")), FOUNDERS.joined("n3", named, 1, lost="n3"))
 
 

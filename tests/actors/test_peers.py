@@ -285,7 +285,7 @@ def test_a_copy_is_noticed_by_its_decisions_although_these_do_not_wake_the_actor
     for payload in (b"rubbish", former_message, own_frame(stage, 2, 1, "learners")[1]):
         deliver(channel, payload)
     assert list(stage.mailbox.take(10)) == []
-    with pytest.raises(PeerStoreMismatchError, match=r"the log store of node n1 is an old copy: .* its twin"):
+    with pytest.raises(PeerStoreMismatchError, match=r"the log store of node n1 is stale: .* its twin"):
         stage.drain()
 
 
@@ -295,7 +295,7 @@ def test_a_message_in_a_nodes_name_that_it_never_sent_shows_a_copy_of_its_store(
 ) -> None:
     stage = Stage(ProposerCycle)
     stage.put_frame(*own_frame(stage, boot_count, number, nonce=nonce))
-    with pytest.raises(PeerStoreMismatchError, match=r"is an old copy: .* its twin"):
+    with pytest.raises(PeerStoreMismatchError, match=r"is stale: .* its twin"):
         stage.drain()
 
 
@@ -311,7 +311,7 @@ def test_before_the_turn_neither_a_store_nor_its_copy_is_used_again_once_both_ha
         copy.drain()
     copy.actor.fail(copied.value)
     for stage in (original, copy):
-        with pytest.raises(StoreMismatchError, match="is an old copy"):
+        with pytest.raises(StoreMismatchError, match="is stale"):
             check_peer_stores("n1", {"acceptor": JournalStorage("n1", []), "log": stage.storage})
 
 
@@ -348,7 +348,7 @@ def test_a_node_with_other_members_is_rejected_because_majorities_may_not_inters
         envelope = Envelope("demo", "n2", "log", "store-of-n2", 1, number, letters, other)
         stage.put_frame(CHANNELS.outgoing("acceptors", "n2"), CODEC.encode(envelope))
     stage.drain()
-    assert "n2 has other members than n1,n2,n3" in stage.lines[-1]
+    assert "n2 has a member list that differs from n1,n2,n3" in stage.lines[-1]
 
 
 @pytest.mark.parametrize(

@@ -23,10 +23,10 @@ def test_a_new_acceptor_writes_down_a_founded_cluster_and_warns_once_when_that_i
     stage = new_acceptor_with(AskReport())
     stage.drain()
     assert StoreFacts(stage.storage).has_heard_cluster
-    assert not any("founds no other" in line for line in stage.lines)
+    assert not any("will not bootstrap another" in line for line in stage.lines)
     for stage.milliseconds in (10**6, 10**7):
         stage.drain()
-    assert sum("founds no other" in line for line in stage.lines) == 1
+    assert sum("will not bootstrap another" in line for line in stage.lines) == 1
 
 
 @pytest.mark.parametrize("cluster_id", ["0123456789abcdef", ""])

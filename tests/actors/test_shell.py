@@ -199,7 +199,7 @@ def test_large_answers_travel_in_several_frames_of_moderate_size(stage: Stage) -
 @pytest.mark.parametrize("group", [LOG, "decree:colour"])
 def test_an_acceptor_on_an_empty_disk_is_silent_until_others_have_registered_it(group: str) -> None:
     stage = Stage(storage=JournalStorage("n1", [], is_admitted=False))
-    assert stage.lines == ["n1 acceptor waits to be admitted by 2 of n2,n3"]
+    assert stage.lines == ["n1 acceptor is waiting to be admitted by 2 of n2,n3"]
     stage.play("n2", Prepare(BALLOT, 0), group=group)
     assert stage.journal == []
     assert stage.actor.report()["admitted"] is False
@@ -318,7 +318,7 @@ def test_conflicting_votes_for_a_decree_are_logged_and_stop_no_node() -> None:
     assert stage.refused == {"contradicted": 2}
     (warning,) = [line for line in stage.lines if "refused" in line]
     assert warning.endswith(
-        "refused: 'decree:colour': votes for two values at 0.n2: node n2 was started with an old copy of its log store"
+        "refused: 'decree:colour': votes for two values at 0.n2: node n2 was started with a stale log store"
     )
 
 
@@ -501,7 +501,7 @@ def test_a_node_that_receives_others_but_never_itself_logs_that_once() -> None:
         stage.put("n2", AskReport())
         stage.drain()
     assert [line for line in stage.lines if "ACL" in line] == [
-        "n1 acceptor hears others but not itself: check in ACL LOG if it may publish"
+        "n1 acceptor receives messages, but not its own: check ACL LOG for denied publishes"
     ]
 
 

@@ -438,7 +438,7 @@ def test_a_node_that_cannot_lead_is_exit_code_4_and_an_invalid_name_is_a_usage_e
     def is_refused() -> None:
         result = cluster("lead", "transfer", "n7")
         assert result.exit_code == 4
-        assert "n7 is no member, and was not ready in time" in said(result)
+        assert "n7 is not a member, and was not ready in time" in said(result)
 
     eventually(is_refused, 60)  # An election meanwhile gives another reason.
     assert cluster("lead", "transfer", "acceptors").exit_code == 2

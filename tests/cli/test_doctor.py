@@ -103,7 +103,7 @@ def test_a_login_that_is_missing_wrong_or_from_a_command(server, doctor):
     server.cli("CONFIG", "SET", "requirepass", "hush")
     assert doctor(server.url)["login"].startswith("failed")
     assert doctor(server.url.replace("//", "//:hush-not@"))["login"].endswith(
-        "what --login-file or --login-command gives"
+        "what --login-file or --login-command returns"
     )
     assert doctor(server.url, "--login-command", "echo hush")["login"] == "ok: accepted, from the login command echo"
 
@@ -119,7 +119,7 @@ def test_a_login_that_is_missing_wrong_or_from_a_command(server, doctor):
         (
             ("--client-output-buffer-limit", "pubsub", "1mb", "0", "0"),
             "buffer",
-            "warning: a subscriber is cut off when it is 1 MiB",
+            "warning: a subscriber is disconnected when it is 1 MiB",
         ),
     ],
 )

@@ -78,8 +78,8 @@ def test_no_shell_reads_the_command():
         (("--login-command", "echo 'hush"), 2, "balanced quotes"),
         (("--login-command", " "), 2, "a program and its arguments"),
         (("--login-command", "echo hush", "--login-file", "f"), 2, "either"),
-        (("--login-command", "false hush"), 4, "the login command false: it ended with code 1"),
-        (("--login-command", "echo hush too"), 4, "check what the login command echo gives"),
+        (("--login-command", "false hush"), 4, "the login command false: it exited with code 1"),
+        (("--login-command", "echo hush too"), 4, "check what the login command echo returns"),
         (("--login-file", "/no/such/file"), 4, "the login file /no/such/file: No such file"),
     ],
 )

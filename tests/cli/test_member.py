@@ -100,7 +100,7 @@ def test_a_leader_that_lost_its_disk_comes_back_under_its_name_twice_and_the_old
                 elsewhere.directory.mkdir()
                 first_disk.rename(elsewhere.directory / "n3")
                 elsewhere.start("n3", options=REJOINS)
-                assert "n3 came back on a new disk, and this is the old one" in last_line(elsewhere, "n3")
+                assert "n3 has rejoined with a new disk, and this is the old one" in last_line(elsewhere, "n3")
             cluster.kill("n1")
 
 
@@ -115,7 +115,7 @@ def test_members_are_added_and_removed_two_at_a_time_and_a_removed_one_stays_out
             assert "4 members are no safer than 3" in refusal(cluster, "member add n4")
             assert run(cluster, "member add n4 n5") == (0, "the members are n1,n2,n3,n4,n5")
             assert "4 members are no safer than 3" in refusal(cluster, "member remove n1")
-            assert "n9 is no member" in refusal(cluster, "member remove n1 n9")
+            assert "n9 is not a member" in refusal(cluster, "member remove n1 n9")
             eventually(lambda: client.transfer_lead("n1"))
             cluster.kill("n2")
             for _ in range(2):
@@ -133,7 +133,7 @@ def test_a_removal_leaves_enough_members_that_keep_snapshots(leaving, is_allowed
     with (
         nullcontext()
         if is_allowed
-        else pytest.raises(RejectedError, match="2 of the members that stay must run with all roles")
+        else pytest.raises(RejectedError, match="2 of the remaining members must run with all roles")
     ):
         require_replicas(first_members(("n1", "n2", "n3", "a4", "a5")), leaving, reports)
 
@@ -192,7 +192,7 @@ def test_a_cluster_shrinks_to_one_member_and_grows_again_under_the_former_names(
             cluster.kill("n5")
             assert "n4 is running" in refusal(cluster, "member replace n4 n6")
             code, output = run(cluster, "member replace n5 n6 --timeout 5")
-            assert (code, "trying for up to 5 s: no node n6 waits" in output) == (4, True)
+            assert (code, "trying for up to 5 s: no node n6 is waiting to join" in output) == (4, True)
             assert run(cluster, "member remove n1 --force") == (0, "the members are n2,n3,n4,n5; n5 does not answer")
             code, output = run(cluster, "member remove n2 n3 --force --timeout 20")
             assert (code, "without n3, 1 of the members n4,n5 would vote" in output) == (5, True)

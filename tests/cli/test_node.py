@@ -62,7 +62,7 @@ def test_a_frozen_redis_does_not_keep_a_node_from_stopping(start_node: StartNode
 
 def test_a_node_without_redis_waits_for_it_and_can_be_stopped(start_node: StartNode) -> None:
     node = start_node("n1", url=f"redis://127.0.0.1:{free_port()}")
-    node.log.await_text("trying again")
+    node.log.await_text("retrying")
     assert (node.end(signal.SIGTERM), node.out.read_text()) == (0, "")
 
 
@@ -218,8 +218,8 @@ def test_a_node_can_only_replace_a_member_that_is_down(start_node: StartNode) ->
     for node in [start_node(name) for name in MEMBERS]:
         node.await_ready()
     for member, reason in (
-        ("n1", "n1 is running: only a node that is gone for good can be replaced"),
-        ("n9", "n9 is no member"),
+        ("n1", "n1 is running: only a permanently lost node can be replaced"),
+        ("n9", "n9 is not a member"),
     ):
         newcomer = start_node("n4", "--replaces", member)
         assert newcomer.await_end() == 3
@@ -313,4 +313,4 @@ def test_each_machines_option_counts_and_a_class_that_no_longer_imports_leaves_t
         assert client.machine("votes").call(b"ann") == b"2"
         with pytest.raises(RejectedError, match="no_such:Lottery cannot be imported"):
             lottery.draw(2)
-    assert "goes on without its class 'lottery'" in second.log.read_text()
+    assert "continues without its class 'lottery'" in second.log.read_text()

@@ -198,7 +198,7 @@ def test_one_worker_of_gunicorn_runs_the_node_and_another_takes_over(run):
     with run(sys.executable, "-m", "gunicorn", "shop", "--workers=2", f"--bind={address}") as server:
         for count, ending in enumerate((signal.SIGKILL, signal.SIGTERM, None), 1):
             eventually(
-                lambda count=count: len(processes_that("serves")) == count and processes_that("stands by") != [], 60
+                lambda count=count: len(processes_that("serves")) == count and processes_that("is on standby") != [], 60
             )
             revisions.append(int(get(address).split()[0]))
             assert get(f"{os.environ['REDPAXOS_HTTP']}/live") == b"ok\n"
@@ -207,7 +207,7 @@ def test_one_worker_of_gunicorn_runs_the_node_and_another_takes_over(run):
         server.terminate()
         assert server.wait(60) == 0
     assert revisions == [1, 2, 3]
-    assert processes_that("serves")[1] == processes_that("stands by")[0]
+    assert processes_that("serves")[1] == processes_that("is on standby")[0]
 
 
 def test_with_preload_the_master_of_gunicorn_runs_the_node_and_the_workers_use_it(run):

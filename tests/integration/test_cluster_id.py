@@ -98,7 +98,7 @@ def test_founders_wait_beside_a_founded_cluster_and_for_the_one_whose_id_they_we
         second.kill("m1")
         second.start()
         eventually(lambda: "m1 will not create a cluster, because it has detected one with this name" in line(second))
-        assert "stop all nodes and then empty their directories" in second.log("m1").read_text()
+        assert "stop all nodes and then empty their data directories" in second.log("m1").read_text()
         second.kill("m1")
         shutil.rmtree(tmp_path / "m1")
         second.start()

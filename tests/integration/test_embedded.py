@@ -289,7 +289,7 @@ def test_a_waiting_node_takes_a_short_silence_of_the_members_for_their_restart(s
     monkeypatch.setattr(Client, "status", lambda client, **limit: lost.pop() if lost else status(client, **limit))
     start("n2", members=("n1",), waits=True)
     eventually(lambda: "n2 waits: it is not among the members" in caplog.text)
-    assert "no node answers" not in caplog.text
+    assert "no node responds" not in caplog.text
 
 
 def test_a_node_changes_no_setting_of_its_process_and_leaves_nothing_behind(options):

@@ -82,13 +82,14 @@ def test_a_new_member_is_refused_while_too_many_others_are_joining() -> None:
 
 
 def test_without_an_answer_a_join_is_not_done() -> None:
-    with pytest.raises(NotDoneError, match="no node answers"):
+    with pytest.raises(NotDoneError, match="no node responds"):
         joined(Cluster(FOUNDERS, ""), "n4")
 
 
 def test_a_join_without_a_quorum_says_that_a_new_cluster_may_be_needed() -> None:
     with pytest.raises(
         NotDoneError,
-        match=r"1 of the members n1,n2,n3 vote, but 2 have to: start the others; if .* only a new cluster helps",
+        match=r"1 of the members n1,n2,n3 vote, but 2 are needed: start the others; "
+        r"if .* restore a backup into a new cluster",
     ):
         joined(Cluster(FOUNDERS, "n3"), "n4", "n1")

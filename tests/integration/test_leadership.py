@@ -73,7 +73,7 @@ def test_the_leader_continues_if_the_transferee_cannot_lead(cluster: Cluster) ->
         with working(load.propose, load.add) as await_more:
             with pytest.raises(NotDoneError, match=f"{dead} was not ready in time"):
                 client.transfer_lead(dead)
-            with pytest.raises(NotDoneError, match="nobody is no member"):
+            with pytest.raises(NotDoneError, match="nobody is not a member"):
                 client.transfer_lead("nobody")
             await_more(10)
             assert cluster.leader(client) == leader

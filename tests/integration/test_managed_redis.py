@@ -23,7 +23,11 @@ def test_a_cluster_without_patterns_survives_its_leader_and_says_once_what_it_la
         client.kv.put("shop", "open", timeout=20)
         cluster.kill(leader)
         assert client.kv.get("shop", timeout=20).value == b"open"
-        assert [cluster.log(node).read_text().count("offers no PSUBSCRIBE") for node in cluster.members] == [1, 1, 1]
+        assert [cluster.log(node).read_text().count("does not support PSUBSCRIBE") for node in cluster.members] == [
+            1,
+            1,
+            1,
+        ]
 
 
 def test_a_node_holds_four_connections_also_while_it_asks_the_others(server, tmp_path):

@@ -42,7 +42,7 @@ def test_an_old_copy_stops_and_comes_back_with_rejoins(cluster, pattern):
         revert_n2(cluster, client, pattern)
         cluster.start("n2")
         assert cluster.exit_code("n2") == 1
-        assert "store of node n2 is an old copy" in cluster.log("n2").read_text().splitlines()[-1]
+        assert "store of node n2 is stale" in cluster.log("n2").read_text().splitlines()[-1]
         eventually(lambda: "store is stale" in Health(client.status()).missing().get("n2", ""))
         old = {path.name for path in (cluster.directory / "n2").iterdir() if not path.name.endswith("-lock")}
         cluster.start("n2", options=["--rejoins"])
@@ -85,7 +85,7 @@ def test_a_clone_stops_alone_even_with_rejoins(cluster):
         clones.configure(election_timeout_seconds=20)
         clones.start("n2", options=["--rejoins"])
         assert clones.exit_code("n2") == 1
-        assert "another process runs as node n2" in clones.log("n2").read_text().splitlines()[-1]
+        assert "another process is running as node n2" in clones.log("n2").read_text().splitlines()[-1]
         cluster.kill("n3")
         client.kv.put("key", b"value", timeout=30)
         assert cluster.is_running("n2")
@@ -121,5 +121,5 @@ def test_a_log_store_that_has_forgotten_a_ballot_is_set_aside_before_the_turn_to
             path.unlink()
         shutil.copytree(copy, directory, dirs_exist_ok=True)
         alone.start(options=["--rejoins"])
-        eventually(lambda: "has set its stores aside" in alone.log("n1").read_text())
+        eventually(lambda: "has moved its stale stores" in alone.log("n1").read_text())
         assert (directory / "set-aside-1" / "log.sqlite3").exists()

@@ -218,7 +218,9 @@ def test_the_log_is_kept_whole_until_a_machine_can_be_restored_from_its_snapshot
             client.machine("averages").call(b"2" + b" " * 1000)
     for node in nodes:
         node.stop()
-    assert "n1 keeps its whole log, because its snapshot cannot be restored: state machine 'averages'" in caplog.text
+    assert (
+        "n1 cannot truncate its log, because its snapshot cannot be restored: state machine 'averages'" in caplog.text
+    )
     nodes, hub = start(MendedAverages)
     with Client(MemoryTransport(hub), "test") as client:
         assert client.machine("averages").ask(b"") == b"200 of 100"

@@ -84,7 +84,7 @@ def test_a_node_that_has_heard_nothing_starts_as_a_first_member(spare):
 @pytest.mark.parametrize("cluster_id", ["0123456789abcdef", ""])
 def test_a_spare_founds_no_cluster_when_the_one_that_it_heard_falls_silent(spare, caplog, cluster_id):
     assert spare.run(answers(ALL, cluster_id), NOBODY, NOBODY) == WAITS
-    assert "to begin afresh, stop all nodes and then empty their directories" in caplog.text
+    assert "to reset it, stop all nodes and then empty their data directories" in caplog.text
     assert spare.run(NOBODY, NOBODY) == WAITS
 
 

@@ -108,5 +108,5 @@ def test_a_leader_whose_directory_is_deleted_stops_and_the_others_go_on(cluster:
         shutil.rmtree(cluster.data_directory(leader))
         client.kv.put("key", b"value", timeout=60)
         assert cluster.exit_code(leader) == 1
-        assert "was deleted, moved or replaced while the node ran" in cluster.last_line(leader)
+        assert "was deleted, moved or replaced while the node was running" in cluster.last_line(leader)
         assert client.kv.get("key", timeout=60).value == b"value"

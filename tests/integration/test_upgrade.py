@@ -96,7 +96,7 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
             await_more(3)
             restart("n1", former)
             restart("n3")
-            waiting = f"as release {former.number}, and will finalise the upgrade to {RELEASE} when n1 is upgraded"
+            waiting = f"as 0.{former.number}, and will finalize the upgrade to 0.{RELEASE} when n1 is upgraded"
             eventually(lambda: Health(client.status(timeout=20)).release_line() == waiting)
             if former.number == 1:
                 eventually(lambda: "requires redpaxos 0.2" in run(cluster, "log trim --before 2 --timeout 0.5")[1])
@@ -180,7 +180,7 @@ def test_the_former_release_opens_no_store_after_the_turn_and_fails_its_health_c
     client.decide("needs all", 1, timeout=20)
     with pytest.raises(redpaxos.NotDoneError):
         client.forget("needs all", prefix=True, timeout=0.5)
-    complaint = f"it runs release {former.number}, and the cluster runs as release {RELEASE}"
+    complaint = f"it runs 0.{former.number}, and the cluster runs as 0.{RELEASE}"
     eventually(lambda: complaint in run(cluster, "status --check --node late")[1])
     cluster.kill("late")
     cluster.start("n3")

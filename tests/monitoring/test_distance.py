@@ -34,7 +34,7 @@ def test_the_nearest_follower_that_may_lead_is_advised():
     )
     assert (
         priority_advice(health)
-        == "n3 is nearer to Redis than the leader n1 (0.20 ms against 2.00 ms): give n3 the highest --priority"
+        == "n3 is closer to Redis than the leader n1 (0.20 ms against 2.00 ms): give n3 the highest --priority"
     )
 
 
@@ -106,7 +106,7 @@ def test_status_advises_the_near_node_until_it_leads(redis_server, tmp_path):
         cluster.leader(client)
         eventually(lambda: client.transfer_lead("n1"))
 
-        eventually(lambda: "advice: n2 is nearer to Redis than the leader n1" in status())
+        eventually(lambda: "advice: n2 is closer to Redis than the leader n1" in status())
         assert "round trip to Redis: n1 " in status("--node", "n1", "--timeout", "20")
         shown = json.loads(status("-o", "json", "--timeout", "20"))
         far, near, _ = (each["servers"][0]["round_trip_seconds"] for each in shown["nodes"])

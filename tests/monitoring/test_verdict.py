@@ -131,7 +131,7 @@ def test_an_upgraded_cluster_without_a_leader_promises_no_turn_in_a_moment(past)
     health = Health(answer(node, **NEW | past, admitted=True) for node in ("n1", "n2", "n3"))
     assert (
         health.release_line()
-        == "the cluster runs as release 1, and will finalise the upgrade to 5 when it has a leader and a quorum"
+        == "the cluster runs as 0.1, and will finalize the upgrade to 0.5 when it has a leader and a quorum"
     )
 
 

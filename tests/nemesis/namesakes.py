@@ -43,7 +43,7 @@ class Namesakes:
                 spares.close()
             spares.start(options=options)
             for node in arena.members:
-                eventually(lambda node=node: "founds no other" in spares.log(node).read_text())
+                eventually(lambda node=node: "will not bootstrap another" in spares.log(node).read_text())
             arena.pause(_HARM_SECONDS)
             with spares.client() as newcomer:
                 assert not any(report.admitted for report in Health(newcomer.status()).reports), "spares vote"

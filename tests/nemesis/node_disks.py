@@ -70,7 +70,7 @@ def full_disk_round(seed: int, directory: Path, node_count: int = 3) -> Round:
         used = os.statvfs(directory / victim)
         resize((used.f_blocks - used.f_bfree) * used.f_frsize + _LEFT_BYTES)
         _fill(arena, victim)
-        assert "has no room left" in _expect_explained_end(arena, victim)
+        assert "has no space left" in _expect_explained_end(arena, victim)
         arena.recovered("disk is full", [victim], _FAIL_OVER_SECONDS)
         resize(_ROOM_BYTES)
         arena.start(victim)

@@ -59,7 +59,7 @@ class Volumes:
         _put_back(snapshot, self._cluster.data_directory(victim), files)
         arena.start(*(lagging if is_needed else ()), victim)
         if is_needed or self._chance.random() < 0.5:
-            _expect_end(self._cluster, victim, "is an old copy")
+            _expect_end(self._cluster, victim, "is stale")
         else:
             self._cluster.kill(victim)
         if is_needed:

@@ -29,7 +29,7 @@ def test_members_change_before_and_after_the_turn_and_an_old_disk_with_old_code_
 
             old_disk = lose_disk(cluster, "n5")
             cluster.start("n5", options=WAITS)
-            assert "under the name n5 again requires redpaxos 0.3" in refusal(cluster, "member replace n5")
+            assert "reusing the member name n5 requires redpaxos 0.3" in refusal(cluster, "member replace n5")
             assert cluster.terminate("n1") == 0
             cluster.start("n1")
             assert run(cluster, "member replace n5") == (0, "the members are n1,n4,n5")

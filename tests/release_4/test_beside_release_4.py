@@ -37,7 +37,7 @@ def test_a_cluster_that_was_founded_with_a_member_of_release_4_turns_after_its_f
         eventually(lambda: cluster_releases(client) == [4] * 6, 60)
         assert cluster.terminate("n3") == 0
         cluster.start("n3")
-        waiting = f"the cluster runs as release 4, and will finalise the upgrade to {RELEASE} after its first write"
+        waiting = f"the cluster runs as 0.4, and will finalize the upgrade to 0.{RELEASE} after its first write"
         eventually(lambda: Health(client.status()).release_line() == waiting)
         assert client.propose("first", timeout=20).slot == 0
         eventually(lambda: cluster_releases(client) == [RELEASE] * 6)

@@ -24,7 +24,7 @@ def test_a_spare_is_named_and_waits_through_an_outage_and_a_younger_cluster_stop
         eventually(lambda: "another node has run under its name" in spare.log("n1").read_text())
         eventually(lambda: "namesake_waits" in run(true, "status -o json")[1])
         true.kill("n1")
-        eventually(lambda: "founds no other" in spare.log("n1").read_text())
+        eventually(lambda: "will not bootstrap another" in spare.log("n1").read_text())
         eventually(lambda: "n1: it is waiting for an unresponsive cluster" in run(true, "status")[1])
         younger.start()
         with younger.client() as newcomer:

@@ -16,7 +16,7 @@ from redpaxos.textbook import memory_network
 from tests.storage.samples import contents, some_of_each, vote
 
 NAME = "acceptor.sqlite3"
-DISPLACED = "was deleted, moved or replaced while the node ran"
+DISPLACED = "was deleted, moved or replaced while the node was running"
 
 
 def move(path):
@@ -186,7 +186,7 @@ def test_a_stale_log_gets_the_advice_that_mends_it(open_store, copied_twice):
     for _ in range(2):
         with pytest.raises(StoreDamagedError, match="rsync --delete") as refusal:
             open_store(copy / NAME)
-        assert "never use" not in str(refusal.value)
+        assert "do not reuse" not in str(refusal.value)
     assert files_of(copy) == before
     (copy / f"{NAME}-wal").unlink()  # That is all that is left to do for --delete.
     assert contents(open_store(copy / NAME)) == answers
@@ -207,5 +207,5 @@ def test_an_old_database_with_a_stale_log_is_lost_all_the_same(open_store, data,
     copy, _ = copied_twice
     open_store(data / NAME).close()
     shutil.copy(data / f"{NAME}-guard", copy)
-    with pytest.raises(StoreDamagedError, match="synced writes are lost; never use this store again"):
+    with pytest.raises(StoreDamagedError, match="synced writes are lost; do not reuse this store"):
         open_store(copy / NAME)

@@ -130,9 +130,7 @@ def test_the_format_of_a_later_version_is_refused(open_store: OpenStore, tmp_pat
     with (tmp_path / "acceptor.sqlite3").open("r+b") as file:
         file.seek(63)
         file.write(b"\x17")
-    with pytest.raises(
-        StoreMismatchError, match="has format 23: release 7 of redpaxos wrote it, and this is release 6"
-    ):
+    with pytest.raises(StoreMismatchError, match=r"has format 23: redpaxos 0\.7 wrote it, and this is 0\.6"):
         open_store()
 
 
@@ -166,7 +164,7 @@ def test_a_moved_store_that_lacks_files_is_refused_until_they_are_there(open_sto
     shutil.copy(tmp_path / moved.name, moved)
     with pytest.raises(
         StoreDamagedError,
-        match="; if the directory was moved, move all its files; if they are gone, never use this store",
+        match="; if the directory was moved, move all its files; if they are gone, do not reuse this store",
     ):
         open_store(moved)
     for file in tmp_path.glob(f"{moved.name}*"):

@@ -100,7 +100,7 @@ def test_a_store_that_ran_out_of_room_refuses_all_writes_and_keeps_acknowledged_
 ) -> None:
     lines = output_of(start_writer("loop", "400000")).read().splitlines()
     assert re.fullmatch(
-        r"refused: \S+acceptor\.sqlite3 (failed with SQLITE_IOERR|has no room left).*: .* then start the node again",
+        r"refused: \S+acceptor\.sqlite3 (failed with SQLITE_IOERR|has no space left).*: .* then start the node again",
         lines[-2],
     )
     assert lines[-1].removeprefix("again: ") == lines[-2].removeprefix("refused: ")
@@ -113,7 +113,7 @@ def test_a_full_disk_is_called_a_full_disk(start_writer: StartWriter, path: Path
     in_small_disk = ("unshare", "--map-root-user", "--mount", "sh", "-c", mount, "sh")
     lines = output_of(start_writer("loop", under=in_small_disk)).read().splitlines()
     assert re.fullmatch(
-        r"refused: \S+ has no room left \(.+\): free space on its disk, then start the node again", lines[-2]
+        r"refused: \S+ has no space left \(.+\): free space on its disk, then start the node again", lines[-2]
     )
     assert lines[-1].removeprefix("again: ") == lines[-2].removeprefix("refused: ")
 

@@ -102,7 +102,7 @@ def test_a_connection_that_expires_comes_back_with_the_new_login(kind, tokens, s
     tokens.expire(1)
     wait_until(lambda: transport.stats().reconnects, "it connects again", LONG_SECONDS)
     publish_until_received(transport, "x", inbox, LONG_SECONDS)
-    wait_until(lambda: "the old one may have expired" in transport.stats().loss, "the cause is named", LONG_SECONDS)
+    wait_until(lambda: "the old ones may have expired" in transport.stats().loss, "the cause is named", LONG_SECONDS)
     assert "buffer" not in transport.stats().loss
     wait_until(lambda: tokens.users() == {"u2"}, "no connection has the old login", LONG_SECONDS)
 
@@ -124,7 +124,7 @@ def test_a_new_login_is_not_blamed_for_another_fault(fault, tokens, start, monke
     elif fault == "both closed":
         tokens.server.cut_connections("USER", "u1")
     wait_until(lambda: len(checks) > 1, "the loss is judged", LONG_SECONDS)
-    assert "login" not in transport.stats().loss
+    assert "credentials" not in transport.stats().loss
     assert "buffer" in transport.stats().loss or fault != "listener cut off"
 
 
@@ -150,7 +150,7 @@ def test_connections_change_to_a_new_login_before_the_old_one_expires(kind, toke
     wait_until(lambda: tokens.users() == {"u2"}, "no connection has the old login", LONG_SECONDS)
     publish_until_received(transport, "x", inbox, LONG_SECONDS)
     # Only a connection that failed counts, as one may on a busy machine.
-    assert transport.stats().reconnects == 0 or "trying again" in caplog.text
+    assert transport.stats().reconnects == 0 or "retrying" in caplog.text
 
 
 @pytest.mark.prove
@@ -245,7 +245,7 @@ def test_a_provider_that_never_answers_is_named(monkeypatch):
     monkeypatch.setattr(credentials, "ASK_SECONDS", 0.01)
     monkeypatch.setattr(credentials, "_RETRY_SECONDS", 0.01)
     is_over = threading.Event()
-    with pytest.raises(TransportDownError, match="the provider gives no answer within"):
+    with pytest.raises(TransportDownError, match="the provider did not respond within"):
         Login("the provider", lambda: is_over.wait() and ()).get()
     is_over.set()
 
@@ -259,7 +259,7 @@ def test_a_source_that_fails_later_leaves_its_last_answer_in_use_and_is_logged_o
         with pytest.raises(TransportDownError, match="No such file"):
             login.get(refused=first)
     assert login.get() == first
-    assert caplog.text.count(f"{file}: No such file or directory; the last login stays in use") == 1
+    assert caplog.text.count(f"{file}: No such file or directory; the previous credentials stay in use") == 1
 
 
 @pytest.mark.parametrize(
@@ -302,12 +302,12 @@ def test_a_login_is_a_password_or_a_user_and_a_password(script, words):
 @pytest.mark.parametrize(
     ("script", "said"),
     [
-        ("echo hush; echo hush >&2; exit 7", "the login command sh: it ended with code 7"),
-        ("true hush", "gives nothing"),
-        ("echo hush; echo hush; echo hush", "gives 3 lines"),
-        ("echo; echo hush", "gives an empty line"),
-        ("yes hush | head -c 20000", "gives more than 16384 bytes"),
-        ("yes hush", "gives more than 16384 bytes"),
+        ("echo hush; echo hush >&2; exit 7", "the login command sh: it exited with code 7"),
+        ("true hush", "returned nothing"),
+        ("echo hush; echo hush; echo hush", "returned 3 lines"),
+        ("echo; echo hush", "returned an empty line"),
+        ("yes hush | head -c 20000", "returned more than 16384 bytes"),
+        ("yes hush", "returned more than 16384 bytes"),
     ],
 )
 def test_a_command_that_fails_is_named_without_its_words(script, said):
@@ -328,7 +328,7 @@ def test_a_command_that_hangs_is_killed_with_all_that_it_started(monkeypatch, tm
 def test_a_refused_login_names_its_source_and_no_password(tokens):
     tokens.expire(1)
     problem = problem_of(tokens.source("file"))
-    assert f"check what the login file {tokens.file} gives" in problem
+    assert f"check what the login file {tokens.file} returns" in problem
     assert "hush" not in problem
     assert Credentials((b"me", b"hush")).hide_in("ERR token hush has expired") == "ERR token … has expired"
 
@@ -358,7 +358,7 @@ def test_a_new_login_that_the_server_refuses_is_logged_while_the_old_one_still_w
     start(tokens.source("file"))
     tokens.file.with_suffix(".new").write_text("u1\nhush, misspelt\n")
     tokens.file.with_suffix(".new").replace(tokens.file)
-    wait_until(lambda: f"check what the login file {tokens.file} gives" in caplog.text, "it is logged", LONG_SECONDS)
+    wait_until(lambda: f"check what the login file {tokens.file} returns" in caplog.text, "it is logged", LONG_SECONDS)
     assert "hush" not in caplog.text
 
 

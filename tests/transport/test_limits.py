@@ -47,7 +47,7 @@ def test_a_time_out_says_how_to_allow_more(server):
     server.freeze()
     with closing(open_transport(server.url)) as transport:
         wait_until(
-            lambda: "allow more seconds with ?socket_timeout=10" in transport.stats().problem, "it gives up", 20.0
+            lambda: "raise the timeout with ?socket_timeout=10" in transport.stats().problem, "it gives up", 20.0
         )
 
 

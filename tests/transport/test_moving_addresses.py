@@ -136,9 +136,9 @@ def test_valkey_keeps_its_tls():
 
 def test_what_cannot_be_copied_from_a_client_of_valkey_is_named():
     own = valkey.ConnectionPool(connection_class=type("Tunnel", (valkey.Connection,), {}))
-    with pytest.raises(TransportUrlError, match="connection_class Tunnel: give its URL"):
+    with pytest.raises(TransportUrlError, match="connection_class Tunnel: pass its URL"):
         find_addresses(valkey.Valkey(connection_pool=own))
-    with pytest.raises(TransportUrlError, match=r"valkey\.asyncio: give its URL or a valkey\.Valkey"):
+    with pytest.raises(TransportUrlError, match=r"valkey\.asyncio: pass its URL or a valkey\.Valkey"):
         find_addresses(valkey.asyncio.Valkey())
 
 

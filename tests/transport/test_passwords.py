@@ -40,7 +40,7 @@ def test_a_password_that_is_no_text_stays_as_it_is(file, password):
 
 def test_a_login_in_broken_utf_16_is_refused_with_the_cause(file):
     file.write_bytes("hush".encode("utf-16") + b"\n")
-    with pytest.raises(TransportDownError, match="it begins like UTF-16, but is not: save it as UTF-8"):
+    with pytest.raises(TransportDownError, match="it looks like UTF-16, but cannot be decoded: save it as UTF-8"):
         login_in(file).get()
 
 

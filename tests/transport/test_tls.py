@@ -96,7 +96,7 @@ def why_not(url):
     [
         (
             "",
-            "the server's certificate is refused: self-signed certificate; set the trusted certificates with rediss://…?ssl_ca_certs=FILE",
+            "the server's certificate was rejected: self-signed certificate; set the trusted certificates with rediss://…?ssl_ca_certs=FILE",
         ),
         ("ssl_ca_certs=missing.pem", "No such file or directory; check the PEM files of the URL: missing.pem"),
         ("ssl_ca_certs=none.pem", "; check the PEM files of the URL, and ssl_password if a key is encrypted: none.pem"),
@@ -111,7 +111,7 @@ def test_the_error_names_the_files_that_cannot_be_used(files, tls_port, options,
 def test_a_certificate_for_another_host_is_refused(files, start):
     with start("elsewhere") as port:
         url = f"rediss://127.0.0.1:{port}?ssl_ca_certs={files}/elsewhere.pem"
-        assert why_not(url).endswith("; use a name that it is for, or rediss://…?ssl_check_hostname=false")
+        assert why_not(url).endswith("; use a host name that matches it, or rediss://…?ssl_check_hostname=false")
         connect_to_publish(parse_url(f"{url}&ssl_check_hostname=false"), b"").disconnect()
 
 
@@ -119,7 +119,7 @@ def test_a_server_that_wants_certificates_of_its_clients_is_explained(files, sta
     with start("here", checks_clients=True) as port:
         url = f"rediss://127.0.0.1:{port}?ssl_ca_certs={files}/here.pem"
         assert why_not(url).endswith(
-            "; if it wants a certificate of each client, use rediss://…?ssl_certfile=FILE&ssl_keyfile=FILE"
+            "; if it requires client certificates, use rediss://…?ssl_certfile=FILE&ssl_keyfile=FILE"
         )
         connect_to_publish(
             parse_url(f"{url}&ssl_certfile={files}/here.pem&ssl_keyfile={files}/here.key"), b""

@@ -66,7 +66,7 @@ def test_a_password_may_have_any_character_in_its_percent_encoding():
             "redis://:hunter2",
             f"cannot use redis://…: expected HOST:PORT or :PASSWORD@HOST:PORT after redis://; {ESCAPES}",
         ),
-        ("redis://h/orders", "cannot use redis://h: 'orders' is not the number of a database"),
+        ("redis://h/orders", "cannot use redis://h: 'orders' is not a database number"),
         ("redis://h?db=x", "cannot use redis://h: the value of db is invalid"),
         ("redis://:hunter2@h:1?colour=red&password=hunter2", "cannot use redis://h:1: unknown option colour"),
         ("redis://h?ssl_ca_certs=ca.pem", "cannot use redis://h: option ssl_ca_certs needs rediss://"),
@@ -84,7 +84,7 @@ def test_a_password_may_have_any_character_in_its_percent_encoding():
         ("redis://:hunter2@a:1 :hunter2@b:2", SEVERAL),
         ("sentinel://a/main&sentinel_password=hunter2", "its options have to begin with ?"),
         ("unix:///a;password=hunter2", "its options have to begin with ?"),
-        ("redis://a/0&pasword=hunter2", "its path is not the number of a database"),
+        ("redis://a/0&pasword=hunter2", "its path is not a database number"),
         ("sentinel://a/main&pasword=hunter2", SERVICE),
         ("redis://a b", SEVERAL),
         ("unix:///a http://:hunter2@b", SEVERAL),
@@ -95,9 +95,12 @@ def test_a_password_may_have_any_character_in_its_percent_encoding():
         ("sentinel://a/main?ssl_ca_certs=ca.pem", "option ssl_ca_certs needs sentinels://"),
         ("sentinel://a/main?sentinel_password=x&hunter2=y", "in a password write %26 for &"),
         ("redis://a?sentinel_password=hunter2", "option sentinel_password needs sentinel://"),
-        (redis.Sentinel([]), "give sentinel.master_for(SERVICE)"),
-        (redis.asyncio.Redis(password="hunter2"), "give its URL or a redis.Redis, which blocks no event loop here"),
-        ("unix://", "cannot use unix://: it has no path of a socket"),
+        (redis.Sentinel([]), "pass sentinel.master_for(SERVICE)"),
+        (
+            redis.asyncio.Redis(password="hunter2"),
+            "pass its URL or a redis.Redis, which does not block the event loop here",
+        ),
+        ("unix://", "cannot use unix://: the socket path is missing"),
     ],
 )
 def test_the_cause_is_named(url, told):

@@ -65,7 +65,7 @@ def test_payloads_arrive_unchanged_under_their_senders_names_also_after_a_reconn
     server.cut_connections("TYPE", "pubsub")
     wait_until(lambda: receiver.stats().reconnects, "the receiver reconnects", 20.0)
     publish_until_received(sender, frames[0][0], inbox)
-    assert caplog.text.count(f":{server.port} offers no PSUBSCRIBE") == 1
+    assert caplog.text.count(f":{server.port} does not support PSUBSCRIBE") == 1
     assert "--secret-file" in caplog.text
 
 

@@ -332,7 +332,7 @@ def test_a_snapshot_that_a_machine_restores_wrongly_is_not_used() -> None:
             store_reader.snapshot_file.save(part)
         effects = before.handle("n", Expired(SAVE))
     after = assemble_learner(replace(context(), machines=(("echo", Newer),)), LOG, store_reader)
-    why = "state machine 'echo' was restored to another state than it had when its snapshot was saved"
+    why = "state machine 'echo' was restored to a different state than it had when its snapshot was saved"
     assert ReplicaStarted(0, why) in after.handle("p1", Begin()).send_local
     (replica,) = (role for role in after.roles if isinstance(role, Replica))
     assert replica.executor.machines["echo"].digest() == 1001

@@ -59,7 +59,7 @@ def test_log_lines_about_leaders_are_plain_sentences() -> None:
         "follows no leader",
         "takes over from the leader at ballot 3.n1, which asked for it",
         "transfers the leadership to n2",
-        "continues to lead, since no other node took over",
+        "remains the leader, since no other node took over",
     ]
     assert str(ReplicaStarted(5, "")) == "executes the log from slot 5 on: its snapshot has the state before that"
     assert str(ReplicaStarted(0, "it is damaged")) == "executes the log from slot 0 on: it is damaged"

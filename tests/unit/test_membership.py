@@ -43,9 +43,9 @@ def test_a_membership_follows_only_earlier_ones_of_its_cluster() -> None:
 @pytest.mark.parametrize(
     ("members", "name", "lost", "reason"),
     [
-        (FOUNDERS, "n5", "n4", "n4 is no member"),
-        (FOUNDERS, "n1", "n2", "n1 is a member, with another store"),
-        (FOUNDERS, "n1", "", "n1 is a member, with another store"),
+        (FOUNDERS, "n5", "n4", "n4 is not a member"),
+        (FOUNDERS, "n1", "n2", "n1 is already a member, with a different store"),
+        (FOUNDERS, "n1", "", "n1 is already a member, with a different store"),
         (first_members(("n1",)), "n1", "n1", "n1 is the only member"),
         (first_members(("n1",)), "n2", "n1", "n1 is the only member"),
     ],
@@ -107,7 +107,7 @@ def test_a_member_is_removed_unless_it_is_the_only_one_or_none() -> None:
         False,
     ]
     for members, reason in (
-        (FOUNDERS, "n4 is no member, so it cannot be removed"),
+        (FOUNDERS, "n4 is not a member, so it cannot be removed"),
         (first_members(("n4",)), "n4 is the only member"),
     ):
         with pytest.raises(ConfigurationError, match=reason):

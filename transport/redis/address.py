@@ -130,14 +130,14 @@ def addresses_of_client(client: Any) -> list[Address]:
     except (ValueError, TypeError, redis.RedisError):
         # The error of redis-py is left out, because it may quote a password.
         raise TransportUrlError(
-            f"cannot use this {kind.__name__}: redis-py makes no connection with its settings"
+            f"cannot use this {kind.__name__}: redis-py cannot create a connection with its settings"
         ) from None
     if kind.__module__.startswith(("redis.asyncio", "valkey.asyncio")):
         library = kind.__module__.partition(".")[0]
-        advice = f"give its URL or a {library}.{library.title()}, which blocks no event loop here"
+        advice = f"pass its URL or a {library}.{library.title()}, which does not block the event loop here"
         raise TransportUrlError(f"cannot use a client of {library}.asyncio: {advice}")
     if _is_a(client, "Sentinel", "Sentinel"):
-        raise TransportUrlError("cannot use a Sentinel without a service: give sentinel.master_for(SERVICE)")
+        raise TransportUrlError("cannot use a Sentinel without a service: pass sentinel.master_for(SERVICE)")
     raise TransportUrlError(
         f"expected a URL such as redis://localhost:6379 or a redis.Redis, found an object of type {kind.__name__}"
     )
@@ -169,7 +169,7 @@ def _address_of_pool(pool: Any, **changes: Any) -> Address:
         # valkey-py is a fork of redis-py, so redis-py can connect with its settings.
         if manager is None and not kind.__module__.startswith("valkey."):
             raise TransportUrlError(
-                f"cannot use a client of valkey-py with the connection_class {kind.__name__}: give its URL"
+                f"cannot use a client of valkey-py with the connection_class {kind.__name__}: pass its URL"
             )
         settings.setdefault("redis_connect_func", settings.pop("valkey_connect_func", None))
         # lib_name and lib_version would make the connection send the library's name; see _NO_NAME.

@@ -28,8 +28,8 @@ FOLDED_LISTENERS = make_subscription(HEARTBEAT_PREFIX + "folded*")
 """Here the nodes that cannot use patterns announce their channels to the transports that can."""
 
 # Why a dialer ends a contact that works.
-MOVED = "it now leads to another server"
-NEW_LOGIN = "it changes to a new login"
+MOVED = "its address now points to a different server"
+NEW_LOGIN = "switching to new credentials"
 
 _log = logging.getLogger(__name__)
 _warned: dict[str, object] = {}  # By the name of a server without patterns.
@@ -106,7 +106,7 @@ class Contact:
         is_idle = self.is_idle
         self.is_idle = True
         if heartbeat.is_lost(now, idle=is_idle):
-            return "no heartbeat came back"
+            return "heartbeat timed out"
         if heartbeat.is_due(now):
             self.signal(self._heartbeat_channel)
             heartbeat.sent(time.monotonic())
@@ -195,8 +195,8 @@ def _warn_once(server: str) -> None:
     own_entry = object()
     if _warned.setdefault(server, own_entry) is own_entry:
         _log.warning(
-            "%s offers no PSUBSCRIBE, so a channel's name no longer vouches for its sender; "
-            "give all nodes and clients a --secret-file if they have none",
+            "%s does not support PSUBSCRIBE, so channel ACLs cannot authenticate senders; give all nodes and clients "
+            "a --secret-file if they have none",
             server,
             extra={"event": "redis_without_patterns"},
         )

@@ -54,11 +54,11 @@ _CLIENT_COUNTS = re.compile(rb"\nconnected_clients:(\d+)\r.*\nmaxclients:(\d+)\r
 _PLENTY_COUNT = 100
 """A server with so many free connections is not asked for its room again."""
 _CUT_OFF = (
-    "; its subscription was cut, so it may have missed messages"
-    "; if Redis was up, raise its client-output-buffer-limit for pubsub"
+    "; its subscription was closed, so it may have missed messages; if Redis was up, raise its "
+    "client-output-buffer-limit for pubsub"
 )
 _NO_CONNECTIONS = "the server is out of connections (maxclients); raise that limit, or close other clients"
-_EXPIRED = "; the login has changed, so the old one may have expired: have each ready two minutes early"
+_EXPIRED = "; the credentials have changed, so the old ones may have expired: rotate them two minutes before expiry"
 
 _log = logging.getLogger(__name__)
 # Commands silence the transport's own log, because they report a lost connection themselves.
@@ -88,7 +88,7 @@ class ServerReport:
         _log.info("%s: connected", self.name, extra={"event": "redis_connected"})
         if contact.link.is_replica:
             _user_log.warning(
-                "%s is a read-only replica, so what is published there does not reach its primary; use the primary",
+                "%s is a read-only replica, so messages published there do not reach its primary; use the primary",
                 self.name,
                 extra={"event": "redis_replica"},
             )
@@ -114,7 +114,7 @@ class ServerReport:
             return
         self.problem = reason
         extra = {"event": "redis_unreachable"}
-        _log.warning("%s: %s; trying again", self.name, reason, exc_info=with_traceback, extra=extra)
+        _log.warning("%s: %s; retrying", self.name, reason, exc_info=with_traceback, extra=extra)
 
 
 class Dialer:

@@ -22,10 +22,10 @@ _UNKNOWN_COMMAND = re.compile(r"(?:ERR )?unknown command \W*([\w|]+).*", re.DOTA
 _FULL = {
     "max number of clients": "the server is out of connections (maxclients); raise that limit, or close other clients",
     "when used memory": (
-        "the server is out of memory (maxmemory), and takes no new subscriber; free some, or raise that limit"
+        "the server is out of memory (maxmemory), and rejects new subscribers; free memory, or raise that limit"
     ),
 }
-_SLOW_ADVICE = "if it is far or slow, allow more seconds with ?socket_timeout=10"
+_SLOW_ADVICE = "if latency is high, raise the timeout with ?socket_timeout=10"
 # An error of TLS, whose words stand between OpenSSL's code and a line number of Python's source.
 _TLS_REASON = re.compile(r"\[.*?\] (.*) \(_ssl\.c:\d+\)")
 
@@ -59,7 +59,7 @@ def connect(address: Address, credentials: Credentials | None = None) -> Any:
                 raise TransportDownError(f"cannot connect: {reason}") from None
             if refused is not None:
                 reason = credentials.hide_in(reason)
-                raise LoginRefusedError(f"cannot connect: {reason}; check what {login.name} gives") from None
+                raise LoginRefusedError(f"cannot connect: {reason}; check what {login.name} returns") from None
             refused = credentials
             credentials = None
         else:
@@ -145,7 +145,7 @@ def explain_failure(error: Exception, connection: Any) -> str:
     system_reason = cause.strerror if isinstance(cause, OSError) else None
     reason = system_reason or explain_reply(str(error))
     if isinstance(cause, ssl.SSLCertVerificationError):
-        reason = f"the server's certificate is refused: {cause.verify_message.rstrip('.')}"
+        reason = f"the server's certificate was rejected: {cause.verify_message.rstrip('.')}"
     advice = _advice(cause, str(error), connection)
     return _TLS_REASON.sub(r"\1", reason) + (f"; {advice}" if advice else "")
 
@@ -163,7 +163,7 @@ def _advice(cause: BaseException | None, text: str, connection: Any) -> str:
         case ssl.SSLCertVerificationError(verify_code=18 | 19 | 20 | 21):  # From an unknown issuer.
             return "set the trusted certificates with rediss://…?ssl_ca_certs=FILE"
         case ssl.SSLCertVerificationError(verify_code=62 | 64):  # For another name or address.
-            return "use a name that it is for, or rediss://…?ssl_check_hostname=false"
+            return "use a host name that matches it, or rediss://…?ssl_check_hostname=false"
         case ssl.SSLCertVerificationError():
             return ""
         case ssl.SSLError() if "PEM" in str(cause) or "X509" in str(cause):
@@ -185,6 +185,6 @@ def _advice(cause: BaseException | None, text: str, connection: Any) -> str:
         first_guess = _SLOW_ADVICE if isinstance(cause, TimeoutError) else "it may be out of connections (maxclients)"
         return f"{first_guess}; if it does not speak TLS, use redis://"
     if has_tls and has_hung_up:
-        return "if it wants a certificate of each client, use rediss://…?ssl_certfile=FILE&ssl_keyfile=FILE"
+        return "if it requires client certificates, use rediss://…?ssl_certfile=FILE&ssl_keyfile=FILE"
     # A server that speaks TLS hangs up on plain text.
     return "if it speaks TLS, use rediss://" if has_hung_up and type(connection) is redis.Connection else ""

@@ -58,7 +58,7 @@ def find_addresses(servers: object) -> list[Address]:
     # A server with a login of its own keeps it. If all have one, the source would never be asked.
     if source is not None and all(map(_has_login, addresses)):
         raise TransportUrlError(
-            "--login-file and --login-command are for servers without a password: take it out of the URL or the client"
+            "--login-file and --login-command are for servers without a password: remove it from the URL or the client"
         )
     for address in addresses:
         for each in (address, *address.sentinels):
@@ -164,7 +164,7 @@ def _address_problem(url: str) -> str:
     if _has_cut_password(parts):
         return _ESCAPES
     if scheme == "unix":
-        return "" if parts.path else "it has no path of a socket"
+        return "" if parts.path else "the socket path is missing"
     path = parts.path.strip("/")
     if scheme in _SENTINEL_SCHEMES:
         has_hosts = all(hosts) and " " not in "".join(hosts)
@@ -175,7 +175,7 @@ def _address_problem(url: str) -> str:
         return _SEVERAL
     # Any other path may be the rest of a password, and is not quoted.
     shown = repr(path) if path.isalnum() else "its path"
-    return f"{shown} is not the number of a database" if path and not path.isdigit() else ""
+    return f"{shown} is not a database number" if path and not path.isdigit() else ""
 
 
 def _has_cut_password(parts: SplitResult) -> bool:

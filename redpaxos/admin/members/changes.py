@@ -41,16 +41,14 @@ def join(client: Client, name: str, store_id: str, *, lost: str = "", timeout: f
         """Return the members after the change, or raise if the cluster could not go on with them."""
         wanted = members.joined(name, store_id, members.number + 1, lost=lost)
         if any(report.node == lost and "acceptor" in report.answers for report in reports):
-            raise RejectedError(f"{lost} is running: only a node that is gone for good can be replaced")
+            raise RejectedError(f"{lost} is running: only a permanently lost node can be replaced")
         missing = sorted({*wanted.members} - {name} - voters(reports))
         # A new member first reads the votes of `transfer_count` others. Without them, new members would wait for each
         # other.
         other_count = len(wanted.members) - 1
         if other_count - len(missing) < wanted.transfer_count:
-            raise NotDoneError(
-                f"one of {', '.join(missing)} must run and vote first: new members join one after the other"
-            )
-        _require_release(client, wanted, f"a member under the name {name} again", {lost}, timeout)
+            raise NotDoneError(f"one of {', '.join(missing)} must run and vote first: new members join one at a time")
+        _require_release(client, wanted, f"reusing the member name {name}", {lost}, timeout)
         return wanted
 
     def is_done(members: Membership) -> bool:
@@ -70,11 +68,13 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
         wanted = members.without(name, members.number + 1)
         voting = voters(reports) & {*wanted.members}
         if not wanted.quorum.accepted(voting):
-            count = f"{len(voting)} of the members {wanted.shown} would vote, but {wanted.quorum.accept_count} have to"
+            count = (
+                f"{len(voting)} of the members {wanted.shown} would vote, but {wanted.quorum.accept_count} are needed"
+            )
             raise NotDoneError(f"without {name}, {count}: start {', '.join(sorted({*wanted.members} - voting))} first")
         others = [report for report in reports if report.node != name]
         if not any("proposer" in report.answers and report.has_state for report in others):
-            raise NotDoneError(f"without {name}, no node could lead: start another one with the role proposer first")
+            raise NotDoneError(f"without {name}, no node could lead: start another one with the proposer role first")
         require_replicas(members, {name, *then}, reports)
         _require_release(client, wanted, "removing a member", {name, *then}, timeout)
         return wanted
@@ -102,14 +102,16 @@ def require_replicas(members: Membership, leaving: set[str], reports: Reports) -
     needed_count = (len(staying) + 1) // 2
     if len(replicas & staying) < needed_count:
         names = ", ".join(sorted(only_acceptors))
-        reason = f"{needed_count} of the members that stay must run with all roles, since no snapshots are on {names}"
+        reason = (
+            f"{needed_count} of the remaining members must run with all roles, since there are no snapshots on {names}"
+        )
         raise RejectedError(f"{reason}: remove or replace the members that are only acceptors first")
 
 
 def reported_members(reports: Reports) -> Membership:
     """Return the latest membership that any node reports. Raises NotDoneError if there are no reports."""
     if not reports:
-        raise NotDoneError(f"no node answers: check that a quorum is running, and {CHECK_NAME_AND_SECRET}")
+        raise NotDoneError(f"no node responds: check that a quorum is running, and {CHECK_NAME_AND_SECRET}")
     # Nodes may have been started with different first members. Those of an acceptor that votes count.
     return max(reports, key=lambda report: (report.membership.number, bool(report.admitted))).membership
 
@@ -146,13 +148,13 @@ def decided_members(client: Client, reports: Reports, deadline: float) -> Member
     members = reported_members(reports)
     voting = {report.node for report in reports if report.admitted} & {*members.members}
     if not members.quorum.accepted(voting):
-        count = f"{len(voting)} of the members {members.shown} vote, but {members.quorum.accept_count} have to"
+        count = f"{len(voting)} of the members {members.shown} vote, but {members.quorum.accept_count} are needed"
         raise NotDoneError(f"{count}: start the others; {NEW_CLUSTER_ADVICE}")
     # After a removal each member refreshes: it copies the votes of a quorum. Until then it decides no change.
     refreshing = {report.node for report in reports if report.refreshing}
     if not members.quorum.accepted(voting - refreshing):
         raise NotDoneError(
-            f"after the last removal, {', '.join(sorted(refreshing))} must first read the votes of the others"
+            f"after the last removal, {', '.join(sorted(refreshing))} must first fetch the other members' votes"
         )
     # Without a command this only asks for the next decree. So it follows the decided changes to the last one.
     while (later := _decided(client, members, command=None, deadline=deadline)) is not None:

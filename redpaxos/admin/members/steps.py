@@ -58,7 +58,7 @@ class MemberCommand:
         for name, stores in waiting_stores(self._client).items():
             is_member_to_add = name in names and name in members.members
             if is_member_to_add and members.store_of(name) not in stores:
-                raise RejectedError(f"{name} is a member, and waits on a new disk: use member replace {name}")
+                raise RejectedError(f"{name} is a member, and is waiting on an empty disk: use member replace {name}")
         new = [name for name in dict.fromkeys(names) if name not in members.members]
         self._check_count(members, len(members.members) + len(new), "add one more")
         # Find every node before the first change, so that a missing node does not leave the command half done.
@@ -75,7 +75,7 @@ class MemberCommand:
         # Only the names are checked here, so the store and the number of the change do not matter.
         _refuse_impossible(partial(members.joined, name, store_id="", number=0, lost=lost))
         if lost in voters(self.reports):
-            raise RejectedError(f"{lost} is running: only a node that is gone for good can be replaced")
+            raise RejectedError(f"{lost} is running: only a permanently lost node can be replaced")
         store_id = self._retry(partial(self._store_of, name))
         return self._step(partial(join, self._client, name, store_id, lost=lost))
 
@@ -116,15 +116,15 @@ class MemberCommand:
         becomes_even = count % 2 == 0 and count != len(members.members)
         if becomes_even and not self._insists:
             reason = f"{count} members are no safer than {count - 1}, since both survive the loss of {count // 2 - 1}"
-            raise RejectedError(f"this would leave {count} members, and {reason}: {advice}, or insist with --force")
+            raise RejectedError(f"this would leave {count} members, and {reason}: {advice}, or override with --force")
 
     def _store_of(self, name: str) -> str:
         """Return the id of the store with which the node `name` waits to become a member."""
         stores = waiting_stores(self._client).get(name, ())
         if not stores:
-            raise NotDoneError(f"no node {name} waits: start it on an empty directory, with --waits")
+            raise NotDoneError(f"no node {name} is waiting to join: start it on an empty directory, with --waits")
         if len(stores) > 1:
-            raise RejectedError(f"{len(stores)} nodes wait under the name {name}: stop all but one")
+            raise RejectedError(f"{len(stores)} nodes are waiting under the name {name}: stop all but one")
         return next(iter(stores))
 
     def _step(self, change: Callable[..., Membership]) -> Membership:
@@ -156,7 +156,7 @@ class MemberCommand:
         if not have_applied or expected - voters(present):
             raise NotDoneError("not all nodes have applied the change yet")
         if not any(report.leads and report.membership.number >= members.number for report in self.reports):
-            raise NotDoneError("no node leads yet")
+            raise NotDoneError("there is no leader yet")
 
     def _retry(self, attempt: Callable[[], Found], *, tells: bool = True) -> Found:
         """Repeat an attempt until it succeeds or the command's time is over.

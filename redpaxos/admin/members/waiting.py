@@ -70,8 +70,8 @@ def waiting_troubles(health: Health, waiting: Collection[str]) -> list[Trouble]:
     """Warn of each waiting node that has a running member's name, or that waits while no founded cluster answers."""
     running = [report.node for report in health.reports if report.has_acceptor]
     namesake = (
-        "another node waits under its name, and takes its place only after member replace: "
-        "stop that node, or give it another --cluster"
+        "another node is waiting under its name, and takes its place only after member replace: stop that node, or "
+        "give it another --cluster"
     )
     troubles = [Trouble(name, "namesake_waits", namesake) for name in waiting if name in running]
     if not any(report.admitted for report in health.reports):

@@ -311,10 +311,7 @@ def test_conflicting_votes_are_reported() -> None:
     proposer = proposing()
     assert proposer.handle("a1", voted(RED)) == NOTHING
     assert proposer.handle("a2", voted(BLUE)) == Effects(send_local=(ConflictingVotes(TWICE),))
-    assert (
-        str(ConflictingVotes(TWICE))
-        == "votes for two values at 1.p0: node p0 was started with an old copy of its log store"
-    )
+    assert str(ConflictingVotes(TWICE)) == "votes for two values at 1.p0: node p0 was started with a stale log store"
     assert isinstance(proposer.phase, Preparing)
 
 

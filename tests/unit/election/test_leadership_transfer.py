@@ -155,7 +155,7 @@ def test_if_the_transferee_is_not_ready_the_leader_goes_on() -> None:
 
 
 @pytest.mark.parametrize(
-    ("transferee", "reason"), [("p2", "p2 is no member, and was not ready"), ("a2", "a2 was not ready")]
+    ("transferee", "reason"), [("p2", "p2 is not a member, and was not ready"), ("a2", "a2 was not ready")]
 )
 def test_the_reason_names_the_transferee(transferee: str, reason: str) -> None:
     transfer = leading()
@@ -184,7 +184,7 @@ def test_an_open_request_fails_when_the_leader_stops() -> None:
 def test_the_leader_goes_on_if_its_proposals_are_not_chosen_in_time() -> None:
     effects = let_time_pass(proposing_paused(), TAKE_OVER_TICKS)
     assert transferred(effects) == LeadershipTransferred(
-        7, OutcomeKind.NOT_DONE, "what the leader had proposed was not chosen in time", "p1"
+        7, OutcomeKind.NOT_DONE, "the leader's in-flight proposals were not chosen in time", "p1"
     )
     assert effects.send_local == (ResumeProposing(),)
 
@@ -192,7 +192,7 @@ def test_the_leader_goes_on_if_its_proposals_are_not_chosen_in_time() -> None:
 def test_if_the_transferee_is_not_heard_as_leader_the_outcome_is_unknown() -> None:
     effects = let_time_pass(awaiting_takeover(), TAKE_OVER_TICKS)
     assert transferred(effects) == LeadershipTransferred(
-        7, OutcomeKind.UNKNOWN, "p2 was told to take over, but was not heard as leader in time", "p1"
+        7, OutcomeKind.UNKNOWN, "p2 was told to take over, but did not announce its leadership in time", "p1"
     )
     assert effects.send_local == (ResumeProposing(),)
 

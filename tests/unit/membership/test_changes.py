@@ -43,7 +43,7 @@ def test_a_node_proposes_only_the_members_that_come_next():
         == ""
     )
     for refused in (objection_to(skipping), objection_to(skipping, command(TWO)), objection_to(skipping, counted=TWO)):
-        assert "do not follow those that a1 counts" in refused
+        assert "does not follow the one that a1 has" in refused
 
 
 def test_a_value_that_is_no_membership_may_use_up_a_number():
@@ -55,7 +55,7 @@ def test_a_proposal_for_a_number_that_is_decided_only_finds_the_decision():
 
 
 def test_what_older_nodes_could_not_follow_waits_for_the_turn():
-    assert objection_to(TWO, release=2) == "this change needs release 3, and a1 runs as release 2"
+    assert objection_to(TWO, release=2) == "this change needs 0.3, and a1 runs as 0.2"
     assert objection_to(FOUNDERS.joined("a4", "store", 1, lost="a3"), release=1) == ""
 
 

@@ -174,7 +174,7 @@ def test_a_version_that_cannot_restore_the_old_state_goes_on_from_a_snapshot_aft
     healthy.replica = node.replica
     node.restart(Misfit)
     assert node.replica.is_without_state
-    assert "former version of the class" in node.replica.problem
+    assert "previous version of the class" in node.replica.problem
     assert node.asked_slot() == 3
     healthy.save(node.store)
     node.restart(Misfit)
@@ -198,12 +198,12 @@ def test_a_version_with_other_results_asks_for_a_later_snapshot_and_leaves_the_s
 def test_without_a_conversion_in_its_log_a_version_that_does_not_fit_stops_with_advice():
     node = Node()
     node.confirm_digest()
-    with pytest.raises(NoMajorityDigestError, match="start this node with the former version of the class"):
+    with pytest.raises(NoMajorityDigestError, match="start this node with the previous version of the class"):
         node.restart(OtherResult)
-    with pytest.raises(MachineError, match="start this node with the former version of the class"):
+    with pytest.raises(MachineError, match="start this node with the previous version of the class"):
         node.restart(NoDisk)
     node.save_and_truncate()
-    with pytest.raises(RestoreFailedError, match="start this node with the former version of the class"):
+    with pytest.raises(RestoreFailedError, match="start this node with the previous version of the class"):
         node.restart(Misfit)
 
 

@@ -314,7 +314,7 @@ class Forgetful(Echoes):
 def test_a_machine_that_restores_another_state_is_not_used() -> None:
     executor, _ = opened()
     executor.execute(1, batch(operation(1, b"a")))
-    with pytest.raises(RestoreFailedError, match="state machine 'echo' was restored to another state than it had"):
+    with pytest.raises(RestoreFailedError, match="state machine 'echo' was restored to a different state than it had"):
         Executor({"echo": Forgetful()}).restore(executor.snapshot(1))
 
 
@@ -361,7 +361,7 @@ def test_a_snapshot_is_verified_by_restoring_new_machines() -> None:
     executor.execute(0, batch(OPEN))
     executor.execute(1, batch(operation(1, b"a")))
     verify_snapshot(executor.snapshot(1), {"echo": Echoes()})
-    with pytest.raises(RestoreFailedError, match="'echo' was restored to another state"):
+    with pytest.raises(RestoreFailedError, match="'echo' was restored to a different state"):
         verify_snapshot(executor.snapshot(1), {"echo": Forgetful()})
 
 

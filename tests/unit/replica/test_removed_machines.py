@@ -92,7 +92,9 @@ def test_a_machine_that_was_called_stays_needed_through_restarts_even_in_its_fir
     stage.restart("switch")
     stage.call(KEY_VALUE)
     stage.save_and_truncate()
-    with pytest.raises(RestoreFailedError, match="the snapshot is of the machines kv, switch, this node has kv"):
+    with pytest.raises(
+        RestoreFailedError, match="the snapshot contains the state machines kv, switch, this node has kv"
+    ):
         stage.restart()
 
 

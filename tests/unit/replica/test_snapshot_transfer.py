@@ -299,7 +299,8 @@ def test_a_node_without_the_machines_of_a_needed_snapshot_does_not_start(store_r
     other.store_reader.write([Truncated(LOG, 4)], sync=True)
     gone = replace(context("a2", settings=SETTINGS), machines=(("locks", KeyValue),))
     with pytest.raises(
-        RestoreFailedError, match="the snapshot is of the machines kv, this node has locks, and the log is truncated"
+        RestoreFailedError,
+        match="the snapshot contains the state machines kv, this node has locks, and the log is truncated",
     ):
         assemble_learner(gone, LOG, other.store_reader)
     assert EVERYONE not in {send.target for send in other.role_group.handle("n", Chosen(6, FIRST, value_of(6))).send}

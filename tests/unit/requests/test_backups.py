@@ -41,7 +41,7 @@ def test_a_page_of_the_log_has_digests_for_trimmed_values_and_no_expired_ids():
 def test_the_leader_loads_one_slot_at_the_end_of_the_log_once():
     node, load = leading(batch_bytes=40), LoadLog(7, 1, (GREEN,) * 3)
     assert Node().hear(load) == []
-    assert node.hear(load)[0].problem == "no restore is under way"
+    assert node.hear(load)[0].problem == "no restore is in progress"
     node.replica.executor.key_value.execute(encode(Restore("x", 0)))
     assert "not JSON" in node.hear(LoadLog(7, 1, (Command("", b"{"),)))[0].problem
     assert [node.hear(load)[0].position for _ in range(3)] == [1, 3, 3]

@@ -322,7 +322,7 @@ def test_a_snapshot_of_a_running_store_is_behind_however_often_it_restarts(netwo
         a2 = network.restart(a2)
     a1 = network.start("a1", disk=a1.disk)
     assert not network.vote(a2, a1)
-    assert str(a2.error).startswith("the acceptor store of node a2 is an old copy: it lacks writes that a1 knew of")
+    assert str(a2.error).startswith("the acceptor store of node a2 is stale: it lacks writes that a1 knew of")
 
 
 def test_a_copy_that_lacks_a_start_stops_before_any_member_records_it(network, three):

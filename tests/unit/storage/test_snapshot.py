@@ -103,7 +103,10 @@ def test_a_snapshot_ahead_of_the_log_is_not_used() -> None:
 def test_a_snapshot_with_a_missing_machine_is_not_used(machines: tuple[str, ...]) -> None:
     verdict = check_snapshot(saved(b"a").parts, 7, origin_of("store-1", machines))
     assert (verdict.slot, verdict.lacks_machines) == (0, True)
-    assert "the snapshot is of the machines kv, votes, this node has " + ", ".join(sorted(machines)) in verdict.problem
+    assert (
+        "the snapshot contains the state machines kv, votes, this node has " + ", ".join(sorted(machines))
+        in verdict.problem
+    )
 
 
 def test_a_machine_may_be_added_to_those_of_a_snapshot() -> None:
