@@ -1,8 +1,7 @@
 """Import the classes and functions of the API reference."""
 
-from importlib import import_module
-
 import sys
+from importlib import import_module
 
 import pytest
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import redpaxos.asyncio
 import redpaxos.client
+import redpaxos.node  # Its annotations need Client as a class, and a node's own clients are not recorded.
 from redpaxos.simulation.linearizability.history import write_history
 from tests.histories import Chronicle
 

@@ -28,6 +28,7 @@ BODY = """
     FLAT = list(range(300))
     NESTED = dict((n, dict(price=n, tags=[])) for n in range(101))
     ROWS = [Row() for _ in range(101)]
+    file = io.RawIOBase()
     text = io.StringIO("a")
     data = io.BytesIO(b"a")
     numbers = array.array("i", [1])
