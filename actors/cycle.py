@@ -189,7 +189,7 @@ class Cycle:
     def _ban_store(self) -> None:
         """Exclude this store for good, because it is an old copy, and tell the other nodes.
 
-        Before release 4 is finalised, only the clone is told, which stops too.
+        Before release 4 is finalized, only the clone is told, which stops too.
         """
         # This record makes every later start refuse the store.
         self._wiring.storage.write((StoreFacts(self._wiring.storage).note_copied(),), sync=True)

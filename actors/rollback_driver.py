@@ -1,6 +1,6 @@
 """Carry out the effects of an actor's rollback detector.
 
-Like a role, the detector (paxos/rollback_detection/detector.py) is pure. It starts when release 4 is finalised.
+Like a role, the detector (paxos/rollback_detection/detector.py) is pure. It starts when release 4 is finalized.
 """
 
 from collections.abc import Callable
@@ -45,7 +45,7 @@ class RollbackDriver:
         self._resume = resume
 
     def start_if_turned(self) -> None:
-        """Start the detector if its release is finalised. Call this only until the detector has started."""
+        """Start the detector if its release is finalized. Call this only until the detector has started."""
         if self._wiring.context.releases.cluster >= ROLLBACK_DETECTION_RELEASE:
             self.apply(self._detector.turn())
 

@@ -1,6 +1,6 @@
 """Release gates: the release that introduced each feature whose use an older node could not follow.
 
-A cluster runs as the release that its log names, and finalises an upgrade only when every member has the new code
+A cluster runs as the release that its log names, and finalizes an upgrade only when every member has the new code
 (replica/upgrade.py). Code compares that release with a gate, never with a number. storage/releases.py derives the
 format versions from the release.
 

@@ -4,7 +4,7 @@ A table that is keyed by id rewrites a page for each random id. So the database 
 built from them when the store is opened.
 
 The index maps a salted 96-bit digest of each id to its revision. On disk, the ids of a slot share one row. Until an
-upgrade is finalised, a store writes one row for each id, which older releases can read. Finalising adds the new table
+upgrade is finalized, a store writes one row for each id, which older releases can read. Finalizing adds the new table
 without copying: startup reads both tables, and trimming drains the old one.
 """
 

@@ -9,7 +9,7 @@ machine_use        knows which of the users' machines the log has called
 sessions           make sure that each operation is executed once
 session_leases     tell the leader which sessions are alive
 consistency_check  finds replicas whose state differs from the majority
-upgrade            finalises the upgrade to a later release
+upgrade            finalizes the upgrade to a later release
 purge              frees the room of trimmed entries
 compaction         lets go of the history, snapshot and log that still hold removed state
 truncation         deletes slots that the log no longer needs

@@ -1,4 +1,4 @@
-"""Finalise the upgrade to a later release, by a decision in its log, once every node has that release.
+"""Finalize the upgrade to a later release, by a decision in its log, once every node has that release.
 
 Each message of a node says which release the node *offers*. When all members offer a later one, the leader asks every
 node for a report, because nodes that are no members are mostly silent. If all members answer, the leader proposes
@@ -9,7 +9,7 @@ A member that is about to be removed or replaced need not answer: that change ma
 may be lost.
 
 A cluster that runs as ID_RELEASE needs an id. The leader draws a random one, and has it decided in a group of its own.
-That decision names a release, so it finalises an upgrade without taking a slot. This matters while the log is empty,
+That decision names a release, so it finalizes an upgrade without taking a slot. This matters while the log is empty,
 because programs may expect their first value in slot 0. A cluster that has an id and an empty log upgrades after its
 first write, or when a client needs the release.
 

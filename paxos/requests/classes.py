@@ -13,7 +13,7 @@ it to the next leader.
 A class is *broken* on a node that lacks its code or cannot load its state. A leader then looks for a successor
 (paxos/election/leadership_transfer.py). It holds the calls back at the start of its term, and later rejects them.
 
-Once the upgrade to release 5 is finalised, the leader converts a class's old state: it proposes one change that has all
+Once the upgrade to release 5 is finalized, the leader converts a class's old state: it proposes one change that has all
 fields (paxos/replica/conversions.py). Until then it proposes the calls themselves, and every replica runs them.
 
 Queueing calls in the log instead would take two slots for each call, and would preserve a call that crashes its

@@ -1,6 +1,6 @@
 """Detect stale stores, and keep their votes out of every quorum that has a member which knows better.
 
-The rules hold once the upgrade to release 4 is finalised:
+The rules hold once the upgrade to release 4 is finalized:
 
 1. Each synced write includes the store's next mark, and each frame carries the last synced mark. So a store that has
    only crashed has reached every mark that it ever sent.
