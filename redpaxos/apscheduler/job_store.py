@@ -45,7 +45,14 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
 
     - `cluster` is a client, or a function that connects, which each process calls once. By default that is
       `redpaxos.connect`.
-    - Stores with the same `name` have the same jobs.
+    - Stores with the same `name` have the same jobs, and see each other's changes within half a second.
+    - A host that lacks a job's function or executor logs that once, and leaves the job to the others.
+    - Adding a job again repeats no run, because its last run is remembered for a week. It keeps its next run time if
+      the trigger is unchanged, and resumes if it was paused.
+    - Waiting for the store does not make a run late, unless no scheduler works for two seconds. Starting a process
+      pool does count.
+    - A frozen or disconnected host loses the reserved runs whose `misfire_grace_time` passes. A killed host also loses
+      every coroutine that has started.
     - At the cluster's quota, jobs keep running. Only adding a new job after `start()` raises RejectedError.
 
     Raises RejectedError if the installed APScheduler lacks a private attribute that the store uses.

@@ -35,6 +35,11 @@ class DatabaseScheduler(Scheduler):
     redpaxos.celery:DatabaseScheduler`, or in Django's settings::
 
         CELERY_BEAT_SCHEDULER = "redpaxos.celery:DatabaseScheduler"
+
+    Interval, crontab, solar and clocked rows work, with their time zones, start times and expiry. A row that is enabled
+    or rescheduled is due only after that edit, except that a re-enabled clocked row is sent immediately. A one-off row
+    is disabled once it is sent. Renaming a row or resetting its `last_run_at` repeats nothing. While the database is
+    unreachable, beat continues with the rows that it has read.
     """
 
     max_interval = 5.0  # So an edit counts after five seconds at the latest.

@@ -47,7 +47,7 @@ _log = getLogger(__name__)
 class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     """A task that runs on one worker at a time. Every other delivery gets the stored result::
 
-        @app.task(base=OnceTask, once_key="invoice/{number}", once_if_died="raise")
+        @app.task(base=OnceTask, once_key="invoice/{number}", once_keep=86400)
         def pay(number):
             return bank.transfer(number)
 
@@ -62,7 +62,12 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     The broker delivers the task again if its worker dies. A worker that cannot begin, because the cluster is
     unreachable or `once_wait` has expired, puts the task back into its queue. A message whose job is done never fails
     because of its result: if that is lost, or Celery cannot serialize it, the task succeeds with
-    `{"ResultNotStoredError": reason}`.
+    `{"ResultNotStoredError": reason}`. The rest of its chain gets that dict, and no error callback runs. If the result
+    is lost, another message with the same key fails with that error.
+
+    A worker waits for another for at most a tenth of the task's time limit. With `once_keep=0`, a message that is still
+    queued when a run ends starts a new run. With JSON results, a return annotation that Celery cannot serialize raises
+    RejectedError before any work: a dataclass, or a model without `pydantic=True`.
     """
 
     acks_late = True

@@ -75,6 +75,10 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
     Name it with `-S redpaxos.celery:Scheduler`, or in the settings::
 
         app.conf.beat_scheduler = "redpaxos.celery:Scheduler"
+
+    If the broker is unreachable or refuses a task, beat retries every ten seconds. A task that cannot be loaded or sent
+    is logged once, and the others continue. A new or rescheduled task is not sent for times in the past. A frozen host
+    may still send its one recorded run when it resumes.
     """
 
     Entry = TaskEntry

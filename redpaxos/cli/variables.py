@@ -8,7 +8,7 @@ import click
 _PREFIX = "REDPAXOS_"
 # redpaxos sets these for its child processes.
 _EXPORTED = ("LOCK", "LOCK_TOKEN", "WATCHDOG_FILE", "LOGIN_SERVER")
-# Matches one typo in four letters, but not the variables of other tools, such as Kubernetes' REDPAXOS_REDIS_PORT.
+# Matches one typo in four letters, but not the variables of other tools, such as those of a Kubernetes service.
 _SIMILARITY = 0.75
 
 

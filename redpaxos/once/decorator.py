@@ -33,7 +33,7 @@ def once(
 ) -> Callable[[Callable[P, T]], Callable[P, T]]:
     """Run a function or a coroutine function once for each key. Other callers wait, and get the stored result::
 
-        @once(cluster, key="invoice/{number}")
+        @once(cluster, key="invoice/{number}", keep=86400)
         def pay(number: int) -> str:
             return bank.transfer(number)
 
@@ -52,6 +52,13 @@ def once(
     The caller that does the work gets the function's own value, and the others an equal one or ResultNotStoredError. A
     return annotation that cannot be stored raises RejectedError before the work. An exception is not stored: the next
     caller tries again. A worker that was replaced during a pause raises LockLostError, and its result is dropped.
+
+    In a format string, `7` and `7.0` give the same key, and the order of a set or dict does not matter. That does not
+    hold inside your own objects or for a key function, so sort there. A custom `__str__` must identify its object.
+
+    A result may contain JSON types, NaN, bytes, tuples, sets, dates, decimals, UUIDs, paths, enums, dataclasses, named
+    tuples, deques, and pydantic 2 or msgspec models. Without a return annotation, other callers must have imported its
+    classes. `current_token()` fails in a forked child, so pass the token to it.
     """
     rules = Rules(if_died, to_seconds(keep), to_seconds(wait), to_seconds(ttl))
     checked_cluster(cluster)

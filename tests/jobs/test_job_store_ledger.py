@@ -11,7 +11,7 @@ from tests.jobs.shop.web import REGULAR, STEP_MILLISECONDS, WORKER_COUNT, add_re
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 MOST_LOST_JOBS = WORKER_COUNT + 30
-"""The bound that docs/apscheduler.md states."""
+"""The bound that docs/jobs.md states."""
 
 
 @rounds(short=4, long=40)

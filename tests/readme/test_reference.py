@@ -11,7 +11,7 @@ from redpaxos.paxos.settings import Settings
 from tests.readme.api import REFERENCE
 from tests.readme.pages import PAGES, ROOT, blocks, quoted, read, table
 
-CONFIGURATION, ERRORS, TROUBLESHOOTING = (f"docs/{name}.md" for name in ("configuration", "errors", "troubleshooting"))
+CONFIGURATION, ERRORS, TROUBLESHOOTING = (f"docs/{name}.md" for name in ("configuration", "errors", "monitoring"))
 SOURCE = "".join(
     path.read_text(encoding="utf-8")
     for package in ("paxos", "actors", "transport", "redpaxos")
@@ -95,7 +95,7 @@ def test_each_error_stands_beside_its_exit_code():
 
 def test_every_kind_of_refusal_that_a_node_counts_is_explained():
     assert set(re.findall(_KINDS, SOURCE)) == {
-        kind for kinds, _ in table(TROUBLESHOOTING, "| `refused`") for kind in quoted(kinds)
+        kind for kinds, _ in table("docs/reference.md", "| `refused`") for kind in quoted(kinds)
     }
 
 
