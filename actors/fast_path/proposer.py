@@ -37,6 +37,9 @@ class ProposerFastPath(FastPath):
     ) -> None:
         """Take the parts of the cycle. `touched` holds the role groups that `end_cycle` flushes."""
         super().__init__(wiring, known_senders, outbox, timers)
+        self._time = wiring.context.time
+        self._clock = wiring.clock
+        self._meter = outbox.meter
         self._detector = detector
         self._json_intake = json_intake
         self._touched = touched
@@ -52,7 +55,7 @@ class ProposerFastPath(FastPath):
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> bool:
         """Propose a lone operation, or count a vote for it. Return False if the frame needs a cycle."""
-        self._wiring.context.time.milliseconds = self._wiring.clock()
+        self._time.milliseconds = self._clock()
         # lets_pass() comes last, because it also notes the frame as received.
         if not self.leader.fits(envelope.source, message) or not self._known_senders.lets_pass(channel, envelope):
             return False
@@ -62,7 +65,7 @@ class ProposerFastPath(FastPath):
             if executed is not None:
                 self._answer(executed)
         elif isinstance(message, Request):
-            self._outbox.meter.note_request(LOG, envelope.source, message)
+            self._meter.note_request(LOG, envelope.source, message)
             self._propose(envelope.source, message)
         return True
 
@@ -74,10 +77,10 @@ class ProposerFastPath(FastPath):
         request = self._json_intake.lone_command(channel, payload)
         if request is None:
             return False
-        self._wiring.context.time.milliseconds = self._wiring.clock()
+        self._time.milliseconds = self._clock()
         if not self.leader.fits(self._node, request):
             return False
-        self._outbox.meter.note_lone_published(request.commands[0])
+        self._meter.note_lone_published(request.commands[0])
         self._propose(self._node, request)
         return True
 
@@ -111,7 +114,7 @@ class ProposerFastPath(FastPath):
             self._end_cycle()
             return
         self._outbox.send_now(answer)
-        self._outbox.meter.note_sent(((LOG, answer),))
+        self._meter.note_lone_answer(answer)
         # settle() brings the roles behind the slot. If it has no decisions to send to other learners now, only the
         # record of the learned slot is left, which needs no sync and may be put off.
         effects = self.leader.settle(executed, is_answered=True)

@@ -134,6 +134,12 @@ class RequestMeter:
             elif type(message) is CallDeclined:
                 self.rejected["write"][_retry_reason(message.reason)] += 1
 
+    def note_lone_answer(self, answer: Send) -> None:
+        """Do as note_sent() for the fast path's answer, which has one executed result. Most need no inspection."""
+        message: Results = answer.message  # type: ignore[assignment]
+        if self._writes.pending or sum(map(len, message.results[0].bodies)) > _NO_ROOM_END:
+            self._note_results(answer.target, message)
+
     def _note_results(self, client: str, message: Results) -> None:
         for result in message.results:
             bodies = result.bodies

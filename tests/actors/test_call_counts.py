@@ -67,6 +67,8 @@ def count():
         # On a busy machine the leader would take its partner for silent, and propose to all.
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         patch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
+        # It would also sample the latency of every request.
+        patch.setattr("redpaxos.actors.metering.latency.SAMPLE_MILLISECONDS", 3_600_000)
         threading.setprofile(note)
         stack.callback(threading.setprofile, None)
         stack.callback(sys.setprofile, None)

@@ -96,8 +96,9 @@ def puts(redis_server, tmp_path_factory):
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         patch.setattr(acceptor, "_INLINE_MILLISECONDS", 60_000)
         patch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
-        # The transport has heartbeats of its own.
+        # The transport has heartbeats of its own, and latency is sampled by time.
         patch.setattr(heartbeat, "BEAT_SECONDS", NEVER_SECONDS)
+        patch.setattr("redpaxos.actors.metering.latency.SAMPLE_MILLISECONDS", 1000 * NEVER_SECONDS)
         threading.settrace(meter.note_call)
         stack.callback(threading.settrace, None)
         for name in NAMES:

@@ -15,9 +15,10 @@ from benchmarks.classes import Case, Plan
 pytestmark = pytest.mark.needs("Linux")
 
 
+@pytest.mark.slow
 def test_a_short_run_in_one_process_measures_every_case(tmp_path, monkeypatch):
     monkeypatch.setattr("os.environ", os.environ.copy())
-    monkeypatch.setattr("benchmarks.__main__.QUICK", replace(QUICK, systems=("memory",), seconds=0.05))
+    monkeypatch.setattr("benchmarks.__main__.QUICK", replace(QUICK, systems=("memory",), seconds=0.5))
 
     ran = CliRunner().invoke(main, ["--quick", "--json", str(tmp_path / "run.json"), "--data-dir", str(tmp_path)])
 
