@@ -33,6 +33,10 @@ class Target(NamedTuple):
     timeout: float
     cluster_id: str
 
+    def __repr__(self) -> str:
+        """Omit the secret and the URLs, which may contain passwords."""
+        return f"<Target {self.cluster!r}>"
+
     @classmethod
     def find(
         cls,

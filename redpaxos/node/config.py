@@ -54,6 +54,14 @@ class NodeConfig(Struct, frozen=True):
     # The id that `status` shows. With it, the node takes part in no other cluster, and founds none.
     cluster_id: str = ""
 
+    def __repr__(self) -> str:
+        fields = ", ".join(f"{name}={value!r}" for name, value in self.__rich_repr__())
+        return f"{type(self).__name__}({fields})"
+
+    def __rich_repr__(self) -> list[tuple[str, Any]]:
+        """Return the fields with the secret masked. Pretty printers call this instead of repr()."""
+        return [(name, "***" if name == "secret" and value else value) for name, value in asdict(self).items()]
+
     @property
     def seeks_seat(self) -> bool:
         """Return whether the node may have to request membership, or wait for it, before it starts."""

@@ -7,6 +7,8 @@ import pytest
 import redpaxos
 import redpaxos.asyncio
 from redpaxos.client import Client
+from redpaxos.client.environment import Target
+from redpaxos.node.config import NodeConfig
 from redpaxos.once import once
 from redpaxos.redis.lock import Lock as DropIn
 from redpaxos.testing import LocalCluster
@@ -100,3 +102,12 @@ def test_a_wrong_keyword_gets_advice(connect, call, advice):
     with pytest.raises(TypeError, match=re.escape(advice)) as raised:
         call(connect())
     assert isinstance(raised.value, redpaxos.RejectedError)
+
+
+@pytest.mark.parametrize("secret", [b"hunter2", (b"hunter2", b"hunter3")])
+def test_the_repr_of_a_configuration_hides_secrets(secret: bytes | tuple[bytes, bytes]) -> None:
+    config = NodeConfig("n1", "demo", ("n1",), secret=secret)
+    target = Target("redis://:hunter4@127.0.0.1", "demo", secret, 1.0, "")
+    for shown in (config, config.__rich_repr__(), target):
+        assert "demo" in repr(shown)
+        assert "hunter" not in repr(shown)
