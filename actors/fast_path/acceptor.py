@@ -23,7 +23,7 @@ from redpaxos.paxos.role_group import RoleGroup
 # The log's acceptor is flushed only to drop old votes from its memory: after one in so many votes, and after any other
 # message.
 FLUSHED_SLOTS = 32
-# The proposer's thread votes only for a frame of at most this size, and only if the last cycle that wrote took at most
+# The proposer's thread votes only for a frame of at most this size, and only if the last cycle that synced took at most
 # this long.
 _INLINE_BYTES = 4096
 _INLINE_MILLISECONDS = 2

@@ -99,12 +99,10 @@ def test_a_voter_may_fail_between_two_operations_of_the_lane(kind, name):
 
 
 def test_a_slow_disk_keeps_the_own_vote_off_the_leaders_thread():
-    """The acceptor takes its disk for quick again after a write that needed no sync, so a few votes stay in
-    the lane.
-    """
+    """An unsynced write is fast on any disk, so it must not re-enable inline voting."""
     fired = checked_run(replace(HEALTHY, faults=(Fault(0.0, "slow disk", (LEADING,), 9.0, 0.004),))).fired
     assert fired[ON_FAST_PATH] > 20
-    assert fired[OWN_VOTE] <= 2
+    assert not fired[OWN_VOTE]
 
 
 @pytest.mark.slow
