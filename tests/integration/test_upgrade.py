@@ -96,7 +96,8 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
             await_more(3)
             restart("n1", former)
             restart("n3")
-            waiting = f"as 0.{former.number}, and will finalize the upgrade to 0.{RELEASE} when n1 is upgraded"
+            plan = f"will finalize the upgrade to 0.{RELEASE} when n1 is upgraded"
+            waiting = f"the cluster runs as 0.{former.number}, and {plan}"
             eventually(lambda: Health(client.status(timeout=20)).release_line() == waiting)
             if former.number == 1:
                 eventually(lambda: "requires redpaxos 0.2" in run(cluster, "log trim --before 2 --timeout 0.5")[1])
