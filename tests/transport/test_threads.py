@@ -1,5 +1,6 @@
 """The library's threads, beside gevent. tests/cli/test_serve.py has whole programs."""
 
+import subprocess
 import sys
 import threading
 from types import ModuleType
@@ -17,3 +18,19 @@ def test_a_thread_runs_while_another_one_imports_gevent(monkeypatch, begun):
     has_run = threading.Event()
     start_thread("early", has_run.set).join()
     assert has_run.is_set()
+
+
+LATE_THREAD = """
+from redpaxos.transport.threads import start_thread
+
+class Late:
+    def __del__(self, start_thread=start_thread):
+        start_thread("late", print)
+
+late = Late()
+"""
+
+
+def test_starting_a_thread_at_interpreter_shutdown_fails_instead_of_hanging():
+    ended = subprocess.run([sys.executable, "-c", LATE_THREAD], capture_output=True, text=True, timeout=60, check=True)
+    assert "at interpreter shutdown" in ended.stderr
