@@ -302,4 +302,4 @@ def follow_the_readme(environment: Environment, directory: Path) -> None:
     # The reader is in a clone, so pytest finds the project's configuration.
     (directory / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text())
     command = ("python", "-m", "pytest", "-q", str(directory / "test_readme.py"))
-    assert "1 passed" in environment.run(*command, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")
+    assert "1 passed" in environment.run(*command)

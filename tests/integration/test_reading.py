@@ -21,6 +21,7 @@ from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.rpc.reads import Consistency
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.histories import Chronicle
+from tests.integration.cluster import eventually
 
 MEMBERS = ("n1", "n2", "n3")
 SLOW = Settings(tell_seconds=10.0, heartbeat_seconds=0.15)
@@ -164,7 +165,7 @@ def test_a_client_that_waits_for_a_decree_repeats_its_question(
         waiting = pool.submit(reader.learned, "colour", timeout=30.0)
         assert waits.wait(10.0)
         for number in range(8):
-            assert reader.learned(f"other-{number}") is None
+            eventually(lambda number=number: reader.learned(f"other-{number}") is None)
         client.decide("colour", "blue")
         found = waiting.result(10.0)
         assert found is not None

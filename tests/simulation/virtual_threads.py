@@ -94,6 +94,7 @@ class VirtualThreads:
         chance = self.world.stream("library")
         stands_for = {
             "time": SimpleNamespace(
+                time=lambda: 1_800_000_000 + self.world.now,
                 monotonic=lambda: self.world.now,
                 monotonic_ns=lambda: int(self.world.now * 1e9) + self.world.moment(),
                 sleep=self.sleep,
