@@ -43,6 +43,7 @@ def run_sample(directory, sample, *options):
     return subprocess.run(command, cwd=directory, env=environment, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "code", "summary"), [((), 0, "1 passed, 1 skipped"), (("--no-skips",), 1, "1 passed, 1 error")]
 )
@@ -64,6 +65,7 @@ def test_no_test_is_skipped_in_another_way():
     assert skipping == ["conftest.py"], 'write @pytest.mark.needs("program") instead'
 
 
+@pytest.mark.slow
 def test_a_test_that_uses_a_server_without_the_marker_fails(tmp_path):
     run = run_sample(tmp_path, UNMARKED_SAMPLE)
     assert "1 failed, 1 error" in run.stdout

@@ -64,6 +64,7 @@ def test_what_ended_before_the_work_was_stopped_is_not_done_again(tmp_path: Path
     assert [(tmp_path / name).read_text() for name in ("first", "second")] == [".", "."]
 
 
+@pytest.mark.slow
 def test_a_part_that_went_wrong_can_be_repeated_with_the_command_that_is_printed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

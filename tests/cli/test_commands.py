@@ -466,6 +466,7 @@ def test_json_with_line_ends_is_printed_in_one_line(cluster: Redpaxos) -> None:
     assert json.loads(line)["value"] == json.loads(value)
 
 
+@pytest.mark.slow
 def test_ctrl_c_and_a_closed_pipe_print_no_error(cluster: Redpaxos, redis_server: RedisServer) -> None:
     """Two programs start."""
     cluster("propose", "first")

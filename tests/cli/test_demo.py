@@ -61,6 +61,7 @@ def test_the_demo_runs_to_its_end_and_leaves_no_files(options: Sequence[str], tm
     assert list(temporary.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_a_demo_whose_pipe_is_closed_ends(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "redpaxos", "demo", "--in-process"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | {"TMPDIR": str(tmp_path)}) as process:
@@ -115,6 +116,7 @@ def test_a_node_that_does_not_start_ends_the_demo_with_its_reason(
     assert "The demo failed: n1 has no disk" in result.stderr
 
 
+@pytest.mark.slow
 def test_a_log_that_differs_on_one_node_fails_the_demo(redpaxos: Redpaxos, monkeypatch: pytest.MonkeyPatch) -> None:
     from redpaxos.cli.demo import story
 

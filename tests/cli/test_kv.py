@@ -163,6 +163,7 @@ def test_a_transaction_with_too_many_operations_is_a_usage_error_that_names_the_
     assert "at most 128 entries" in " ".join(cluster("kv", "txn", "--help").stdout.split())
 
 
+@pytest.mark.slow
 def test_a_watch_prints_every_change_since_a_revision(cluster: Redpaxos, redis_server: RedisServer) -> None:
     first = lines_of(cluster("kv", "put", "watched/a", "1", "-o", "json"))[0]["revision"]
     cluster("kv", "put", "unwatched", "x")

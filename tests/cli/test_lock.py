@@ -27,6 +27,7 @@ from tests.servers import RedisServer, freeze
 pytestmark = pytest.mark.server
 
 
+@pytest.mark.slow
 def test_a_command_runs_with_its_token_and_its_exit_code_is_passed_on(cluster: Redpaxos, tmp_path: Path) -> None:
     tokens = []
     for code in (0, 7):
@@ -51,6 +52,7 @@ def test_options_after_the_command_belong_to_the_command(cluster: Redpaxos, argu
     assert cluster("lock", "run", *arguments).exit_code == 9
 
 
+@pytest.mark.slow
 def test_waiting_processes_are_listed_and_can_give_up(cluster: Redpaxos, redis_server: RedisServer) -> None:
     with supervisor(redis_server, "busy", "--holder", "a") as holds:
         eventually(lambda: "busy  held by a, token" in cluster("lock", "ls").stdout)
@@ -151,6 +153,7 @@ def test_a_command_whose_lock_is_lost_is_killed_at_once() -> None:
     assert patiences[0] == 0.0
 
 
+@pytest.mark.slow
 def test_lock_run_also_waits_for_the_cluster_unless_its_time_is_over(
     redpaxos: Redpaxos, redis_server: RedisServer, start_node: StartNode
 ) -> None:
@@ -183,6 +186,7 @@ def test_signals_are_forwarded_to_the_command(cluster: Redpaxos, redis_server: R
         assert process.wait(20) == 3
 
 
+@pytest.mark.slow
 def test_the_command_gets_ctrl_c_only_once(cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path) -> None:
     file = tmp_path / "signals"
     keys, terminal = os.openpty()

@@ -83,6 +83,7 @@ def test_files_in_the_address_are_found_from_any_directory(monkeypatch: pytest.M
     assert environment_of(Cluster("c", (url,), b""))["REDPAXOS_REDIS"] == expected
 
 
+@pytest.mark.slow
 def test_a_command_that_hangs_is_stopped_and_the_lock_is_free(cluster: Redpaxos) -> None:
     hangs = cluster("lock", "run", "hangs", "--watchdog", "0.2", "--", "sleep", "60")
     assert (hangs.exit_code, hangs.stderr) == (

@@ -107,6 +107,7 @@ def test_a_login_of_the_wrong_type_is_refused(locked, tmp_path, redpaxos):
     )
 
 
+@pytest.mark.slow
 def test_the_command_under_a_lock_gets_the_login_in_any_directory(locked, redpaxos, monkeypatch):
     url, file = locked
     monkeypatch.chdir(file.parent)

@@ -19,6 +19,7 @@ from tests.servers import RedisServer, free_port
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_stops_a_node_cleanly(start_node: StartNode, how: signal.Signals) -> None:
     node = start_node("n1", is_fork=False)
@@ -27,6 +28,7 @@ def test_a_signal_stops_a_node_cleanly(start_node: StartNode, how: signal.Signal
     assert "n1 has stopped" in node.last_line
 
 
+@pytest.mark.slow
 def test_a_signal_that_comes_while_a_node_starts_stops_it_cleanly(start_node: StartNode) -> None:
     node = start_node("n1", is_fork=False)
     node.log.await_text("keeps its data in")

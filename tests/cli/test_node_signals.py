@@ -35,6 +35,7 @@ def test_a_signal_stops_a_node_whichever_thread_gets_it(start_node: StartNode) -
     assert node.await_end() == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_nohup", [False, True])
 def test_a_node_stops_cleanly_when_its_terminal_is_closed_unless_it_has_nohup(
     has_nohup: bool, redis_server: RedisServer, tmp_path: Path

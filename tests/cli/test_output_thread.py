@@ -62,6 +62,7 @@ def test_a_file_whose_reader_has_ended_takes_lines_all_the_same(full_pipe: tuple
     file.finish()
 
 
+@pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
 def test_a_node_whose_log_nobody_reads_starts_and_stops(

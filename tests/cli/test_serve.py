@@ -210,6 +210,7 @@ def test_one_worker_of_gunicorn_runs_the_node_and_another_takes_over(run):
     assert processes_that("serves")[1] == processes_that("is on standby")[0]
 
 
+@pytest.mark.slow
 def test_with_preload_the_master_of_gunicorn_runs_the_node_and_the_workers_use_it(run):
     Path("shop.py").write_text(SHOP)
     address = f"127.0.0.1:{free_port()}"

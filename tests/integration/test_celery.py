@@ -137,6 +137,7 @@ def test_a_scheduler_that_never_connected_can_be_closed(shop: Celery) -> None:
     Scheduler(app=shop, lazy=True).close()
 
 
+@pytest.mark.slow
 def test_a_scheduler_that_connects_has_nothing_left_to_import(cluster: Cluster) -> None:
     program = f"""
 import sys

@@ -59,6 +59,7 @@ def warnings(client):
     return [trouble.text for trouble in Health(client.status()).troubles() if trouble.kind == "class_impaired"]
 
 
+@pytest.mark.slow
 def test_every_node_and_a_restored_cluster_have_what_the_caller_was_told(cluster):
     client = cluster.connect()
     told = {ticket: client.machine("lottery").proxy(Lottery).draw(ticket) for ticket in range(3)}
@@ -77,6 +78,7 @@ def test_every_node_and_a_restored_cluster_have_what_the_caller_was_told(cluster
         assert lottery.all()[2] == told[2]
 
 
+@pytest.mark.slow
 def test_a_method_that_hangs_is_named_and_holds_up_neither_locks_nor_other_classes_nor_the_stop(cluster):
     """A class is named after two seconds."""
     client = cluster.connect(timeout=DEADLINE_SECONDS)

@@ -87,6 +87,7 @@ def test_without_a_connection_every_error_has_the_reason() -> None:
                 call("colour", timeout=0.3)
 
 
+@pytest.mark.slow
 @pytest.mark.server
 def test_a_node_and_a_client_work_where_poll_is_missing(server: RedisServer) -> None:
     program = f"""

@@ -92,6 +92,7 @@ def test_nodes_go_on_when_a_waiting_node_is_admitted_and_another_replaces_a_memb
     assert [(node.wait(0), node.next_membership) for node in nodes] == [(False, None)] * 4
 
 
+@pytest.mark.slow
 def test_a_node_that_is_far_behind_goes_on_with_a_snapshot(start, caplog):
     caplog.set_level("INFO", "redpaxos")
     start = partial(start, settings=Settings(snapshot_bytes=1000, kept_log_bytes=1000))

@@ -153,6 +153,7 @@ def assert_short_way(nodes, client, proposals, partner_count=1):
         assert proposals.partners == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("member_count", "partner_count"), [(1, 0), (2, 0), (4, 2), (5, 2)])
 def test_puts_take_the_short_way_with_any_number_of_members(nodes, redis_server, member_count, partner_count):
     members = [f"n{number + 1}" for number in range(member_count)]
@@ -160,6 +161,7 @@ def test_puts_take_the_short_way_with_any_number_of_members(nodes, redis_server,
     assert_short_way(nodes, nodes.start_all(members, redis=redis_server.url), proposals, partner_count)
 
 
+@pytest.mark.slow
 def test_puts_take_the_short_way_over_two_servers_and_go_on_when_one_dies(server, redis_server, nodes):
     urls = [server.url, redis_server.url]
     proposals = nodes.listen(open_transport(urls))

@@ -74,6 +74,7 @@ def test_a_lock_has_one_holder_at_a_time_while_leaders_are_killed(cluster: Clust
     assert tokens == sorted(set(tokens))
 
 
+@pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
 def test_a_frozen_process_that_lost_its_lock_writes_nothing_under_its_guard(cluster: Cluster) -> None:
@@ -170,6 +171,7 @@ def test_a_signal_at_any_moment_leaves_the_lock_free(
     eventually(lambda: not other.lock("job").claims())
 
 
+@pytest.mark.slow
 def test_a_timeout_holds_after_very_many_operations_were_given_up(
     clients: Clients, monkeypatch: pytest.MonkeyPatch
 ) -> None:

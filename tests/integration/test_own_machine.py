@@ -191,6 +191,7 @@ class MendedAverages(Averages):
             self.total, self.count = map(int, part.split())
 
 
+@pytest.mark.slow
 def test_the_log_is_kept_whole_until_a_machine_can_be_restored_from_its_snapshot(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

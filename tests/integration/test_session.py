@@ -185,6 +185,7 @@ def test_a_closed_client_leaves_no_session_behind(group: Group) -> None:
     eventually(lambda: require_sessions(1))
 
 
+@pytest.mark.slow
 def test_operations_with_more_results_than_a_session_keeps_are_all_done(group: Group) -> None:
     group.kv.put("a", b"x" * 1_000_000)
     # Small results come first, so that the client expects too little, and the cluster refuses some operations.
@@ -202,6 +203,7 @@ def test_close_ends_open_operations_and_later_ones_fail(stopped_group: Group) ->
         stopped_group.kv.put("a", b"")
 
 
+@pytest.mark.slow
 def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
     started, start = [], threading.Thread.start
 

@@ -367,6 +367,7 @@ def test_a_row_that_is_over_holds_up_no_other(shop, add):
     assert shop.beat("12:00", running) == ["noon"]
 
 
+@pytest.mark.slow
 def test_edits_leave_beat_most_of_its_time_for_sending(shop, add, monkeypatch):
     """To read the rows takes a second, and to send a task a tenth. Each task saves a row."""
     rows = [add(f"row {number}", hour=12) for number in range(60)]

@@ -70,12 +70,14 @@ def cluster(tmp_path_factory, releases):
         yield cluster
 
 
+@pytest.mark.slow
 def test_a_forked_child_uses_the_scheduler_and_leaves_the_reservations_of_its_parent_alone(cluster):
     environment = {**os.environ, "REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": cluster.server.url}
     said = subprocess.check_output([sys.executable, "-c", FORKS], env=environment, text=True, timeout=PATIENCE_SECONDS)
     assert said == """["the child's"]\n"""
 
 
+@pytest.mark.slow
 def test_schedulers_of_release_3_and_of_this_one_take_turns(cluster, releases):
     with releases[3].client(cluster) as old, cluster.client() as client:
         old(OLD_HOST)

@@ -317,6 +317,7 @@ def test_a_note_makes_a_reader_build_nothing_but_data(client, name):
         returning(client, None)()
 
 
+@pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
 def test_hosts_of_release_3_and_of_this_one_take_turns(redis_server, tmp_path, releases):

@@ -101,6 +101,7 @@ def hosts(cluster, client, tmp_path):
         running.end()
 
 
+@pytest.mark.slow
 def test_forked_workers_connect_themselves_and_share_one_run(hosts):
     assert hosts.start("-m", "tests.jobs.shop.forks").wait(PATIENCE_SECONDS) == 0
     results = [hosts.hear("results") for _ in range(4)]

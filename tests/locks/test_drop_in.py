@@ -263,6 +263,7 @@ def test_all_clients_of_one_redis_share_one_connection(redis_server, direct):
     assert len(found) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.processes
 def test_a_lock_outlives_its_process_only_with_a_timeout(redis_server, direct):
     program = f"""
@@ -447,6 +448,7 @@ def run(redis_server, program):
     assert (done.returncode, done.stderr) == (0, "")
 
 
+@pytest.mark.slow
 @pytest.mark.processes
 def test_the_end_of_a_process_releases_and_that_of_its_fork_does_not(redis_server, direct):
     program = """
@@ -519,6 +521,7 @@ def test_a_new_secret_file_gets_a_new_client(redis_server, direct, tmp_path, mon
     assert client_for(server, "signed") is not first
 
 
+@pytest.mark.slow
 @pytest.mark.processes
 def test_the_cache_of_django_makes_locks_of_the_cluster(redis_server, direct):
     program = f"""

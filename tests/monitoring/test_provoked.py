@@ -62,6 +62,7 @@ def status_warnings(cluster):
     return [(warning["node"], warning["kind"]) for warning in json.loads(result.stdout)["warnings"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("node", "kind"), [("n1", "disk_low"), ("n2", "sync_slow"), ("n3", "clock_apart"), ("n3", "redis_lost")]
 )

@@ -60,6 +60,7 @@ def test_a_revision_that_is_given_twice_breaks_fencing() -> None:
         assert broken("fencing")
 
 
+@pytest.mark.slow
 def test_only_a_run_that_does_not_end_counts_as_a_hang_and_not_many_that_do(monkeypatch):
     def run_for(seconds):
         """Work as a simulated node does, which takes every Exception for its own failure."""

@@ -27,6 +27,7 @@ def counts_of(seed):
         pytest.fail(report(seed, RELEASE))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS[:8])
 def test_each_call_is_equal_or_rejected(seed):
     assert counts_of(seed)["equal", "show"]
@@ -38,6 +39,7 @@ def test_the_seeds_draw_every_option():
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(1200)
 def test_no_call_differs_and_few_are_rejected():
     """Imports each generated class about ten times."""
     counts = sum(map(counts_of, SEEDS), Counter())

@@ -4,6 +4,7 @@ import contextlib
 import json
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -78,6 +79,7 @@ def test_any_json_value_comes_back_as_it_went_in(value: Any, command_id: str, sp
     assert check_json(text) == text
 
 
+@pytest.mark.slow
 @given(text=ODD, space=SPACE)
 def test_any_json_text_comes_back_byte_for_byte_as_it_went_in(text: str, space: str) -> None:
     propose_and_announce(text.encode(), "id", space)

@@ -83,6 +83,7 @@ def draw_commands(chance: Random) -> list[KeyValueCommand]:
     return [draw_operation(chance), CompareAndSet(draw_key(chance), 0, chance.choice((None, b"")))]
 
 
+@pytest.mark.slow
 @given(st.integers(0), st.sampled_from([1, 2, 4, 9, 200]), st.sampled_from([30, 200, 450, 100_000]))
 @example(1, 4, 100_000)
 @example(2, 9, 200)
@@ -116,6 +117,7 @@ def test_results_answers_digests_and_snapshots_are_the_same(
     assert list(new.snapshot()) == list(old.snapshot())
 
 
+@pytest.mark.slow
 @given(st.integers(0), st.integers(1, 20), st.integers(20, 1500), st.sampled_from([1, 3, 40, 300]))
 def test_the_history_is_as_if_each_deletion_had_been_noted(
     seed: int, count: int, size_bytes: int, longest: int

@@ -28,6 +28,7 @@ def engine_of(program: str) -> Engine:
     return replace(ENGINES[0], command=lambda count, directory, seed: [sys.executable, "-u", "-c", program, str(seed)])
 
 
+@pytest.mark.slow
 def test_engines_run_up_to_a_share_of_their_count_and_not_again(tmp_path: Path) -> None:
     prove.write_proof(tmp_path, prove.Proof(SEED))
     asked = ["--large", "--scale", "0.0005", "--only", "frames", "--directory", str(tmp_path)]
@@ -139,6 +140,7 @@ def test_a_counterexample_of_the_search_is_told_with_a_ladder_that_people_can_re
     assert "\\n" not in ended.text
 
 
+@pytest.mark.slow
 def test_a_mistake_that_no_engine_finds_any_more_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     """As a change is that breaks nothing."""
     monkeypatch.setitem(BY_NAME, "harmless", EQUIVALENT[0])

@@ -68,6 +68,7 @@ def test_every_name_and_method_has_a_docstring():
     assert [path for path, member in EVERYTHING.items() if not member.__doc__ and path not in overrides] == []
 
 
+@pytest.mark.slow
 def test_every_docstring_can_be_rendered(trees):
     faults = {
         DOCSTRINGS[text]: node.astext() for text, tree in trees.items() for node in tree.findall(nodes.system_message)

@@ -35,6 +35,7 @@ def test_no_schedule_of_a_decree_breaks_a_promise() -> None:
     assert result.depth >= 8
 
 
+@pytest.mark.slow
 def test_every_schedule_of_two_ballots_and_one_crash_is_searched() -> None:
     result = search(replace(DECREE, rounds=1), states=100_000)
     assert result.counterexample is None

@@ -9,6 +9,7 @@ from redpaxos.simulation import run as run_plan
 from tests.simulation.library import run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, *(pytest.param(first, marks=pytest.mark.slow) for first in (4, 8))])
 def test_answers_under_every_fault_are_linearizable(first: int) -> None:
     assert [result.report() for seed in range(first, first + 4) if (result := run(seed)).violation is not None] == []
@@ -25,6 +26,7 @@ def is_found(invariant: str, seed_count: int) -> bool:
     return any(violation is not None and violation.invariant == invariant for violation in violations)
 
 
+@pytest.mark.slow
 def test_a_lock_with_two_holders_is_found_in_a_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulates clusters until one shows the mistake."""
 

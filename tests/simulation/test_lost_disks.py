@@ -156,6 +156,7 @@ def test_a_node_with_its_own_disk_again_is_accepted_by_peers_that_first_saw_anot
     assert [one.outcome for one in result.told if one.request.id in ("blue", "red")] == [OutcomeKind.DONE] * 2
 
 
+@pytest.mark.slow
 def test_answers_to_a_lost_store_elect_no_leader() -> None:
     for plan in MEANT_FOR_ANOTHER_STORE:
         result = run(plan=plan)

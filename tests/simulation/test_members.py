@@ -80,6 +80,7 @@ The log is truncated, so both need the state before they vote.
 """
 
 
+@pytest.mark.slow
 def test_new_members_get_the_state_although_no_node_can_lead_before_they_vote() -> None:
     for seed in range(2):
         result = run(plan=replace(TWO_AT_ONCE, seed=seed))
@@ -151,6 +152,7 @@ SAME_NAME = replace(
 """n1 and n3 decide alone. Then n1 loses two disks, the second of which turns up again, and n3 is down."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plan", [FIVE_TO_THREE, SAME_NAME], ids=["five to three", "same name"])
 def test_a_decision_outlives_all_disks_that_voted_for_it(plan: Plan) -> None:
     result = run(plan=upgraded(plan))

@@ -16,6 +16,7 @@ def results_with_quotas(count):
     return (Simulation(plan).run() for plan in islice(plans, count))
 
 
+@pytest.mark.slow
 def test_writes_that_a_quota_rejects_break_no_promise(monkeypatch):
     decisions = []
     admits = Quota.admits

@@ -76,6 +76,7 @@ def test_a_store_remembers_what_was_synced_and_a_first_part_of_the_rest() -> Non
     assert world.fired[LOST] > 0
 
 
+@pytest.mark.slow
 def test_a_store_with_a_flipped_bit_is_refused_or_has_lost_nothing() -> None:
     world = World(1)
     with temporary_disks(world) as (_, make_disk):

@@ -33,6 +33,7 @@ def test_a_cluster_that_turns_before_every_member_can_is_found():
         assert any(result.violation and result.violation.invariant == "releases" for result in upgrades(range(25, 85)))
 
 
+@pytest.mark.slow
 def test_nodes_that_missed_trimmed_entries_come_to_the_same_log():
     """Runs clusters until one has a node that needs the state of another while ids expire."""
     for seed in range(40):

@@ -92,6 +92,7 @@ def test_an_error_of_the_host_is_reported_with_its_line_and_a_missing_method_at_
         Simulate()(Hasty, calls=[b"1"])
 
 
+@pytest.mark.slow
 def test_a_machine_that_a_query_changes_is_found() -> None:
     simulate = Simulate()
     simulate.shrink_count = 0
@@ -99,6 +100,7 @@ def test_a_machine_that_a_query_changes_is_found() -> None:
         simulate(Fickle, calls=[b"1"], questions=[b""])
 
 
+@pytest.mark.slow
 def test_commands_may_come_from_an_iterator_and_must_not_be_empty() -> None:
     assert Simulate()(Sum, calls=iter([b"1"]), seeds=range(2)).run_count == 2
     with pytest.raises(ValueError, match="calls is empty"):

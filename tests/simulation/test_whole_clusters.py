@@ -46,6 +46,7 @@ def summary_of(scheduler: str, run_count: int) -> Totals:
     return campaign.summary
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(("scheduler", "run_count"), SCHEDULES)
 def test_no_invariant_breaks_and_the_core_progresses(scheduler: str, run_count: int) -> None:

@@ -90,6 +90,7 @@ def test_the_contract_takes_a_transport_whose_close_does_not_wait_for_its_thread
     assert Lingering.awaited.is_set()
 
 
+@pytest.mark.slow
 def test_the_transport_of_the_manual_passes_the_contract_as_the_page_runs_it(tmp_path):
     bus, *_, contract = blocks("docs/transports.md")
     (tmp_path / "bus.py").write_text(bus.text, encoding="utf-8")

@@ -68,6 +68,7 @@ def parsers():
     ]
 
 
+@pytest.mark.slow
 def test_failed_connections_leave_no_buffers_for_the_garbage_collector():
     address = parse_url("redis://127.0.0.1:1")
     gc.collect()

@@ -22,6 +22,7 @@ def test_every_command_is_answered_as_by_a_real_server(gateway, other_gateway):
     assert ARITIES.keys() - comparison.sent.keys() == set()
 
 
+@pytest.mark.slow
 @pytest.mark.server
 def test_the_history_of_clients_at_two_gateways_is_linearizable(gateway, other_gateway):
     with Crowd([gateway.number, other_gateway.number], seed=0).working() as crowd:
