@@ -10,7 +10,7 @@ UNITS = {"TiB": 1024**4, "GiB": 1024**3, "MiB": 1024**2, "KiB": 1024}
 """The units in which sizes are shown, the largest first."""
 
 _WARNING_PERCENT = 80
-_ADVICE = "delete what you no longer need, or raise the quota with `redpaxos quota set SIZE`"
+_ADVICE = "delete what you no longer need (see `redpaxos kv usage`), or raise the quota with `redpaxos quota set SIZE`"
 
 
 class Usage(NamedTuple):
@@ -35,7 +35,7 @@ class Usage(NamedTuple):
         free = size_text(max(0, self.quota_bytes - self.state_bytes))
         return (
             f"writes that need more space are rejected ({free} free of the {size_text(self.quota_bytes)} quota), "
-            f"but reads, deletions and locks are exempt: {_ADVICE}"
+            f"but reads, deletions and native locks are exempt: {_ADVICE}"
         )
 
     @property

@@ -299,7 +299,7 @@ def shortcomings(header: Header, summary: Summary) -> Iterator[str]:
         )
     if summary.ephemeral_keys_left_out:
         yield (
-            "locks and other ephemeral keys end with their sessions, and are not in the backup: "
+            "number of locks and other ephemeral keys omitted, because they end with their sessions: "
             f"{summary.ephemeral_keys_left_out}"
         )
     if header.machines_left_out:

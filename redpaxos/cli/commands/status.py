@@ -114,7 +114,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             print_line(f"cluster id: {health.cluster_id}")
         if usage := usage_in(health.reports):
             print_line(usage.line)
-        print_line("releases: " + ", ".join(f"{report.node} has {report.release}" for report in health.reports))
+        print_line("versions: " + ", ".join(f"{report.node} has 0.{report.release}" for report in health.reports))
         print_line(health.release_line())
         for line in health.absences(waiting):
             print_line((line, "yellow"))
