@@ -1,5 +1,6 @@
 """Real nodes whose disks are emptied under running clients, and nodes and clients that are given the cluster's id."""
 
+import math
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 
@@ -45,7 +46,7 @@ def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(
         nodes.start()
         own = id_of(nodes)
         with (
-            ThreadPoolExecutor(8) as threads,
+            ThreadPoolExecutor(12) as threads,
             redpaxos.connect(redis_server.unix_url, cluster=nodes.name, timeout=1.0) as old,
         ):
             old.propose("first", timeout=30)
@@ -67,7 +68,14 @@ def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(
                 ):
                     old.kv.txn([guard], [Put("invoice", b"paid")], timeout=3)
                 followed = patiently(lambda first: old.log(first, follow=True), 2, lambda entry: entry.revision)
-                readers = [threads.submit(next, reader) for reader in (watch, log, followed)]
+                endless = (
+                    old.log(2, follow=True, timeout=math.inf),
+                    old.slots(follow=True, timeout=math.inf),
+                    old.observe("job", timeout=math.inf),
+                    old.party("workers").observe(timeout=math.inf),
+                )
+                readers = [threads.submit(next, reader) for reader in (watch, log, followed, *endless)]
+                readers.append(threads.submit(old.kv.watch, timeout=math.inf))
                 for call in (threads.submit(old.kv.get, "invoice"), waiter, observer, *readers):
                     with pytest.raises(redpaxos.OtherClusterError, match=f"belongs to {own}"):
                         call.result(30)
