@@ -58,6 +58,10 @@ class Cluster(NamedTuple):
     login_command: str = ""
     wait_seconds: float = 0.0  # How long the command waits for a connection that is under way.
 
+    def __repr__(self) -> str:
+        """Omit the secrets and the URLs, which may contain passwords."""
+        return f"<Cluster {self.name!r}>"
+
     @property
     def servers(self) -> "Servers":
         """The URLs, with the source of their login if there is one."""

@@ -6,6 +6,8 @@ import pytest
 
 import redpaxos
 import redpaxos.asyncio
+from redpaxos.admin.members.steps import MemberCommand
+from redpaxos.cli.options import Cluster
 from redpaxos.client import Client
 from redpaxos.client.environment import Target
 from redpaxos.node.config import NodeConfig
@@ -108,6 +110,16 @@ def test_a_wrong_keyword_gets_advice(connect, call, advice):
 def test_the_repr_of_a_configuration_hides_secrets(secret: bytes | tuple[bytes, bytes]) -> None:
     config = NodeConfig("n1", "demo", ("n1",), secret=secret)
     target = Target("redis://:hunter4@127.0.0.1", "demo", secret, 1.0, "")
-    for shown in (config, config.__rich_repr__(), target):
+    cluster = Cluster("demo", ("redis://:hunter4@127.0.0.1",), b"hunter2", second_secret=b"hunter3")
+    for shown in (config, config.__rich_repr__(), target, cluster):
         assert "demo" in repr(shown)
         assert "hunter" not in repr(shown)
+
+
+@pytest.mark.slow
+def test_a_member_change_that_times_out_names_the_cluster_once():
+    with LocalCluster() as nodes, nodes.connect() as client:
+        nodes.cut_off(client)
+        with pytest.raises(redpaxos.NotDoneError, match="no node responds") as raised:
+            MemberCommand(client, 0.01).add(["n4", "n5"])
+    assert str(raised.value).count("(cluster '") == 1

@@ -108,10 +108,11 @@ def require_replicas(members: Membership, leaving: set[str], reports: Reports) -
         raise RejectedError(f"{reason}: remove or replace the members that are only acceptors first")
 
 
-def reported_members(reports: Reports) -> Membership:
+def reported_members(reports: Reports, where: str = "") -> Membership:
     """Return the latest membership that any node reports. Raises NotDoneError if there are no reports."""
     if not reports:
-        raise NotDoneError(f"no node responds: check that a quorum is running, and {CHECK_NAME_AND_SECRET}")
+        problem = f"no node responds: check that a quorum is running, and {CHECK_NAME_AND_SECRET}"
+        raise NotDoneError(f"{problem} ({where})" if where else problem)
     # Nodes may have been started with different first members. Those of an acceptor that votes count.
     return max(reports, key=lambda report: (report.membership.number, bool(report.admitted))).membership
 

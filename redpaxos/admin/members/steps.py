@@ -13,7 +13,7 @@ from typing import TypeVar
 from redpaxos.admin.members.changes import Reports, announce, join, remove, reported_members, voters
 from redpaxos.admin.members.waiting import waiting_stores
 from redpaxos.admin.report import read_reports
-from redpaxos.client import Client
+from redpaxos.client import Client, thread_of
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.members import Membership
@@ -109,7 +109,7 @@ class MemberCommand:
         """Ask the nodes for new reports, and return the latest membership in them."""
         # If no node answers quickly, as during a restart, ask again with the usual timeout.
         self.reports = read_reports(self._client.status(timeout=_STATUS_SECONDS) or self._client.status())
-        return reported_members(self.reports)
+        return reported_members(self.reports, thread_of(self._client).where)
 
     def _check_count(self, members: Membership, count: int, advice: str) -> None:
         """Raise RejectedError if the command changes the number of members to an even `count`, unless it insists."""

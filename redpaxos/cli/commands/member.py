@@ -40,11 +40,12 @@ def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     from redpaxos.admin.members.changes import member_states, reported_members, voters
     from redpaxos.admin.members.waiting import waiting_stores
     from redpaxos.admin.report import read_reports
+    from redpaxos.client import thread_of
 
     with cluster.connect() as client:
         reports = read_reports(client.status(timeout=timeout))
         waiting = waiting_stores(client)
-    members = reported_members(reports)
+    members = reported_members(reports, thread_of(client).where)
     states = member_states(members, reports)
     if not members.quorum.accepted(voters(reports) & {*members.members}):
         say("no quorum could confirm the members, so they may have changed since")
