@@ -220,7 +220,7 @@ class _Loader:
             if page.position > first:  # The answer's position is the first revision that the log lacks.
                 return page.position
             thread.pause(_POLL_SECONDS)
-        raise NotDoneError(f"no leader appended to the log within {self._timeout} s")
+        raise NotDoneError(f"no leader appended to the log within {self._timeout} s ({thread.where})")
 
     def _load_decrees(self) -> None:
         """Decide the backup's decrees, many at a time, and then forget those that were forgotten."""

@@ -46,7 +46,7 @@ def ask(
     match thread.run(lambda: ask_node(target or node, numbered, thread.engine.loop.now + timeout)):
         case _, BackupPage() as page:
             return page
-    raise NotDoneError(f"no answer from node {node} within {timeout} s: {thread.why_silent()}")
+    raise NotDoneError(f"no answer from node {node} within {timeout} s: {thread.why_silent()} ({thread.where})")
 
 
 class Source(State):
@@ -60,7 +60,8 @@ class Source(State):
         self._has_acceptor = "acceptor" in report.actors and not report.awaits_admission
         end_slot = self._confirmed_end(report.node)
         if end_slot is None and needs_quorum:
-            raise NotDoneError(f"no quorum answered within {timeout} s: redpaxos status shows which nodes do not")
+            advice = f"redpaxos status shows which nodes do not ({thread_of(client).where})"
+            raise NotDoneError(f"no quorum answered within {timeout} s: {advice}")
         super().__init__(report.node, client.cluster_id, has_quorum=end_slot is not None)
         # Learned slots are not synced, so a node that has restarted since the confirmation may have lost some.
         if end_slot is not None and self.moment.slot < end_slot:
@@ -87,7 +88,8 @@ class Source(State):
             if replicas:
                 raise RejectedError("redpaxos 0.1 does not support backups: upgrade the nodes first")
             if time.monotonic() >= deadline:
-                why = thread_of(self._client).why_silent()
+                thread = thread_of(self._client)
+                why = f"{thread.why_silent()} ({thread.where})"
                 raise NotDoneError(f"no node that has the data answered within {self._timeout} s: {why}")
 
     def _confirmed_end(self, node: str) -> int | None:
