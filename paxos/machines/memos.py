@@ -128,8 +128,7 @@ def _computes_from_key(fill: _Fill, function: ast.AST, variables: set[str], unst
                 written = set(map(ast.unparse, targets))
                 if not written <= {entry, *temporaries}:
                     return False
-                if entry in written:
-                    stored = {*written, ast.unparse(value)}
+                stored = {*written, ast.unparse(value)} if entry in written else stored
             case ast.Return(ast.expr() as value) if ast.unparse(value) in stored:
                 pass
             case _:
