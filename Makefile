@@ -26,13 +26,12 @@ demo: $(VENV)/.ready-user ## Run a three-node cluster, kill its leader and watch
 	@$(BIN)/redpaxos demo
 
 # `make test TESTS=tests/unit` runs a subset, including its slow tests, without the coverage check.
-# Without `nice`, the single coverage process would finish last, beside an idle core.
 test: $(VENV)/.ready-dev ## Run the fast tests (under 5 minutes); TESTS=tests/unit runs a subset
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
 	@$(BIN)/python -m pytest --quiet $(COVERAGE) $(COVERING) >$(VENV)/covering.txt 2>&1 & \
-		nice -n 2 $(BIN)/python -m pytest --quiet $(BY_FILE) -m 'not slow and not prove' $(COVERING:%=--ignore=%); \
+		$(BIN)/python -m pytest --quiet $(BY_FILE) -m 'not slow and not prove' $(COVERING:%=--ignore=%); \
 		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif
 
