@@ -35,8 +35,9 @@ def test_without_a_majority_calls_fail_and_the_cluster_recovers_by_itself(cluste
             client.propose("first", id="first", timeout=1.5)
         # Only a node that does not lead can refuse for good. Its refusal ends the call long before the time-out.
         eventually(lambda: {report["leader"] for report in client.status() if "leader" in report} == {""})
-        with pytest.raises(NotDoneError):
-            client.propose("second", id="second", timeout=30)
+        # The first client may still try a dead node, after which the outcome is rightly unknown.
+        with cluster.client() as newcomer, pytest.raises(NotDoneError):
+            newcomer.propose("second", id="second", timeout=30)
         cluster.start("n2")
         eventually(lambda: client.propose("third", timeout=5.0))
         values = [decision.value for decision in client.log()]

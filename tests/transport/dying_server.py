@@ -3,6 +3,7 @@
 from itertools import count
 
 from redpaxos.transport.open import open_transport
+from tests.transport.inbox import wait_until
 
 
 class DyingServer:
@@ -15,7 +16,10 @@ class DyingServer:
 
     def endpoint(self):
         """Return a new endpoint."""
-        return Numbered(open_transport(self._urls), self._next_number)
+        transport = open_transport(self._urls)
+        # Opening waits for only one server, which may be the dying one.
+        wait_until(lambda: not transport.stats().servers[1].problem, "the surviving server is connected")
+        return Numbered(transport, self._next_number)
 
     def _next_number(self):
         number = next(self._numbers)
