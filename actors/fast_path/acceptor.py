@@ -44,6 +44,8 @@ class AcceptorFastPath(FastPath):
         end_cycle: Callable[[], None],
     ) -> None:
         super().__init__(wiring, known_senders, outbox, timers)
+        self._time = wiring.context.time
+        self._clock = wiring.clock
         self._admission = admission
         self._receive = receive
         self._end_cycle = end_cycle
@@ -68,11 +70,12 @@ class AcceptorFastPath(FastPath):
         if not message.slot % FLUSHED_SLOTS:
             # After this vote the acceptor drops old votes from its memory, which only a cycle does.
             return None
-        may_vote = self._takes_part_in_log and self._admission.is_admitted
-        # lets_pass() comes last, because it also notes the frame as received.
-        if not may_vote or not self._known_senders.lets_pass(channel, envelope):
+        if not (self._takes_part_in_log and self._admission.is_admitted):
             return None
-        self._wiring.context.time.milliseconds = self._wiring.clock()
+        # lets_pass() comes last, because it also notes the frame as received.
+        if not self._known_senders.lets_pass(channel, envelope):
+            return None
+        self._time.milliseconds = self._clock()
         answer = self._outbox.answer_now(self._acceptor.accept(envelope.source, message))
         # A proposal also shows that the leader is alive.
         self._responder.note_proposal(envelope.source, message)
@@ -87,7 +90,7 @@ class AcceptorFastPath(FastPath):
             return None
         answer = self.take(channel, envelope, envelope.letters[0].message)
         if answer is not None:
-            self.write_milliseconds = self._wiring.clock() - self._wiring.context.time.milliseconds
+            self.write_milliseconds = self._clock() - self._time.milliseconds
         return answer
 
     def run_inline(self, channel: str, payload: bytes) -> bool:

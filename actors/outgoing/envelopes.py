@@ -30,7 +30,6 @@ class Envelopes:
     def make(self, route: Route, letters: tuple[Letter, ...], number: int) -> Envelope:
         """Return the envelope of a frame that has this number on the route's channel."""
         peers = self._peers
-        detector = self._detector
         if route.is_for_client or route.target in peers.client_releases:
             # A client gets the frame in its own release, and learns from the offer which release the cluster has.
             # A client of which nothing is known gets release 1, which all can read.
@@ -41,7 +40,7 @@ class Envelopes:
             # A node gets the frame in the cluster's release. Only nodes check marks.
             release = self._releases.cluster
             offer = self._highest_release
-            mark = detector.own.mark
+            mark = self._detector.own.mark
         # An answer names the store that has asked. So a node that has lost its store since cannot lead with promises
         # that were made to the lost one.
         addressee = peers.known.get(route.addressee, "")
@@ -60,5 +59,5 @@ class Envelopes:
             self._cluster_id.known,
             mark,
             # How often this actor has recorded others' marks, so that a receiver notices if it has missed such news.
-            detector.record_count,
+            self._detector.record_count,
         )
