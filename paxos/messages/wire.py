@@ -23,7 +23,7 @@ from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.replicas import CheckMessage, SnapshotMessage
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.storage.records import Horizon
-from redpaxos.paxos.values import CloseSession, Command, Entry, OpenSession, Operations
+from redpaxos.paxos.values import Append, CloseSession, Command, Entry, OpenSession, Operations
 
 # ---- phase 1 and phase 2 ---------------------------------------------------------------------------------------------
 
@@ -198,12 +198,15 @@ class OutcomeKind(IntEnum):
     UNKNOWN = 3
     REDIRECT = 4
     UNDECIDED = 5
+    CONFLICT = 6
 
 
 OVERLOADED = "overloaded, try later"
 """The reason in an outcome that is NOT_DONE because a queue is full."""
 NO_QUORUM = "no quorum of acceptors answered; redpaxos status shows which are missing, and why"
 """The reason in an outcome for which the answering node has waited in vain."""
+NO_PREDECESSOR = "the id that it must follow is not in the log"
+"""The reason in an outcome that is NOT_DONE because of an append's `after`."""
 
 
 class FindLeader(Struct, frozen=True, array_like=True, tag=14, gc=False):
@@ -240,6 +243,19 @@ class Submit(Struct, frozen=True, array_like=True, tag=16, gc=False):
     incarnation: Slot
 
 
+class SubmitAppend(Struct, frozen=True, array_like=True, tag=90, gc=False):
+    """A Submit for one append to the log. If it is DONE, its Outcome has all entries of the id. Since release 7."""
+
+    append: Append
+    attempt: Slot
+    incarnation: Slot
+
+    @property
+    def commands(self) -> tuple[Append]:
+        """Return the append, in the form that a Submit has."""
+        return (self.append,)
+
+
 class Query(Struct, frozen=True, array_like=True, tag=17, gc=False):
     """The client asks one incarnation of a proposer for the value of a decree.
 
@@ -264,6 +280,8 @@ class Outcome(Struct, frozen=True, array_like=True, tag=18, gc=False):
     reason: str
     leader: NodeName
     attempts: tuple[Slot, ...]
+    # For a CONFLICT, the revision of the log's last entry when the append was executed.
+    last_revision: Revision = 0
 
 
 class ReadLog(Struct, frozen=True, array_like=True, tag=19, gc=False):
@@ -382,7 +400,7 @@ class Report(Struct, frozen=True, array_like=True, tag=22, gc=False):
 _Phases = Prepare | Promise | Accept | Accepted | Decided | Nack
 _Election = Heartbeat | Echo | Probe | ProbeReply
 _CatchUp = AskChosen | ChosenPage | AskVotes | VotesPage
-_Proposals = FindLeader | LeaderInfo | Submit | Query | Outcome
+_Proposals = FindLeader | LeaderInfo | Submit | SubmitAppend | Query | Outcome
 _Log = ReadLog | LogPage | ReadSlots | SlotsPage | TrimLog | LogStart
 _Sessions = Call | Results | CallDeclined
 _Reads = Read | Answer | ConfirmLeader | LeaderConfirmed | ReadIndex | ReadIndexReply
@@ -407,6 +425,7 @@ CLIENT_MESSAGES = frozenset(
     (
         FindLeader,
         Submit,
+        SubmitAppend,
         Query,
         ReadLog,
         ReadSlots,
