@@ -10,6 +10,7 @@ The numbers of all formats follow from the release, so a node can name the relea
     4         13             17, 18                           8
     5         14             19, 20                           9
     6         15             21, 22                           10
+    7         16             23, 24                           11
 """
 
 from collections.abc import Iterable
@@ -19,7 +20,7 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.releases import FIRST_RELEASE, ROLLBACK_DETECTION_RELEASE, TRIM_RELEASE
 from redpaxos.paxos.storage.records import Horizon, Marked, PeerStore, Promised, Purged, Record, Removed
 
-RELEASE = 6
+RELEASE = 7
 """The release of this code."""
 
 
