@@ -9,6 +9,7 @@ from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.messages.codec import FRAME_BYTES, WIRE_VERSION, Codec, Envelope, Letter
@@ -492,6 +493,23 @@ def test_a_very_large_output_is_published_in_portions(stage: Stage) -> None:
     stage.play("n2", *[AskVotes(0, 0)] * 5)
     stage.drain()
     assert portions == [2, 2, 1]
+
+
+@pytest.mark.parametrize(("size_bytes", "counts"), [(1, [7]), (3_000_000, [2, 2, 3])])
+def test_each_message_of_an_announcement_is_published_in_order_and_in_portions(
+    stage: Stage, size_bytes: int, counts: list[int]
+) -> None:
+    payloads = [b"%d" % number * size_bytes for number in range(6)]
+    portions = []
+    stage.transport.publish_together = portions.append
+    outbox = stage.actor._outbox  # noqa: SLF001 - the roles fill it.
+    outbox.announcements += [Announcement("chosen", payloads[0], tuple(payloads[1:])), Announcement("rejected", b"r")]
+    outbox.write_then_send()
+    assert [len(portion) for portion in portions] == counts
+    assert [frame for portion in portions for frame in portion] == [
+        *[(CHANNELS.json_channel("chosen"), payload) for payload in payloads],
+        (CHANNELS.json_channel("rejected"), b"r"),
+    ]
 
 
 def test_a_node_that_receives_others_but_never_itself_logs_that_once() -> None:

@@ -33,6 +33,14 @@ def test_a_payload_over_the_limit_does_not_stop_the_others_of_one_call(server, c
     assert inbox.wait_for(2) == [("x", b"before"), ("x", b"after")]
 
 
+def test_percent_signs_in_channels_and_payloads_are_published_as_they_are(server, connect):
+    inbox, transport = Inbox(), connect(server.url)
+    transport.subscribe("x*", inbox.deliver)
+    frames = [("x%d", b"%b"), ("x%d", b""), ("x%%", b"%")]
+    transport.publish_together(frames)
+    assert inbox.wait_for(3) == frames
+
+
 @pytest.mark.parametrize("buffer_limit", ["pubsub 4mb 1mb 60", "pubsub 0 0 0"])
 def test_a_giant_payload_kills_nothing(server, connect, buffer_limit):
     server.cli("CONFIG", "SET", "client-output-buffer-limit", buffer_limit)
