@@ -243,7 +243,7 @@ class Submit(Struct, frozen=True, array_like=True, tag=16, gc=False):
     incarnation: Slot
 
 
-class SubmitAppend(Struct, frozen=True, array_like=True, tag=90, gc=False):
+class SubmitAppend(Struct, frozen=True, array_like=True, tag=107, gc=False):
     """A Submit for one append to the log. If it is DONE, its Outcome has all entries of the id. Since release 7."""
 
     append: Append
