@@ -28,15 +28,18 @@ from redpaxos.paxos.messages.wire import (
     Decided,
     Nack,
     Outcome,
+    OutcomeKind,
     Prepare,
     Promise,
     Results,
     Submit,
+    SubmitAppend,
     Vote,
     VotesPage,
 )
 from redpaxos.paxos.values import (
     Action,
+    Append,
     ClassChange,
     CloseSession,
     Command,
@@ -56,6 +59,8 @@ DescribeOperation = Callable[[str, bytes], str]
 
 _LEAST_WIDTH = 10
 _MARGIN = 2
+# Of a longer list, only the first values are shown.
+_SHOWN_VALUE_COUNT = 3
 
 
 class Arrow(Struct, frozen=True):
@@ -223,13 +228,14 @@ def describe(message: Message) -> str:
 def _describe_for_clients(message: Message) -> str:
     """Describe a message to or from a client, or any other message by its fields."""
     match message:
-        case Submit():
-            return f"Submit {', '.join(map(_action, message.commands))}"
+        case Submit() | SubmitAppend():
+            return f"{type(message).__name__} {', '.join(map(_action, message.commands))}"
         case Call():
             return f"Call {', '.join(map(_action, message.actions))}"
+        case Outcome(kind=OutcomeKind.CONFLICT):
+            return f"Outcome CONFLICT last revision {message.last_revision}"
         case Outcome():
-            values = "".join(f" {entry.value.decode()}" for entry in message.entries)
-            return f"Outcome {message.kind.name}{values}"
+            return f"Outcome {message.kind.name} {_values([entry.value for entry in message.entries])}".rstrip()
         case Results():
             results = ", ".join(f"{result.session}.{result.number} {result.kind.name}" for result in message.results)
             return f"Results {results}"
@@ -257,8 +263,8 @@ def describe_value(value: bytes, operation: DescribeOperation | None = None) -> 
 def _action(action: Action, operation: DescribeOperation | None = None) -> str:
     """Describe one action of a slot in a few words. `operation` gives the text for a state machine's operation."""
     match action:
-        case Command():
-            return action.value.decode(errors="backslashreplace") or "''"
+        case Command() | Append():
+            return _command(action)
         case OpenSession():
             return f"open {action.client.removeprefix(CLIENT_PREFIX)}"
         # An operation without a machine only keeps its session alive, and is shown by its number, in the next case.
@@ -289,6 +295,26 @@ def _action(action: Action, operation: DescribeOperation | None = None) -> str:
             return f"release {release}"
         case _:
             assert_never(action)
+
+
+def _command(command: Command | Append) -> str:
+    """Describe a command by its values and conditions, such as `batch(1, 2) if last revision 7 after a`."""
+    values = _values(command.values)
+    if isinstance(command, Command):
+        return values
+    words = [f"batch({values})" if command.is_batch else values]
+    if command.if_last_revision is not None:
+        words.append(f"if last revision {command.if_last_revision}")
+    if command.after:
+        words.append(f"after {command.after}")
+    return " ".join(words)
+
+
+def _values(values: Sequence[bytes]) -> str:
+    """Return the first values as text, and the number of the others."""
+    shown = ", ".join(value.decode(errors="backslashreplace") or "''" for value in values[:_SHOWN_VALUE_COUNT])
+    more_count = len(values) - _SHOWN_VALUE_COUNT
+    return f"{shown} and {more_count} more" if more_count > 0 else shown
 
 
 def _votes(votes: Sequence[Vote]) -> str:
