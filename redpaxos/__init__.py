@@ -55,6 +55,7 @@ from typing import TYPE_CHECKING
 from redpaxos.errors import (
     AddressError,
     CommandRaisedError,
+    ConflictError,
     ForgottenError,
     HistoryLostError,
     IdUsedError,
@@ -86,6 +87,7 @@ if TYPE_CHECKING:
 __all__ = [
     "AddressError",
     "CommandRaisedError",
+    "ConflictError",
     "ForgottenError",
     "HistoryLostError",
     "IdUsedError",

@@ -5,7 +5,7 @@ from typing import Any
 from msgspec import Struct
 
 
-class Decision(Struct, frozen=True):
+class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True):
     """A value that was chosen for the log or for a decree.
 
     Requests with the same `id` count as one, and all get the same result. If only one of many callers is to win a
@@ -16,6 +16,8 @@ class Decision(Struct, frozen=True):
     - `revision` is its place in the log's order: 1, 2, 3 and so on.
     - `mine` is whether this request proposed the value; always False for what was only read. Test it to find the
       winner: the decision itself is always true.
+    - `count` is the number of entries in a batch, on its first entry, which alone has the `id`; otherwise 0. It is
+      ignored when decisions are compared.
 
     >>> decision = cluster.decide("primary", {"host": "db-7"})
     >>> decision.value, decision.mine
@@ -29,3 +31,18 @@ class Decision(Struct, frozen=True):
     id: str
     mine: bool
     json: bytes
+    count: int = 0
+
+    def __eq__(self, other: object) -> bool:
+        if not isinstance(other, Decision) or type(other) is not type(self):
+            return NotImplemented
+        return self._compared() == other._compared()
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        return hash(self._compared())
+
+    def _compared(self) -> tuple[Any, ...]:
+        return tuple(getattr(self, name) for name in self.__struct_fields__ if name != "count")

@@ -3,6 +3,7 @@
     RedpaxosError
      +- RejectedError         not done, and a retry will not help
      |   +- IdUsedError       the log has another value under this id
+     |   +- ConflictError     the log does not end at `if_last_revision`
      |   +- UndecidedError    the decree has no value yet
      |   +- HistoryLostError  the changes are no longer kept
      |   |   +- TrimmedError  the log begins at a later revision
@@ -57,6 +58,20 @@ class IdUsedError(RejectedError):
     def __init__(self, message: str, decision: "Decision") -> None:
         super().__init__(message, decision)
         self.decision = decision
+
+    def __str__(self) -> str:
+        return str(self.args[0])
+
+
+class ConflictError(RejectedError):
+    """Nothing was appended, because the log ended at `last_revision` and not at `if_last_revision`.
+
+    The id is still unused. Read the entries that you have missed, and decide again.
+    """
+
+    def __init__(self, message: str, last_revision: int) -> None:
+        super().__init__(message, last_revision)
+        self.last_revision = last_revision
 
     def __str__(self) -> str:
         return str(self.args[0])

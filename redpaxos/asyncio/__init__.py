@@ -123,6 +123,7 @@ class Client(RecipeFactories):
     """
 
     propose = AsyncMethod(client.Client.propose)
+    propose_many = AsyncMethod(client.Client.propose_many)
     decide = AsyncMethod(client.Client.decide)
     decision = AsyncMethod(client.Client.decision)
     learned = AsyncMethod(client.Client.learned)

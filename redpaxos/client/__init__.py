@@ -8,7 +8,7 @@ shared       keeps the clients that the parts of a process share
 """
 
 import secrets
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import timedelta
 from functools import partial
 from typing import Any, Never, Self, Unpack
@@ -31,11 +31,11 @@ from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.messages.decrees import NAME_COUNT
 from redpaxos.paxos.settings import CALL_SETTINGS
 from redpaxos.paxos.storage.cluster_id import checked_cluster_id
-from redpaxos.paxos.values import Command, Entry
+from redpaxos.paxos.values import Append, Command, Entry
 from redpaxos.recipes import Barrier, Counter, Ids, Party, Queue, ReadWriteLock, Semaphore
-from redpaxos.rpc.arguments import checked, checked_id
+from redpaxos.rpc.arguments import checked, checked_id, checked_last_revision, to_json_batch
 from redpaxos.rpc.arguments import to_json as to_json
-from redpaxos.rpc.commands import is_proposed, to_decision
+from redpaxos.rpc.commands import is_proposed, is_same_json, to_decision
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, TIMEOUT_SECONDS, TimeBudget, checked_seconds
 from redpaxos.rpc.handles import QueryClient, RollCall, SessionHandle
 from redpaxos.rpc.keywords import checks_keywords, hides_unknown, unknown_keyword
@@ -277,25 +277,66 @@ class Client(Described):
 
     # ---- proposing, deciding and reading the log ---------------------------------------------------------------------
 
-    def propose(self, value: Any, *, id: str | None = None, timeout: float | timedelta = CLIENT_TIMEOUT) -> Decision:
+    def propose(
+        self,
+        value: Any,
+        *,
+        id: str | None = None,
+        if_last_revision: int | None = None,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
+    ) -> Decision:
         """Append a JSON value to the log, and return its entry.
 
-        With an `id`, it is appended only once, however often it is proposed.
+        With an `id`, it is appended only once, however often it is proposed. With `if_last_revision`, it is appended
+        only if the log's last entry has that revision; 0 means that the log has never had an entry. A retry with the id
+        of a call that succeeded returns the same entry, and no conflict.
 
         Raises
 
+        - ConflictError if the log ends at another revision,
         - IdUsedError if the log has another value under this id,
         - RejectedError if the value or the id is invalid,
         - NotDoneError if the value was not appended, and OutcomeUnknownError if it may have been, both within `timeout`
           seconds.
         """
         request_id = checked_id(id)
+        if if_last_revision is not None:
+            append = Append(request_id, (to_json(value),), if_last_revision=checked_last_revision(if_last_revision))
+            return self._append(append, timeout)[0]
         decision = self.carry_out(LOG, request_id, Command(request_id, to_json(value)), timeout)
         # `mine` says that the entry under this id has the value that this call has proposed.
         if not decision.mine:
-            problem = f"id {request_id!r} was already used for a different value"
-            raise IdUsedError(f"{problem}: nothing was appended", decision)
+            raise _id_used(decision)
         return decision
+
+    def propose_many(
+        self,
+        values: Iterable[Any],
+        *,
+        id: str | None = None,
+        if_last_revision: int | None = None,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
+    ) -> list[Decision]:
+        """Append JSON values to the log at consecutive revisions, all or none, and return their entries.
+
+        >>> [entry.value for entry in cluster.propose_many(["debit", "credit"])]
+        ['debit', 'credit']
+
+        A batch has 1 to 1,000 values, which together may be as large as one value. Only its first entry has the `id`,
+        and the batch's `count`. The other arguments and the errors are those of propose().
+        """
+        request_id = checked_id(id)
+        last_revision = checked_last_revision(if_last_revision)
+        append = Append(request_id, to_json_batch(values), is_batch=True, if_last_revision=last_revision)
+        return self._append(append, timeout)
+
+    def _append(self, append: Append, timeout: float | timedelta) -> list[Decision]:
+        """Have an append executed, and return its entries. Raises IdUsedError if its id has other values."""
+        entries = self._thread.run(self._thread.engine.append, append, self._thread.seconds(timeout))
+        stored = [entry.value for entry in entries]
+        if len(stored) != len(append.values) or not all(map(is_same_json, stored, append.values)):
+            raise _id_used(to_decision(entries[0], mine=False))
+        return [to_decision(entry, mine=True) for entry in entries]
 
     def decide(
         self, name: str, value: Any, *, id: str | None = None, timeout: float | timedelta = CLIENT_TIMEOUT
@@ -523,6 +564,10 @@ class Client(Described):
         thread = self._thread
         entry = thread.run(thread.engine.carry_out, group, request_id, command, thread.seconds(timeout))
         return to_decision(entry, mine=is_proposed(command, entry))
+
+
+def _id_used(decision: Decision) -> IdUsedError:
+    return IdUsedError(f"id {decision.id!r} was already used for a different value: nothing was appended", decision)
 
 
 def thread_of(client: Client) -> ClientThread:

@@ -3,7 +3,8 @@
 import json
 import reprlib
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
+from itertools import islice
 from typing import Any
 
 from msgspec import Raw
@@ -14,6 +15,7 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.json_channels import check_id, check_json, why_not_text
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.values import MAX_VALUE_COUNT
 
 _SENT_BYTES = FRAME_BYTES // 2
 """The largest content that a client sends."""
@@ -21,6 +23,8 @@ SIZE_LIMIT = (
     f"a value has at most {Settings().value_bytes} bytes, or up to {_SENT_BYTES} if the nodes have a higher value_bytes"
 )
 """The limit in words. A client does not know the nodes' settings, so it refuses only what no cluster takes."""
+_LARGEST_REVISION = 2**62 - 1
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 class WrongTypeError(RejectedError, TypeError):
@@ -39,10 +43,7 @@ def to_json(value: Any) -> bytes:
     if isinstance(value, str) and len(value) > _SENT_BYTES:  # Encoding would copy it twice.
         raise RejectedError(f"the value has more than {len(value)} bytes; {SIZE_LIMIT}")
     try:
-        if isinstance(value, Raw):
-            text = bytes(value)
-        else:
-            text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+        text = bytes(value) if isinstance(value, Raw) else _ENCODER.encode(value).encode()
         check_size("value", text)
         check_json(text)
     except MalformedError as error:
@@ -52,6 +53,38 @@ def to_json(value: Any) -> bytes:
     except (TypeError, ValueError, RecursionError) as error:
         raise RejectedError(f"the value is not JSON: {error}") from error
     return text
+
+
+def to_json_batch(values: Iterable[Any]) -> tuple[bytes, ...]:
+    """Return the values of a batch as JSON texts. Raises RejectedError if no cluster would take them."""
+    if isinstance(values, str | bytes | bytearray | Mapping | Raw) or not isinstance(values, Iterable):
+        raise WrongTypeError(f"values must be a list of values, found {reprlib.repr(values)}")
+    taken = list(islice(values, MAX_VALUE_COUNT + 1))
+    if not taken:
+        raise RejectedError("values is empty: a batch needs at least one value")
+    if len(taken) > MAX_VALUE_COUNT:
+        raise RejectedError(f"a batch has at most {MAX_VALUE_COUNT} values: split it, or use producer()")
+    texts = []
+    size_bytes = 0
+    for index, value in enumerate(taken):
+        try:
+            texts.append(to_json(value))
+        except RejectedError as error:
+            raise RejectedError(f"values[{index}]: {error}") from error
+        size_bytes += len(texts[-1])
+        if size_bytes > _SENT_BYTES:
+            raise RejectedError(f"the values have at least {size_bytes} bytes, and count as one value; {SIZE_LIMIT}")
+    return tuple(texts)
+
+
+def checked_last_revision(revision: int | None) -> int | None:
+    """Return the argument `if_last_revision`. Raises RejectedError unless it is None or a revision from 0 on."""
+    if revision is None:
+        return None
+    check_type("if_last_revision", revision, int)
+    if not 0 <= revision <= _LARGEST_REVISION:
+        raise RejectedError(f"if_last_revision must be from 0 to {_LARGEST_REVISION}, found {reprlib.repr(revision)}")
+    return int(revision)
 
 
 def check_size(name: str, content: bytes) -> None:

@@ -4,6 +4,8 @@
   takes an answer for that of another attempt.
 - An attempt is open until it has a definite answer. While one is open the command may yet be chosen, so the call does
   not end as not done.
+- A conflict above the revision that an append names settles all its attempts, because the log never shrinks. One below
+  it settles only its own attempt, because another may be executed when the log has reached that revision.
 - A decree goes first to the owner of first ballots, the one proposer that may skip phase 1. Clients that want the
   same name decided meet there, so their proposers do not compete.
 - A proposer may hear clients and no quorum. The leader has one, so a decree goes there if another proposer fails it.
@@ -17,11 +19,20 @@ from typing import Any
 from zlib import crc32
 
 from redpaxos.decisions import Decision
-from redpaxos.errors import CLOSED, ForgottenError, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
+from redpaxos.errors import (
+    CLOSED,
+    ConflictError,
+    ForgottenError,
+    NotDoneError,
+    OutcomeUnknownError,
+    RejectedError,
+    UndecidedError,
+)
 from redpaxos.paxos.groups import LOG, is_decree
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
-from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Query, Submit, WireMessage
-from redpaxos.paxos.values import Command, Entry
+from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Query, Submit, SubmitAppend, WireMessage
+from redpaxos.paxos.releases import APPEND_RELEASE
+from redpaxos.paxos.values import Append, Command, Entry, LogCommand
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import LeaderFinder, ProposerId, answers, leads
@@ -90,12 +101,16 @@ def _bit_of(key: _Key) -> tuple[int, int]:
 class _Attempts:
     """The attempts of one call. `ended` gets the outcome."""
 
-    def __init__(self, first: ProposerId | None = None) -> None:
+    def __init__(
+        self, first: ProposerId | None = None, append: Append | None = None, *, retries_not_done: bool = False
+    ) -> None:
+        self._append = append
+        self._retries_not_done = retries_not_done
         self.first = first  # The proposer to begin with; None for the usual one.
         self.ended: Reply[Outcome] = Reply()
         self.open: set[int] = set()  # The attempts whose command may have been chosen, or may be later.
         self.asked: ProposerId | None = None  # The proposer that got the last attempt.
-        self.is_redirected = False  # Whether that proposer has said that it does not lead.
+        self.is_redirected = False  # Whether that proposer has said that it does not lead, or cannot help now.
 
     @property
     def is_answered(self) -> bool:
@@ -117,17 +132,26 @@ class _Attempts:
         # DONE counts whichever attempt it answers, because the id has only one entry.
         if message.kind is not OutcomeKind.DONE and self.open.isdisjoint(message.attempts):
             return  # It answers another call with the same id, or an attempt that has been answered.
+        if self._append is not None and message.entries and len(message.entries) < message.entries[0].count:
+            return  # It answers a Submit with the same id, and has only the first entry of a batch.
         # After UNKNOWN the command may still be chosen, so those attempts stay open.
         if message.kind is not OutcomeKind.UNKNOWN:
             self.open -= set(message.attempts)
-        if message.kind in (OutcomeKind.UNKNOWN, OutcomeKind.REDIRECT):  # The call goes on at another proposer.
+        is_retried = message.kind is OutcomeKind.NOT_DONE and self._retries_not_done
+        if is_retried or message.kind in (OutcomeKind.UNKNOWN, OutcomeKind.REDIRECT):  # The call searches again.
             self.is_redirected = True
             return
         # Done, undecided and forgotten are true of the group as a whole. Any other answer is a refusal by one node,
         # and another node with other settings may still accept an open attempt.
         settles_all = message.kind in (OutcomeKind.DONE, OutcomeKind.UNDECIDED) or message.reason == FORGOTTEN_REASON
-        if settles_all or not self.open:
+        is_final_conflict = message.kind is OutcomeKind.CONFLICT and self.is_passed(message.last_revision)
+        if settles_all or is_final_conflict or not self.open:
             self.ended.finish(message)
+
+    def is_passed(self, last_revision: int) -> bool:
+        """Return whether a log that ends at this revision can never meet the call's condition again."""
+        expected = self._append.if_last_revision if self._append is not None else None
+        return expected is not None and last_revision > expected
 
 
 class Commands:
@@ -155,7 +179,7 @@ class Commands:
         deadline = self._loop.now + timeout
         attempts = _Attempts()
         try:
-            return await self._call(group, request_id, command, timeout, attempts)
+            return (await self._call(group, request_id, command, timeout, attempts))[0]
         except NotDoneError as error:
             if str(error) != NO_QUORUM or self._only_node or not is_decree(group):
                 raise
@@ -165,14 +189,43 @@ class Commands:
             left_seconds = round(deadline - self._loop.now, 2)  # Rounded, because errors name it.
             if leader in (None, attempts.asked) or left_seconds <= 0:
                 raise
-        return await self._call(group, request_id, command, left_seconds, _Attempts(first=leader))
+        return (await self._call(group, request_id, command, left_seconds, _Attempts(first=leader)))[0]
+
+    async def append(self, append: Append, timeout: float, *, retries_not_done: bool = False) -> tuple[Entry, ...]:
+        """Have an append executed, and return all entries of its id, which may be those of an earlier request.
+
+        With `retries_not_done`, overload or a missing quorum does not end the call before the timeout.
+        """
+        if self._connection.release < APPEND_RELEASE:
+            deadline = self._loop.now + timeout
+            what = "appending several values" if append.if_last_revision is None else "if_last_revision"
+            try:
+                await self._leaders.require_release(APPEND_RELEASE, what, timeout)
+            except NotDoneError as error:
+                self._check_other_calls((LOG, append.id), error)
+                raise
+            timeout = max(0.0, round(deadline - self._loop.now, 2))  # Rounded, because errors name it.
+        attempts = _Attempts(append=append, retries_not_done=retries_not_done)
+        try:
+            return await self._call(LOG, append.id, append, timeout, attempts)
+        except ConflictError as error:
+            if not attempts.is_passed(error.last_revision):
+                self._check_other_calls((LOG, append.id), error)
+            raise
+
+    def _check_other_calls(self, key: _Key, error: Exception) -> None:
+        """Raise OutcomeUnknownError in place of the error if another call with the same id has an open attempt."""
+        if key in self._unknown or any(other.may_succeed_unseen for other in self._running.get(key, ())):
+            _, request_id = key
+            problem = f"{error}; but an earlier request with id {request_id} may have succeeded"
+            raise OutcomeUnknownError(problem, request_id) from error
 
     async def _call(
-        self, group: str, request_id: str, command: Command | None, timeout: float, attempts: _Attempts
-    ) -> Entry:
-        """Make attempts until an answer or the timeout ends the call, and return the entry."""
+        self, group: str, request_id: str, command: LogCommand | None, timeout: float, attempts: _Attempts
+    ) -> tuple[Entry, ...]:
+        """Make attempts until an answer or the timeout ends the call, and return the entries."""
         key = group, request_id
-        value_bytes = len(command.value) if command is not None else 0
+        value_bytes = sum(map(len, command.values)) if command is not None else 0
         flow_key = "entries" if group == LOG else "decrees"
         room = Room(flow_key, value_bytes, self._guess, least_bytes=value_bytes)
         answer_bytes = None
@@ -192,18 +245,16 @@ class Commands:
                 raise self._connection.silence(f"no answer within {timeout} s")
             self._answered = attempts.asked
             self._answered_at = self._loop.now
-            entry = _entry_in(attempts.ended.take())
-            answer_bytes = len(entry.value)
+            entries = _entries_in(attempts.ended.take(), command)
+            answer_bytes = sum([len(entry.value) for entry in entries])
         except NotDoneError as error:
             # Not done promises that the value is never chosen. An open attempt, of any call with this id, forbids that.
             if command is not None and attempts.open:
                 when = "before the client was closed" if str(error) == CLOSED else f"within {timeout} s"
                 advice = f"the value may be chosen, now or later; retry with id {request_id}"
                 raise self._connection.doubt(f"no answer {when}: {advice}", request_id) from None
-            is_open_elsewhere = key in self._unknown or any(other.may_succeed_unseen for other in namesakes)
-            if command is not None and is_open_elsewhere:
-                problem = f"{error}; but an earlier request with id {request_id} may have succeeded"
-                raise OutcomeUnknownError(problem, request_id) from error
+            if command is not None:
+                self._check_other_calls(key, error)
             raise
         finally:
             self._connection.stop_listening(key, attempts.hear)
@@ -217,11 +268,11 @@ class Commands:
                 self._unknown.add(key)
         self._unknown.latest.pop(key, None)  # The entry settles the earlier calls with this id too.
         if group == LOG:  # Later reads of the log have to include the entry.
-            self._reads.told_revision = max(self._reads.told_revision, entry.revision)
-        return entry
+            self._reads.told_revision = max(self._reads.told_revision, entries[-1].revision)
+        return entries
 
     async def _keep_asking(
-        self, group: str, request_id: str, command: Command | None, attempts: _Attempts, room: Room
+        self, group: str, request_id: str, command: LogCommand | None, attempts: _Attempts, room: Room
     ) -> None:
         """Ask one proposer after the other, until _call() cancels this task. `attempts` hears the answers."""
         loop = self._loop
@@ -238,9 +289,11 @@ class Commands:
             attempts.asked = proposer
             attempts.is_redirected = False
             number = next(connection.numbers)
-            message: Submit | Query
+            message: Submit | SubmitAppend | Query
             if command is None:
                 message = Query(request_id, number, proposer.incarnation)
+            elif isinstance(command, Append):
+                message = SubmitAppend(command, number, proposer.incarnation)
             else:
                 message = Submit((command,), number, proposer.incarnation)
             await connection.ask(
@@ -323,11 +376,14 @@ class Commands:
         return await self._leaders.search(wanted, until, leads, was_asked, answers)
 
 
-def _entry_in(outcome: Outcome) -> Entry:
-    """Return the entry of a call that is done, or raise the error of any other."""
+def _entries_in(outcome: Outcome, command: LogCommand | None) -> tuple[Entry, ...]:
+    """Return the entries of a call that is done, or raise the error of any other."""
     match outcome.kind:
         case OutcomeKind.DONE:
-            return outcome.entries[0]
+            return outcome.entries
+        case OutcomeKind.CONFLICT if isinstance(command, Append):
+            problem = f"the log's last revision is {outcome.last_revision}, not {command.if_last_revision}"
+            raise ConflictError(f"conflict: {problem}", outcome.last_revision)
         case OutcomeKind.UNDECIDED:
             raise UndecidedError(outcome.reason)
         case OutcomeKind.REJECTED if outcome.reason == FORGOTTEN_REASON:
@@ -340,9 +396,9 @@ def _entry_in(outcome: Outcome) -> Entry:
 
 def to_decision(entry: Entry, *, mine: bool) -> Decision:
     """Return an entry in the form that callers get."""
-    value = json.loads(entry.value, parse_int=_to_integer, parse_float=_to_float)
+    value = _DECODER.decode(entry.value.decode(errors="surrogatepass"))
     ballot = entry.ballot.round, entry.ballot.node
-    return Decision(value, ballot, entry.slot, entry.revision, entry.id, mine, entry.value)
+    return Decision(value, ballot, entry.slot, entry.revision, entry.id, mine, entry.value, entry.count)
 
 
 def _to_integer(digits: str) -> int | Decimal:
@@ -367,11 +423,19 @@ def _to_float(digits: str) -> float | Decimal:
         return number
 
 
+_DECODER = json.JSONDecoder(parse_int=_to_integer, parse_float=_to_float)
+
+
 def is_proposed(command: Command | None, entry: Entry) -> bool:
-    """Return whether the entry is what the command proposed, even if the JSON text is written in another way."""
-    if command is None or command.id != entry.id:
+    """Return whether the entry is what the command proposed, and not the first of several values."""
+    if command is None or command.id != entry.id or entry.count > 1:
         return False
-    return command.value == entry.value or _comparable(command.value) == _comparable(entry.value)
+    return is_same_json(command.value, entry.value)
+
+
+def is_same_json(first: bytes, second: bytes) -> bool:
+    """Return whether two texts are the same JSON value, even if they are written in different ways."""
+    return first == second or _comparable(first) == _comparable(second)
 
 
 def _comparable(text: bytes) -> Any:

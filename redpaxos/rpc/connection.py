@@ -30,6 +30,7 @@ from redpaxos.paxos.messages.wire import (
     Report,
     Results,
     Submit,
+    SubmitAppend,
     TransferLeadership,
     WireMessage,
 )
@@ -278,6 +279,8 @@ def topic_of(group: str, message: WireMessage) -> Hashable:
         case Submit(commands):
             # A client sends one command in each Submit. No task listens to the topic None.
             return (group, commands[0].id) if commands else None
+        case SubmitAppend(append):
+            return group, append.id
         case TransferLeadership(attempt=attempt) | LeadershipTransferred(attempt=attempt):
             return attempt
         case _:

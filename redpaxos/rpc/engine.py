@@ -34,7 +34,9 @@ class Engine:
         self.window = Window(self.loop, settings.window_bytes)
         self.reads = Reads(self.connection, self.leaders, self.window, only_node)
         self.sessions = ClientSessions(self.connection, self.leaders, self.window, settings)
-        self.carry_out = Commands(self.connection, self.leaders, self.window, self.reads, only_node).carry_out
+        commands = Commands(self.connection, self.leaders, self.window, self.reads, only_node)
+        self.carry_out = commands.carry_out
+        self.append = commands.append
         self.run_pass = self.loop.run_pass
 
     def close(self) -> None:

@@ -1,0 +1,120 @@
+"""An append ends as committed, not done or unknown, whichever of its attempts a conflict answers."""
+
+import pytest
+
+from redpaxos.errors import ConflictError, NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.messages.wire import OVERLOADED, Outcome, OutcomeKind, SubmitAppend
+from redpaxos.paxos.releases import APPEND_RELEASE
+from redpaxos.paxos.values import Append, Entry
+from tests.unit.client.rig import Rig
+
+PAIR = Append("r", (b"1", b"2"), is_batch=True, if_last_revision=5)
+ENTRIES = (Entry(6, 3, Ballot(1, "n1"), "r", b"1", 2), Entry(7, 3, Ballot(1, "n1"), "", b"2"))
+TIMEOUT = 60.0
+
+
+class Call(Rig):
+    """One append, which has sent its first attempt to n1."""
+
+    def __init__(self, **options):
+        super().__init__()
+        self.begin(**options)
+
+    def begin(self, **options):
+        self.names("n1", "n1")
+        self.sent()
+        self.task = self.start(self.engine.append(PAIR, TIMEOUT, **options))
+        self.first = self.asked()
+
+    def asked(self):
+        ((_, message),) = self.sent()
+        assert message == SubmitAppend(PAIR, message.attempt, 1)
+        return message.attempt
+
+    def retry(self):
+        """Wait for the search, name a leader, and return the number of the attempt that follows."""
+        self.wait_to_send()
+        self.sent()
+        self.names("n2", "n2")
+        return self.asked()
+
+    def answer(self, kind, attempt, entries=(), reason="", last_revision=0):
+        self.hear("n1", Outcome("r", kind, entries, reason, "", (attempt,), last_revision))
+
+
+def test_an_append_returns_all_entries_and_later_reads_include_the_last():
+    call = Call()
+    call.answer(OutcomeKind.DONE, call.first, ENTRIES)
+    assert call.task.take() == ENTRIES
+    assert call.engine.reads.told_revision == 7
+
+
+def test_the_answer_to_a_plain_proposal_with_the_same_id_is_not_taken_for_the_whole_batch():
+    call = Call()
+    call.answer(OutcomeKind.DONE, call.first + 100, ENTRIES[:1])
+    assert not call.task.done()
+
+
+@pytest.mark.parametrize("last_revision", [0, 4, 6])
+def test_a_conflict_of_the_only_attempt_is_final(last_revision):
+    call = Call()
+    call.answer(OutcomeKind.CONFLICT, call.first, last_revision=last_revision)
+    with pytest.raises(ConflictError, match=f"last revision is {last_revision}, not 5") as raised:
+        call.task.take()
+    assert raised.value.last_revision == last_revision
+
+
+def test_a_conflict_above_the_revision_settles_all_attempts():
+    call = Call()
+    call.answer(OutcomeKind.CONFLICT, call.retry(), last_revision=6)
+    with pytest.raises(ConflictError):
+        call.task.take()
+
+
+def test_a_conflict_below_the_revision_leaves_other_attempts_open():
+    call = Call()
+    call.answer(OutcomeKind.CONFLICT, call.retry(), last_revision=4)
+    call.wait(TIMEOUT)
+    with pytest.raises(OutcomeUnknownError):
+        call.task.take()
+
+
+def test_an_open_attempt_can_succeed_after_a_conflict_below_the_revision():
+    call = Call()
+    call.answer(OutcomeKind.CONFLICT, call.retry(), last_revision=4)
+    call.answer(OutcomeKind.DONE, call.first, ENTRIES)
+    assert call.task.take() == ENTRIES
+
+
+@pytest.mark.parametrize(("last_revision", "error"), [(4, OutcomeUnknownError), (6, ConflictError)])
+def test_only_a_conflict_above_the_revision_settles_an_earlier_call(last_revision, error):
+    call = Call()
+    call.wait(TIMEOUT)
+    call.begin()
+    call.answer(OutcomeKind.CONFLICT, call.first, last_revision=last_revision)
+    with pytest.raises(error):
+        call.task.take()
+
+
+def test_an_overloaded_leader_ends_an_append_unless_it_retries():
+    call = Call()
+    call.answer(OutcomeKind.NOT_DONE, call.first, reason=OVERLOADED)
+    with pytest.raises(NotDoneError, match=OVERLOADED):
+        call.task.take()
+    call = Call(retries_not_done=True)
+    call.answer(OutcomeKind.NOT_DONE, call.first, reason=OVERLOADED)
+    call.wait(0.1)
+    call.answer(OutcomeKind.DONE, call.retry(), ENTRIES)
+    assert call.task.take() == ENTRIES
+
+
+def test_nothing_is_sent_to_a_cluster_that_is_not_finalized(monkeypatch):
+    monkeypatch.setattr("tests.unit.client.rig.RELEASE", APPEND_RELEASE - 1)
+    rig = Rig()
+    task = rig.start(rig.engine.append(PAIR, TIMEOUT))
+    rig.names("n1", "n1")
+    rig.wait(TIMEOUT)
+    with pytest.raises(RejectedError, match=r"if_last_revision requires redpaxos 0\.7, but the cluster runs as 0\.6"):
+        task.take()
+    assert not any(isinstance(message, SubmitAppend) for _, message in rig.sent())
