@@ -19,7 +19,7 @@ from redpaxos.paxos.consensus.partners import Partners
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, Send
 from redpaxos.paxos.messages.local import Chosen, Executed, JsonCommands, Message
-from redpaxos.paxos.messages.wire import Accept, Accepted, Call, ResultKind, Results, Submit
+from redpaxos.paxos.messages.wire import Accept, Accepted, Call, ResultKind, Results, Submit, SubmitAppend
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.operations import OperationHandler
@@ -29,7 +29,7 @@ from redpaxos.paxos.role_group import RoleGroup
 # Python 3.11 finds the member of an enumeration only by a call.
 _DONE = ResultKind.DONE
 
-Request = Call | Submit | JsonCommands
+Request = Call | Submit | SubmitAppend | JsonCommands
 """What the fast path may propose."""
 
 

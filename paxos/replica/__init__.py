@@ -1,6 +1,7 @@
 """Executes the log, the same on every node.
 
 replica            executes each chosen slot in order, and each command id once
+appender           turns commands into entries, and checks their ids and conditions
 snapshots          saves the replica's state from time to time, and restores it after a restart
 executor           applies operations of sessions to the state machines
 digests            checksums of the results and the state, compared with the majority's

@@ -3,6 +3,7 @@
 commands          put values into the log
 backlog           the published proposals that a node keeps in case it leads next
 waiting_commands  keeps the commands that wait for their outcome
+early_decisions   remembers decisions that overtook their published proposal
 decrees           decide named values, each once, and list their names
 key_expiry        ends keys that have a time to live
 backups           hands out pages of a backup, and loads its log

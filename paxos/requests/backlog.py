@@ -9,12 +9,13 @@ from collections import OrderedDict, deque
 
 from msgspec import Struct
 
-from redpaxos.paxos.values import Command
+from redpaxos.paxos.batch import action_size
+from redpaxos.paxos.requests.waiting_commands import Duplicate
+from redpaxos.paxos.values import Command, LogCommand
 
 SWEEPS_PER_PATIENCE = 4
-# What a proposal counts as beside its id and value, and what each of its reply names counts as.
-_PROPOSAL_BYTES = 200
-_REPLY_BYTES = 100
+# What a proposal counts as beside its size in a batch and its reply name.
+_PROPOSAL_BYTES = 192
 # Proposals without an id may be ahead of the whole backlog. They count as progress for so many sweeps in a row.
 _ANONYMOUS_SWEEP_COUNT = 20
 
@@ -22,10 +23,16 @@ _ANONYMOUS_SWEEP_COUNT = 20
 class KeptProposal(Struct, gc=False):
     """A proposal in the backlog. Its value is empty if there was room only for the id."""
 
-    command: Command
-    replies: tuple[str, ...]
+    command: LogCommand
+    reply: str
     number: int
     size_bytes: int
+    duplicates: tuple[Duplicate, ...] = ()
+
+
+def has_value(command: LogCommand) -> bool:
+    """Return False for what is left of a proposal when the backlog had room only for its id."""
+    return type(command) is not Command or bool(command.value)
 
 
 class Backlog:
@@ -44,21 +51,32 @@ class Backlog:
         # Up to which number proposals were overdue at each of the latest sweeps.
         self._overdue_numbers = deque([0] * SWEEPS_PER_PATIENCE, maxlen=SWEEPS_PER_PATIENCE)
 
-    def add(self, command: Command, replies: tuple[str, ...]) -> bool:
+    def add(self, command: LogCommand, reply: str) -> bool:
         """Keep a proposal whose id is not here yet. Return False if there is no room even for the id."""
-        size_bytes = _PROPOSAL_BYTES + len(command.id) + len(command.value) + _REPLY_BYTES * len(replies)
+        size_bytes = _PROPOSAL_BYTES + action_size(command) + len(reply)
         if self._size_bytes + size_bytes > self._limit_bytes:
-            size_bytes -= len(command.value)
+            command = Command(command.id, b"")
+            size_bytes = _PROPOSAL_BYTES + action_size(command) + len(reply)
             if self._size_bytes + size_bytes > 2 * self._limit_bytes:
                 return False
-            command = Command(command.id, b"")
         self._size_bytes += size_bytes
         self._added_number += 1
-        self.by_id[command.id] = KeptProposal(command, replies, self._added_number, size_bytes)
+        self.by_id[command.id] = KeptProposal(command, reply, self._added_number, size_bytes)
+        return True
+
+    def add_duplicate(self, kept: KeptProposal, duplicate: Duplicate) -> bool:
+        """Keep a proposal behind the one with its id. Return False if there is no room."""
+        command, reply = duplicate
+        size_bytes = _PROPOSAL_BYTES + action_size(command) + len(reply)
+        if self._size_bytes + size_bytes > self._limit_bytes:
+            return False
+        self._size_bytes += size_bytes
+        kept.size_bytes += size_bytes
+        kept.duplicates += (duplicate,)
         return True
 
     def remove(self, command_id: str) -> KeptProposal | None:
-        """Remove and return the proposal with this id, which was executed."""
+        """Remove and return the proposal with this id, which was executed or refused."""
         kept = self.by_id.pop(command_id, None)
         if kept is not None:
             self._size_bytes -= kept.size_bytes

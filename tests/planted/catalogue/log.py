@@ -12,8 +12,8 @@ SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through
 MISTAKES = (
     Mistake(
         "a replica executes an id twice",
-        "Replica._new_entries",
-        "command.id and self._revision_of(command.id) >= self.horizon.first_id_revision",
+        "Appender.append",
+        "command.id and self._revision_of(command.id) >= first_id_revision",
         "False",
         "a command with an id is executed once",
         SCRIPT + "a_command_through_two_leaders_executes_once]",
@@ -21,7 +21,7 @@ MISTAKES = (
     ),
     Mistake(
         "a replica forgets what it executed in this drain",
-        "Replica._revision_of",
+        "Appender._revision_of",
         "self.unwritten.get(command_id)",
         "None",
         "a command with an id is executed once",
@@ -29,9 +29,9 @@ MISTAKES = (
     ),
     Mistake(
         "a replica overlooks commands behind an operation",
-        "Replica._new_entries",
-        "if not isinstance(command, Command):\n    continue",
-        "if not isinstance(command, Command):\n    break",
+        "Appender.append",
+        "commands_in(batch)",
+        "commands_in(batch) if batch.actions[:1] == tuple(commands_in(batch)[:1]) else []",
         "PMMC 2: what is chosen is executed",
         REPLICA + "test_commands_after_other_actions_are_executed",
     ),

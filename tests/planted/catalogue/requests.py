@@ -36,8 +36,8 @@ MISTAKES = (
     Mistake(
         "a command handler does not recognise what was executed",
         "CommandHandler._queue_or_answer",
-        "entry is not None",
-        "False",
+        "self._appender.find(command)",
+        "()",
         "a command executed before is done",
         COMMANDS + "test_a_command_executed_before_is_done_and_not_proposed_again",
     ),
@@ -68,7 +68,7 @@ MISTAKES = (
     Mistake(
         "who asks again is not answered",
         "WaitingCommands.add_attempt",
-        "request.clients.append(asker)",
+        "request.clients += (asker,)",
         "pass",
         "progress: whoever waits is answered",
         COMMANDS + "test_an_executed_command_is_answered_to_every_client_that_sent_it",

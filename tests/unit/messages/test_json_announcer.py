@@ -1,7 +1,7 @@
 """The JSON announcer: the node that got a command chosen announces it on a JSON channel, normally once."""
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.effects import NOTHING, Effects
+from redpaxos.paxos.effects import NOTHING, Announcement, Effects
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.json_channels import JsonAnnouncer, chosen
 from redpaxos.paxos.messages.local import Elected, Executed
@@ -14,8 +14,9 @@ ENTRIES = (Entry(1, 0, FIRST, BLUE.id, BLUE.value), Entry(2, 0, FIRST, "", b"nul
 def test_the_node_announces_values_chosen_at_its_ballot() -> None:
     announcer = JsonAnnouncer(LOG)
     assert announcer.handle("p1", Elected(FIRST, 0)) == NOTHING
+    first, second = (chosen(LOG, entry).payload for entry in ENTRIES)
     assert announcer.handle("p1", Executed(0, FIRST, ENTRIES)) == Effects(
-        announce=tuple(chosen(LOG, entry) for entry in ENTRIES)
+        announce=(Announcement("chosen", first, (second,)),)
     )
 
 

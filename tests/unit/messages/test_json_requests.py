@@ -38,7 +38,7 @@ def test_an_invalid_reply_name_is_refused_by_id_and_reaches_no_channel(name):
     assert (refusal.json_channel, json.loads(refusal.payload)["id"]) == ("rejected", "x")
 
 
-@pytest.mark.parametrize("fields", [{"reply": None}, {"read": 0}, {"read": 2**62}, {"value": 1}, {"decree": "d"}])
+@pytest.mark.parametrize("fields", [{"reply": None}, {"read": -1}, {"read": 2**62}, {"value": 1}, {"decree": "d"}])
 def test_an_invalid_read_is_refused_with_its_revision(fields):
     request = {"read": 1, "reply": "me"} | fields
     payload = json.dumps(request).encode()

@@ -2,8 +2,9 @@
 
 from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import as_replies, chosen, repetition
+from redpaxos.paxos.json_channels import as_replies, chosen, repetition, with_replies
 from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, Following, JsonCommands, Propose
+from redpaxos.paxos.replica.appender import Appender
 from redpaxos.paxos.requests.commands import BACKLOG, CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Horizon
@@ -111,9 +112,9 @@ def test_a_published_proposal_is_refused_when_it_ends_with_a_clients_request_for
 
 
 def test_each_publisher_of_an_id_gets_one_reply_from_the_node_that_answers():
-    expected = as_replies(chosen(LOG, BLUE_ENTRY), "ab")
+    expected = as_replies(chosen(LOG, BLUE_ENTRY), "a") + with_replies(repetition(LOG, BLUE_ENTRY), "b")
     for handler, replies in ((leading(), expected), (new_handler(), expected), (following(), ())):
-        for name in ("a", "", "b", "a"):
+        for name in ("a", "", "b", "a", "b"):
             publish(handler, BLUE, reply=name)
         assert execute(handler, BLUE).announce == replies
 
@@ -155,12 +156,12 @@ def test_the_lane_takes_no_command_that_has_to_be_refused():
 
 def test_a_proposal_that_was_executed_unnoticed_gets_its_reply_and_no_refusal():
     for state in (Elected(FIRST, 0), Following("")):
-        unwritten = {}
-        handler = CommandHandler(LOG, context(), empty_store(), unwritten)
+        appender = Appender(LOG, empty_store())
+        handler = CommandHandler(LOG, context(), appender.store_reader, appender)
         handler.handle("p1", state)
         publish(handler, RED)
         publish(handler, BLUE, reply="me")
-        unwritten.update({BLUE.id: BLUE_ENTRY, RED.id: Entry(2, 0, FIRST, RED.id, RED.value)})
+        appender.remember((BLUE_ENTRY, Entry(2, 0, FIRST, RED.id, RED.value)))
         assert channels(sweeps(handler, 4)) == ["chosen", "reply:me"]
 
 
@@ -176,6 +177,8 @@ def test_the_id_of_a_trimmed_entry_is_announced_only_with_the_value_that_was_cho
 def test_an_expired_id_is_new_even_if_the_replica_still_holds_its_entry():
     store = with_blue_executed()
     store.write((Horizon(LOG, 1, 2, 2),), sync=False)
-    handler = CommandHandler(LOG, context(), store, {BLUE.id: BLUE_ENTRY})
+    appender = Appender(LOG, store)
+    appender.remember((BLUE_ENTRY,))
+    handler = CommandHandler(LOG, context(), store, appender)
     handler.handle("p1", Elected(FIRST, 0))
     assert publish(handler, BLUE).send_local == (Propose((BLUE,)),)

@@ -1,0 +1,143 @@
+"""Decide which commands of a chosen slot become entries, and at which revisions.
+
+Every replica decides alike, from the next revision and the ids in use. The leader cannot decide beforehand, because it
+has many commands in flight. For each command, in this order:
+
+1. If its id is in use, it is a repeat and adds nothing. So the retry of a success is never a conflict.
+2. If its `after` names no id in use, or its `if_last_revision` is not the last revision, it is refused. Its id stays
+   free.
+3. Otherwise all its values get consecutive revisions.
+
+A store does not record which commands of a slot were refused; paxos/batch.py derives that from the ids. For this to
+work, only the first command with an id counts in each slot, and a conditional append without an id must be the only
+command of its slot. Proposers keep both rules, and a command that breaks one is skipped.
+"""
+
+from itertools import repeat
+from operator import attrgetter
+from typing import cast
+
+from msgspec.structs import replace
+
+from redpaxos.paxos.batch import commands_in, entries_at, needs_own_slot, trimmed_value
+from redpaxos.paxos.messages.local import Refusal, RefusalCause
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand
+
+_id_of = attrgetter("id")
+_value_of = attrgetter("value")
+
+
+class Appender:
+    """Turns the commands of one group's slots into entries."""
+
+    def __init__(self, group: str, store_reader: StoreReader) -> None:
+        self._group = group
+        self.store_reader = store_reader
+        # The entries of the latest ids. They stay at least until the store has them, since a write may be deferred.
+        self.unwritten: dict[str, tuple[Entry, ...]] = {}
+
+    def append(
+        self, slot: int, batch: Batch, first_revision: int, first_id_revision: int
+    ) -> tuple[tuple[Entry, ...], tuple[Refusal, ...]]:
+        """Return the slot's entries, from `first_revision` on, and its refusals.
+
+        The ids of entries below `first_id_revision` have expired.
+        """
+        commands = commands_in(batch)
+        if len(commands) > 1 and set(map(type, commands)) == {Command}:
+            ids = list(map(_id_of, commands))
+            if self.are_new(ids):
+                revisions = range(first_revision, first_revision + len(ids))
+                values = map(_value_of, cast("list[Command]", commands))
+                new = tuple(map(Entry, revisions, repeat(slot), repeat(batch.ballot), ids, values))
+                self.unwritten.update(zip(ids, zip(new, strict=True), strict=True))
+                return new, ()
+        entries: list[Entry] = []
+        refusals: list[Refusal] = []
+        refused_ids: set[str] = set()
+        for command in commands:
+            if command.id and self._revision_of(command.id) >= first_id_revision:
+                continue
+            revision = first_revision + len(entries)
+            if command.id in refused_ids or (len(commands) > 1 and needs_own_slot(command)):
+                continue
+            if isinstance(command, Append) and (cause := self._refusal_cause(command, revision, first_id_revision)):
+                refusals.append(Refusal(command, cause, revision - 1))
+                refused_ids.add(command.id)
+                continue
+            new = _entries_of(command, revision, slot, batch)
+            entries += new
+            if command.id:
+                self.unwritten[command.id] = new
+        return tuple(entries), tuple(refusals)
+
+    def are_new(self, ids: list[str]) -> bool:
+        """Return whether these ids are distinct, and none is empty or has been used, not even an expired one."""
+        if not all(ids) or len(set(ids)) < len(ids):
+            return False
+        return self.unwritten.keys().isdisjoint(ids) and not self.store_reader.has_any_id(self._group, ids)
+
+    def find(self, command: LogCommand) -> tuple[Entry, ...]:
+        """Return the entries with the command's id; none if the id is unused or has expired.
+
+        If an entry is trimmed and its digest is that of this command's value, the result has that value again. So the
+        client sees that its own value was chosen.
+        """
+        if not command.id:
+            return ()
+        store_reader = self.store_reader
+        # A horizon is written with all slots before it, so the stored horizon never covers an unwritten entry.
+        entries = self.unwritten.get(command.id)
+        if entries and entries[0].revision >= store_reader.learned_end(self._group)[1]:
+            return entries
+        revision = store_reader.revision_of(self._group, command.id)
+        if not revision:
+            return ()
+        horizon = store_reader.horizon(self._group)
+        if revision < horizon.first_id_revision:
+            return ()
+        entries = entries_at(self._group, revision, store_reader)
+        if revision >= horizon.first_revision or len(entries) != len(command.values):
+            return entries
+        return tuple(
+            replace(entry, value=value) if entry.value == trimmed_value(value) else entry
+            for entry, value in zip(entries, command.values, strict=True)
+        )
+
+    def remember(self, entries: tuple[Entry, ...]) -> None:
+        """Note the ids of a slot's entries that another replica has numbered."""
+        for index, entry in enumerate(entries):
+            if entry.id:
+                self.unwritten[entry.id] = entries[index : index + (entry.count or 1)]
+
+    def forget_written(self, end_slot: int) -> None:
+        """Forget the entries below this slot, if the oldest is among them."""
+        if next(iter(self.unwritten.values()))[0].slot < end_slot:
+            self.unwritten = {key: entries for key, entries in self.unwritten.items() if entries[0].slot >= end_slot}
+
+    def _refusal_cause(self, append: Append, revision: int, first_id_revision: int) -> RefusalCause | None:
+        """Return why the append cannot get this revision, or None."""
+        if append.after:
+            predecessor = self._revision_of(append.after)
+            if predecessor < first_id_revision:
+                # Stores remove expired ids at different times, so replicas may name different causes, but all refuse.
+                return RefusalCause.EXPIRED_PREDECESSOR if predecessor else RefusalCause.MISSING_PREDECESSOR
+        if append.if_last_revision is not None and append.if_last_revision != revision - 1:
+            return RefusalCause.CONFLICT
+        return None
+
+    def _revision_of(self, command_id: str) -> int:
+        """Return the revision of the entry with this id, or 0 if there is none."""
+        entries = self.unwritten.get(command_id)
+        return entries[0].revision if entries else self.store_reader.revision_of(self._group, command_id) or 0
+
+
+def _entries_of(command: LogCommand, revision: int, slot: int, batch: Batch) -> tuple[Entry, ...]:
+    """Return a command's entries from this revision on. The first has the id and the count."""
+    if isinstance(command, Command):
+        return (Entry(revision, slot, batch.ballot, command.id, command.value),)
+    values = command.values
+    first = Entry(revision, slot, batch.ballot, command.id, values[0], command.count)
+    revisions = range(revision + 1, revision + len(values))
+    return (first, *map(Entry, revisions, repeat(slot), repeat(batch.ballot), repeat(""), values[1:]))
