@@ -17,6 +17,8 @@ OPEN_FILES_ADVICE = "this process has too many open files, so raise its limit, u
 
 Deliver = Callable[[str, bytes], None]
 """Called as deliver(channel, payload), from any thread; it only enqueues and never blocks or raises."""
+DeliverMany = Callable[[list[bytes]], None]
+"""Takes the place of many deliver calls for one channel. The list is in order of arrival, and never empty."""
 
 
 class TransportError(Exception):

@@ -173,6 +173,12 @@ class Paths:
         peer.avoided_until[server] = now + AVOID_SECONDS if now - first_at > SLOW_SECONDS else -math.inf
         return False
 
+    def new_among(self, server: int, channel: str, payloads: list[bytes], now: float) -> list[bytes]:
+        """Note that payloads have arrived. Return those that no other server has brought too."""
+        if _CHANNEL.fullmatch(channel):
+            return [payload for payload in payloads if self.is_new(server, channel, payload, now)]
+        return self.relays.new_among(server, channel, payloads, now)
+
     def _probe(self, route: _Route, now: float) -> Servers:
         """Choose a route's servers anew, and return those of its probe.
 

@@ -65,6 +65,12 @@ class Relays:
         self._expected.update((other, key) for other in self._related[server] if other != server)
         return True
 
+    def new_among(self, server: int, channel: str, payloads: list[bytes], now: float) -> list[bytes]:
+        """Return the payloads for which is_new() holds."""
+        if server not in self._related:
+            return payloads
+        return [payload for payload in payloads if self.is_new(server, channel, payload, now)]
+
     def _update(self) -> None:
         """Forget dead relays, group the related servers, and leave out of `announcing` what a sure relay reaches."""
         self._missed = {pair: count for pair, count in self._missed.items() if count < _FORGET_COUNT}

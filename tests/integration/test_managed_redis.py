@@ -30,18 +30,20 @@ def test_a_cluster_without_patterns_survives_its_leader_and_says_once_what_it_la
         ]
 
 
-def test_a_node_holds_four_connections_also_while_it_asks_the_others(server, tmp_path):
+@pytest.mark.parametrize(("limit", "node_count"), [(1000, 5), (50, 4)])
+def test_a_node_holds_five_connections_or_four_on_a_small_server(server, tmp_path, limit, node_count):
     def count():
         return server.cli("INFO", "clients")["connected_clients"] - 1
 
+    server.cli("CONFIG", "SET", "maxclients", limit)
     config = NodeConfig("n1", "test", ("n1",))
     with Node(config, lambda: open_transport(server.url), disk_stores(tmp_path, config)) as node:
         eventually(lambda: node.is_ready)
         client = node._borrow_client()  # noqa: SLF001 - the monitor would take five seconds to.
         eventually(lambda: len(list(client.reports())) == 2)
-        eventually(lambda: count() == 4)
+        eventually(lambda: count() == node_count)
         with node.connect():
-            eventually(lambda: count() == 6)
+            eventually(lambda: count() == node_count + 2)
     eventually(lambda: count() == 0)
 
 

@@ -10,7 +10,7 @@ The transports
 One server
     dialer         connects on a thread of its own, and notices a fail-over
     contact        subscribes and sends heartbeats over one link
-    link           two sockets that never block
+    link           two or three sockets that never block
     heartbeat      when to send a heartbeat, to give up, and to reconnect
     fallbacks      what replaces hiredis, poll() and eventfd() where they are missing
 
@@ -20,6 +20,7 @@ Finding a server
     finders        ask Sentinels for the primary, and a Redis Cluster for its nodes
     login          how redis-py connects and logs in, and why a server cannot be used
 
-A *dialer* is the thread that connects to one server, and a *link* is the two sockets that it opens. A *folded* channel
-names the sender in each payload instead of in its own name (transport/folding.py).
+A *dialer* is the thread that connects to one server, and a *link* is the sockets that it opens. A link's *bulk
+connection* listens to the channels that have bursts. A *folded* channel names the sender in each payload instead of in
+its own name (transport/folding.py).
 """

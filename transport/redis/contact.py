@@ -5,6 +5,8 @@ opens. From then on heartbeats go through the server and back, and a missing ech
 
 The first request is a pattern. If the server has no such command for this user, the contact requests folded channels
 instead of patterns.
+
+A bulk connection subscribes to the heartbeat channel too. So it is never idle, and its silence ends the contact.
 """
 
 import logging
@@ -18,7 +20,7 @@ from redpaxos.transport.base import ServerStats
 from redpaxos.transport.channel_names import HEARTBEAT_PREFIX
 from redpaxos.transport.folding import Folding, is_folded
 from redpaxos.transport.redis.heartbeat import HeartbeatTracker, RoundTrips
-from redpaxos.transport.redis.link import PUBLISH, Link
+from redpaxos.transport.redis.link import PUBLISH, Link, Listener
 from redpaxos.transport.redis.login import explain_reply, is_full, lacks_patterns
 from redpaxos.transport.redis.subscriptions import Subscription, Subscriptions, make_subscription, request
 
@@ -30,6 +32,9 @@ FOLDED_LISTENERS = make_subscription(HEARTBEAT_PREFIX + "folded*")
 # Why a dialer ends a contact that works.
 MOVED = "its address now points to a different server"
 NEW_LOGIN = "switching to new credentials"
+
+# The bulk connection counts as lost if it brings nothing while so many heartbeats come back on the other one.
+_BULK_SILENCE_COUNT = 10
 
 _log = logging.getLogger(__name__)
 _warned: dict[str, object] = {}  # By the name of a server without patterns.
@@ -58,7 +63,14 @@ class Contact:
         self._heartbeat_channel = heartbeat_channel
         self._heartbeat: HeartbeatTracker | None = None  # None before the first request.
         self._round_trips = RoundTrips()
-        self._unanswered: deque[Subscription] = deque()  # In the order in which the server will answer.
+        # The requests of each connection that listens, in the order in which the server will answer.
+        self._unanswered: dict[Listener, deque[Subscription]] = {link.listening: deque()}
+        self._own_channels = [SERVER_CHANGED, heartbeat_channel]
+        if link.bulk is not None:
+            self._unanswered[link.bulk] = deque()
+            bulk_heartbeats = Subscription(heartbeat_channel.name, heartbeat_channel.key, is_bulk=True)
+            self._own_channels.append(bulk_heartbeats)
+        self.bulk_echo_count = 0  # What `echo_count` was when the bulk connection last brought something.
         # The patterns that were requested before the server's lack of patterns was known.
         self._as_patterns: set[Subscription] = set()
 
@@ -85,14 +97,13 @@ class Contact:
             self._heartbeat = HeartbeatTracker(time.monotonic(), self.link.round_trip_seconds)
         heartbeat = self._heartbeat
         # FOLDED_LISTENERS comes first, because the answer to that pattern shows whether the server has patterns.
-        wanted = (FOLDED_LISTENERS, *subscriptions.by_key.values(), SERVER_CHANGED, self._heartbeat_channel)
+        wanted = (FOLDED_LISTENERS, *subscriptions.by_key.values(), *self._own_channels)
         new = [each for each in wanted if each not in self.answers]
         if new:
             self.answers.update(dict.fromkeys(new))
-            self._unanswered += new
-            self.link.listening.send(b"".join(map(self._request, new)))
+            self._request_all(new)
         # A contact is ready once its first requests are answered, and stays so while later ones are under way.
-        self.is_ready = self.is_ready or not self._unanswered
+        self.is_ready = self.is_ready or not any(self._unanswered.values())
         errand = self.errand
         if errand is not None:
             self.errand = None
@@ -107,6 +118,8 @@ class Contact:
         self.is_idle = True
         if heartbeat.is_lost(now, idle=is_idle):
             return "heartbeat timed out"
+        if self.link.bulk is not None and self.echo_count - self.bulk_echo_count >= _BULK_SILENCE_COUNT:
+            return "heartbeat timed out on the connection for published requests"
         if heartbeat.is_due(now):
             self.signal(self._heartbeat_channel)
             heartbeat.sent(time.monotonic())
@@ -116,7 +129,7 @@ class Contact:
             if announcement:
                 channel = FOLDED_LISTENERS.key[:-1]  # The pattern without its star.
                 self.link.publishing.send(PUBLISH % (len(channel), channel, len(announcement), announcement))
-        return self._refusal() or self.link.listening.problem or self.link.publishing.problem
+        return self._refusal() or self.link.listening_problem or self.link.publishing.problem
 
     def seconds_to_next(self, now: float) -> float:
         """Return in how many seconds maintain() is due."""
@@ -136,16 +149,17 @@ class Contact:
         self._round_trips.heard(time.monotonic())
         self.echo_count += 1
 
-    def note_answer(self, subscriptions: Subscriptions, reply: Any) -> None:
-        """Note that the server has confirmed or refused the oldest request."""
+    def note_answer(self, subscriptions: Subscriptions, listener: Listener, reply: Any) -> None:
+        """Note that the server has confirmed or refused the oldest request of this connection."""
+        unanswered = self._unanswered[listener]
         # An error that answers no request is put down to the heartbeat channel, which ends the contact.
-        subscription = self._unanswered.popleft() if self._unanswered else self._heartbeat_channel
+        subscription = unanswered.popleft() if unanswered else self._heartbeat_channel
         refusal = "" if type(reply) is list else explain_reply(str(reply))
         self.answers[subscription] = refusal
         if subscription is FOLDED_LISTENERS:  # The first request, which shows whether the server has patterns.
             if lacks_patterns(refusal):
                 self.folding.do_without_patterns()
-                self._as_patterns = {each for each in self._unanswered if is_folded(each.key[:-1])}
+                self._as_patterns = {each for each in unanswered if is_folded(each.key[:-1])}
         elif subscription in self._as_patterns:
             # It was requested as a pattern, which this server lacks, so its folded channel is needed.
             self._as_patterns.remove(subscription)
@@ -159,6 +173,16 @@ class Contact:
         elif self._heartbeat:
             # The confirmation of the heartbeat channel is the first sign of life that the tracker waits for.
             self._heartbeat.heard()
+
+    def _request_all(self, subscriptions: list[Subscription]) -> None:
+        """Request each subscription on the connection that is to carry it."""
+        link = self.link
+        bulk = link.bulk or link.listening
+        for listener, unanswered in self._unanswered.items():
+            own = [each for each in subscriptions if listener is (bulk if each.is_bulk else link.listening)]
+            if own:
+                unanswered.extend(own)
+                listener.send(b"".join(map(self._request, own)))
 
     def _request(self, subscription: Subscription) -> bytes:
         """Return the command that requests a subscription: as it is, or as a folded channel in place of a pattern.

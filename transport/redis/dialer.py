@@ -37,7 +37,7 @@ from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.contact import MOVED, NEW_LOGIN, Contact
 from redpaxos.transport.redis.finders import make_finder
 from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM, Backoff
-from redpaxos.transport.redis.link import Link
+from redpaxos.transport.redis.link import PLENTY_COUNT, Link
 from redpaxos.transport.redis.login import LoginRefusedError, close, connect, explain_reply
 from redpaxos.transport.redis.subscriptions import Subscription
 from redpaxos.transport.threads import make_thread
@@ -51,8 +51,6 @@ _LEAST_PAUSE_SECONDS = 3.0
 """The shortest time between two checks, however often others ask for one."""
 _INFO = b"*1\r\n$4\r\nINFO\r\n"
 _CLIENT_COUNTS = re.compile(rb"\nconnected_clients:(\d+)\r.*\nmaxclients:(\d+)\r.*\nrole:(\w+)", re.DOTALL)
-_PLENTY_COUNT = 100
-"""A server with so many free connections is not asked for its room again."""
 _CUT_OFF = (
     "; its subscription was closed, so it may have missed messages; if Redis was up, raise its "
     "client-output-buffer-limit for pubsub"
@@ -127,6 +125,8 @@ class Dialer:
         heartbeat_channel: Subscription,
         wake: Callable[[], None],
         check_seconds: float,
+        *,
+        wants_bulk: bool,
     ) -> None:
         """Start the thread.
 
@@ -138,6 +138,7 @@ class Dialer:
         self._server = server
         self._address = address
         self._heartbeat_channel = heartbeat_channel
+        self._wants_bulk = wants_bulk  # Whether its links get a bulk connection.
         self._wake = wake
         self._check_seconds = check_seconds
         self._finder = make_finder(address)
@@ -234,9 +235,9 @@ class Dialer:
         """Connect to the server that the finder has named. Raises TransportDownError if it cannot be used."""
         if not self._address.sentinels:
             self.report.name = address.name  # A Redis Cluster may have replaced the node.
-            return Link(address, self._heartbeat_channel.key)
+            return self._open_link(address)
         try:
-            link = Link(address, self._heartbeat_channel.key)
+            link = self._open_link(address)
         except TransportDownError as error:
             # The cause is passed on, because _note_failure() looks there for a mistake in the program.
             raise TransportDownError(f"its primary {address.name}: {error}") from error.__cause__
@@ -244,6 +245,9 @@ class Dialer:
             link.close()
             raise TransportDownError(f"a Sentinel names {address.name}, which is a replica")
         return link
+
+    def _open_link(self, address: Address) -> Link:
+        return Link(address, self._heartbeat_channel.key, self._wants_bulk)
 
     def _offer(self, link: Link) -> Contact | None:
         """Give the polling thread a contact over this link, unless the dialer is closed."""
@@ -271,7 +275,7 @@ class Dialer:
                     contact.ending = MOVED
                     self._moved_at = time.monotonic()
                 elif _has_newer_login(address, contact, began_at) and not self._is_full(contact):
-                    successor = Link(address, self._heartbeat_channel.key)
+                    successor = self._open_link(address)
                     contact.ending = NEW_LOGIN
             except Exception as error:  # Nothing is known to have changed, and the next check may tell.
                 self._note_trial(contact, _explain(error))
@@ -415,7 +419,7 @@ class Dialer:
             return False
         client_count, most_count, role = found.groups()
         free_count = int(most_count) - int(client_count)
-        self._may_be_full = free_count < _PLENTY_COUNT
+        self._may_be_full = free_count < PLENTY_COUNT  # Otherwise the server is not asked again.
         # A server that has become a replica suggests a fail-over, which is worth a connection that may be refused.
         return free_count <= 0 and role == b"master"
 
@@ -440,6 +444,6 @@ def _has_newer_login(address: Address, contact: Contact, began_at: float) -> boo
 
 
 def _is_cut_off(link: Link) -> bool:
-    """Return whether the server has closed only the connection that listens, as it does to a slow subscriber."""
+    """Return whether the server has closed only a connection that listens, as it does to a slow subscriber."""
     link.discard_replies()
-    return bool(link.listening.problem and not link.publishing.problem)
+    return bool(link.listening_problem and not link.publishing.problem)

@@ -66,9 +66,9 @@ def connect(address: Address, credentials: Credentials | None = None) -> Any:
             return connection
 
 
-def connect_to_publish(address: Address, heartbeat: bytes) -> Any:
+def connect_to_publish(address: Address, heartbeat: bytes, credentials: Credentials | None = None) -> Any:
     """Open a connection that may publish on the heartbeat channel. Raises TransportDownError if there is none."""
-    connection = connect(address)
+    connection = connect(address, credentials)
     reply = ask(connection, "PUBLISH", heartbeat, b"")
     if isinstance(reply, redis.ResponseError):
         close(connection)

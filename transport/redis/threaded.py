@@ -50,9 +50,9 @@ class ThreadedTransport(PolledTransport):
             self.close()
             raise
 
-    def polled(self) -> PolledTransport:
+    def polled(self, *, wants_bulk: bool = False) -> PolledTransport:
         """Return another transport to the same servers, for one thread that polls it."""
-        return PolledTransport(self._addresses)
+        return PolledTransport(self._addresses, wants_bulk=wants_bulk)
 
     def host(self, guest: Guest) -> tuple[threading.Thread, Callable[[], None]] | None:
         """Run a guest on this transport's thread; see the port."""

@@ -1,0 +1,231 @@
+"""A channel with bursts has a connection of its own, which is read in bounded parts and watched like the others."""
+
+import time
+from contextlib import ExitStack
+from ipaddress import ip_address
+
+import pytest
+import redis
+from cryptography.x509 import IPAddress
+
+from redpaxos.transport.base import TransportError
+from redpaxos.transport.credentials import WithLogin
+from redpaxos.transport.redis import heartbeat, link, polled
+from redpaxos.transport.redis.fallbacks import PlainParser, SelectPoller
+from redpaxos.transport.redis.polled import PolledTransport
+from redpaxos.transport.redis.urls import find_addresses
+from tests.servers import RedisServer, Sentinel
+from tests.transport.tls import tls_proxy, write_certificate
+
+pytestmark = pytest.mark.server
+
+DEADLINE_SECONDS = 30
+_PUBLISH_NUMBERS = "for number = 1, ARGV[1] do redis.call('PUBLISH', 'bulk', string.format('%090d', number)) end"
+
+
+class Receiver:
+    """A polled transport on the test's thread, with the channels `bulk` and `votes`."""
+
+    def __init__(self, servers):
+        self.transport = PolledTransport(find_addresses(servers), wants_bulk=True)
+        self.payloads = []
+        self.list_sizes = []
+        self.offered = []
+        # For each vote, how many payloads of `bulk` had come before it.
+        self.votes = []
+        self.transport.offer_lone_payloads(self._deliver, self._offer)
+        self.transport.subscribe_bulk("bulk", self._deliver, self._deliver_many)
+        self.transport.subscribe("votes", lambda *_: self.votes.append(len(self.payloads)))
+        self.poll_until(lambda: not self.transport.stats().problem)
+
+    def poll_until(self, holds):
+        deadline = time.monotonic() + DEADLINE_SECONDS
+        while not holds():
+            assert time.monotonic() < deadline, self.transport.stats()
+            self.transport.poll(0.01)
+
+    def expect_burst(self, server, count=100):
+        """Publish a burst, and check that each payload arrives once and in order."""
+        self.payloads.clear()
+        publish_burst(server, count)
+        server.cli("PUBLISH", "bulk", "end")
+        self.poll_until(lambda: self.payloads[-1:] == [b"end"])
+        assert self.payloads == [*numbers(count), b"end"]
+
+    def _deliver(self, _channel, payload):
+        self.payloads.append(payload)
+
+    def _offer(self, channel, payload):
+        self.offered.append((channel, payload))
+        self.payloads.append(payload)
+
+    def _deliver_many(self, payloads):
+        self.list_sizes.append(len(payloads))
+        self.payloads += payloads
+
+
+@pytest.fixture
+def stack():
+    with ExitStack() as made:
+        yield made
+
+
+@pytest.fixture
+def receive(stack):
+    def open_receiver(servers):
+        receiver = Receiver(servers)
+        stack.callback(receiver.transport.free)
+        return receiver
+
+    return open_receiver
+
+
+def publish_burst(server, count):
+    server.cli("EVAL", _PUBLISH_NUMBERS, 0, count)
+
+
+def numbers(count):
+    return [b"%090d" % number for number in range(1, count + 1)]
+
+
+def subscribers(server):
+    with redis.Redis.from_url(server.unix_url) as client:
+        return client.client_list(_type="pubsub")
+
+
+def test_a_vote_overtakes_a_burst_which_arrives_whole_in_bounded_lists(server, receive):
+    receiver = receive(server.url)
+    publish_burst(server, 50_000)
+    server.cli("PUBLISH", "votes", "yes")
+    receiver.poll_until(lambda: len(receiver.payloads) == 50_000 and receiver.votes)
+    assert receiver.votes[0] < 25_000
+    assert receiver.payloads == numbers(50_000)
+    assert 100 < max(receiver.list_sizes) < 11_000
+
+
+def test_a_proposal_is_delivered_before_the_later_news_that_it_was_chosen(server, receive):
+    receiver = receive(server.unix_url)
+    publish_burst(server, 10)
+    server.cli("PUBLISH", "votes", "yes")
+    server.cli("PING")  # The server has sent both by now.
+    receiver.poll_until(lambda: receiver.votes)
+    assert receiver.votes == [10]
+
+
+def test_a_lone_payload_is_offered(server, receive):
+    receiver = receive(server.url)
+
+    def is_offered():
+        server.cli("PUBLISH", "bulk", "lone")
+        return receiver.offered
+
+    receiver.poll_until(is_offered)
+    assert receiver.offered[0] == ("bulk", b"lone")
+
+
+def test_a_burst_arrives_without_hiredis_and_poll(monkeypatch, server, receive):
+    monkeypatch.setattr(link, "make_parser", PlainParser)
+    monkeypatch.setattr(polled, "make_poller", SelectPoller)
+    receive(server.url).expect_burst(server)
+
+
+def test_a_burst_arrives_over_tls(stack, server, receive, tmp_path):
+    write_certificate(tmp_path / "here", IPAddress(ip_address("127.0.0.1")))
+    port = stack.enter_context(tls_proxy(server.port, tmp_path / "here"))
+    receiver = receive(f"rediss://127.0.0.1:{port}?ssl_ca_certs={tmp_path / 'here.pem'}")
+    receiver.expect_burst(server, 10_000)
+    assert receiver.list_sizes
+
+
+def test_a_burst_arrives_from_the_primary_of_a_sentinel(stack, server, receive):
+    sentinel = stack.enter_context(Sentinel(server.port))
+    receiver = receive(f"sentinel://127.0.0.1:{sentinel.port}/main")
+    receiver.expect_burst(server)
+    assert receiver.list_sizes
+
+
+def test_an_oversize_payload_is_dropped_from_a_burst(monkeypatch, server, receive):
+    monkeypatch.setattr(polled, "MAX_PAYLOAD_BYTES", 10)
+    receiver = receive(server.url)
+    script = "for _, payload in ipairs(ARGV) do redis.call('PUBLISH', 'bulk', payload) end"
+    server.cli("EVAL", script, 0, "1", "2", "x" * 11, "3")
+    receiver.poll_until(lambda: len(receiver.payloads) >= 3)
+    assert (receiver.payloads, receiver.transport.stats().oversize) == ([b"1", b"2", b"3"], 1)
+
+
+def test_equal_payloads_of_independent_servers_are_all_delivered(stack, server, receive):
+    other = stack.enter_context(RedisServer())
+    receiver = receive([server.url, other.url])
+    for each in (server, other):
+        receiver.poll_until(lambda each=each: each.cli("PUBSUB NUMSUB", "bulk") == [(b"bulk", 1)])
+        receiver.expect_burst(each)
+
+
+def test_a_burst_that_one_server_passes_on_to_another_is_delivered_once(stack, receive):
+    primary = stack.enter_context(RedisServer("--repl-diskless-sync-delay", "0"))
+    replica = stack.enter_context(RedisServer("--replicaof", "127.0.0.1", str(primary.port)))
+    receiver = receive([primary.url, replica.url])
+    receiver.poll_until(lambda: receiver.transport._paths.relays.announcing == (0,))  # noqa: SLF001 - nothing else shows it.
+    publish_burst(primary, 100)
+    receiver.poll_until(lambda: len(receiver.payloads) >= 100)
+    receiver.poll_until(lambda: primary.cli("INFO")["master_repl_offset"] == replica.cli("INFO")["master_repl_offset"])
+    replica.cli("PUBLISH", "bulk", "end")
+    receiver.poll_until(lambda: b"end" in receiver.payloads)
+    assert receiver.payloads == [*numbers(100), b"end"]
+
+
+def test_a_cut_off_is_reported_and_the_connection_comes_back(server, receive):
+    receiver = receive(server.url)
+    server.overflow("bulk")
+    receiver.poll_until(lambda: receiver.transport.stats().reconnects)
+    stats = receiver.transport.stats()
+    assert (stats.cuts, "client-output-buffer-limit" in stats.loss) == (1, True)
+    receiver.expect_burst(server)
+
+
+def test_a_silent_bulk_connection_is_replaced_and_an_idle_one_is_kept(monkeypatch, server, receive):
+    monkeypatch.setattr(heartbeat, "BEAT_SECONDS", 0.005)
+    receiver = receive(server.url)
+    receiver.poll_until(lambda: server.cli("INFO", "commandstats")["cmdstat_publish"]["calls"] > 30)
+    assert not receiver.transport.stats().reconnects
+    # The server sends nothing more on it, as if a firewall had forgotten the connection.
+    receiver.transport._ready[0].link.bulk.send(b"UNSUBSCRIBE\r\n")  # noqa: SLF001 - the fault is on this socket alone.
+    receiver.poll_until(lambda: receiver.transport.stats().reconnects)
+    assert receiver.transport.stats().loss == "heartbeat timed out on the connection for published requests"
+    receiver.expect_burst(server)
+
+
+@pytest.mark.parametrize(("options", "limit"), [((), 50), (("--rename-command", "INFO", ""), 2)])
+def test_on_a_small_or_full_server_all_channels_share_one_connection(stack, receive, options, limit):
+    server = stack.enter_context(RedisServer(*options))
+    with redis.Redis.from_url(server.unix_url) as admin:
+        admin.config_set("maxclients", 1 + limit)
+        receiver = receive(server.url)
+        admin.config_set("maxclients", 1000)
+    receiver.expect_burst(server)
+    assert (len(subscribers(server)), receiver.list_sizes) == (1, [])
+
+
+def test_a_restricted_user_gets_the_connection_also_with_new_credentials(monkeypatch, server, receive, tmp_path):
+    monkeypatch.setattr(PolledTransport, "server_check_seconds", 0.05)
+    rules = ("on", ">secret", "-@all", "+publish", "+subscribe", "+psubscribe", "allchannels")
+    file = tmp_path / "login"
+    for user in ("old", "new"):
+        server.cli("ACL", "SETUSER", user, *rules)
+    file.write_text("old\nsecret\n")
+    receiver = receive(WithLogin(server.url, file=str(file)))
+    receiver.expect_burst(server)
+    file.write_text("new\nsecret\n")
+    server.cli("ACL", "DELUSER", "old")
+    receiver.poll_until(lambda: server.cli("PUBSUB NUMSUB", "bulk") == [(b"bulk", 1)])
+    receiver.list_sizes.clear()
+    receiver.expect_burst(server)
+    assert receiver.list_sizes
+
+
+def test_a_refused_subscription_is_raised(stack, server):
+    server.cli("ACL", "SETUSER", "app", "on", ">secret", "+@all", "resetchannels", "&redpaxos:heartbeat:*")
+    transport = PolledTransport(find_addresses(f"redis://app:secret@127.0.0.1:{server.port}"), wants_bulk=True)
+    stack.callback(transport.free)
+    with pytest.raises(TransportError, match="refuses the subscription to 'bulk'"):
+        transport.subscribe_bulk("bulk", print, print)
