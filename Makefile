@@ -80,6 +80,7 @@ bench-peers: $(VENV)/.ready-dev ## Install etcd, ZooKeeper and others, and bench
 	@benchmarks/peers/install.sh $(abspath $(BIN))/python
 	@$(BIN)/python -m benchmarks peers
 	@$(BIN)/python -m benchmarks published
+	@$(BIN)/python -m benchmarks log
 	@$(BIN)/python -m benchmarks gateway
 	@$(BIN)/python -m benchmarks connections
 

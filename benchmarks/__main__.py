@@ -18,6 +18,8 @@ from benchmarks.endurance import describe_endurance, has_collapsed, run_enduranc
 from benchmarks.failover import HOW, print_outcome, run_failover
 from benchmarks.failover import Plan as Failover
 from benchmarks.links import enter_own_network
+from benchmarks.log.comparison import Plan as Log
+from benchmarks.log.comparison import log_table, run_log
 from benchmarks.peers.plan import PLANS, Plan
 from benchmarks.peers.running import run_plan
 from benchmarks.peers.tables import picture, tables
@@ -297,6 +299,43 @@ def published(
     write_json(outcome, json_path or _RESULTS / "published.json")
     console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
     click.echo("".join(f"\n{table}\n" for table in published_tables(outcome)))
+
+
+@main.command()
+@click.option(
+    "--before",
+    type=click.Path(path_type=Path, exists=True),
+    help="The baseline: a checkout, or the Python of its environment.  [default: the wheel of 0.6.0]",
+)
+@click.option("--rounds", default=8, show_default=True, type=click.IntRange(1), help="Each starts all systems anew.")
+@click.option("--seconds", default=1.0, show_default=True, type=click.FloatRange(0.1), help="For each case and round.")
+@click.option("--entries", default=50_000, show_default=True, type=click.IntRange(1), help="How many are read.")
+@click.option(
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/log.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where everybody's disks are.  [default: a temporary directory]",
+)
+def log(
+    *, before: Path | None, rounds: int, seconds: float, entries: int, json_path: Path | None, data_dir: Path | None
+) -> None:
+    """Compare published proposals, batches and reads with 0.6.0, NATS JetStream and Redis Streams.
+
+    The variables NATS_SERVER and STREAMS_SERVER choose other programs than the installed ones. Streams needs WAITAOF,
+    which came with Redis 7.2.
+    """
+    baseline = _older_checkout(before) if before else None
+    console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
+    with console.status("starting") as status:
+        outcome = run_log(Log(rounds, seconds, entries), baseline, status.update, data_dir)
+    write_json(outcome, json_path or _RESULTS / "log.json")
+    console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
+    click.echo(f"\n{log_table(outcome)}")
 
 
 @main.command()

@@ -210,7 +210,7 @@ def published_tables(outcome: Outcome) -> Iterator[str]:
     """Yield the results as Markdown tables."""
     if outcome.rates:
         rows = [
-            [label, "etcd's puts" if name == ETCD else name, *_compared(rates[OURS], theirs)]
+            [label, "etcd's puts" if name == ETCD else name, *compared(rates[OURS], theirs)]
             for label, rates in outcome.rates.items()
             for name, theirs in rates.items()
             if name != OURS
@@ -232,7 +232,8 @@ def published_tables(outcome: Outcome) -> Iterator[str]:
         )
 
 
-def _compared(ours: list[float], theirs: list[float]) -> list[str]:
+def compared(ours: list[float], theirs: list[float]) -> list[str]:
+    """Return the cells for the median rates, and for the median and range of the rounds' ratios."""
     ratios = [mine / other if other else math.inf for mine, other in zip(ours, theirs, strict=True)]
     spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
     return [f"{median(ours):,.0f}", f"{median(theirs):,.0f}", f"{median(ratios):.2f}", spread]

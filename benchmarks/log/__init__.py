@@ -1,0 +1,15 @@
+"""`python -m benchmarks log`: the log on the JSON channels, beside a baseline, NATS JetStream and Redis Streams.
+
+All systems have three replicas and are reached over TCP on the loopback. The publishers are plain sockets in this
+process that only count answers. They differ in what they do for a value:
+
+- redpaxos syncs it on a quorum, deduplicates it by its id, and sends it to a subscriber.
+- JetStream deduplicates it, but does not sync each write.
+- Streams syncs it on the primary and one replica, but does not deduplicate it.
+
+base          the interface of a log, and the loop that keeps requests in flight
+redpaxos_log  the three systems
+jetstream
+streams
+comparison    the rounds, and their table
+"""

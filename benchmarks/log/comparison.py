@@ -1,0 +1,152 @@
+"""Measure the logs in interleaved rounds, and print the ratios.
+
+Each round starts every system anew, so that none inherits a long log. The systems take turns at each load, and a ratio
+is taken within a round. After each load, a system must have stored exactly the values that it has acknowledged.
+"""
+
+import os
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+from msgspec import Struct
+
+from benchmarks.conditions import gather, is_memory
+from benchmarks.log.base import Limit, Load, Log
+from benchmarks.log.jetstream import JetStreamLog, find_nats
+from benchmarks.log.redpaxos_log import RedpaxosLog
+from benchmarks.log.streams import StreamsLog, find_streams_server
+from benchmarks.peers.roster import OURS
+from benchmarks.published import compared
+from benchmarks.report import markdown
+from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, unpack_wheel
+from benchmarks.systems.processes import ProcessError
+
+BASELINE, JETSTREAM, STREAMS = "baseline", "NATS JetStream", "Redis Streams"
+SINGLES, BATCHES, READS = "1,000 single proposals in flight", "ten batches of 100 in flight", "JSON read of a long log"
+
+_BASELINE_WHEEL = THIS_CHECKOUT.directory / "tests/release_6/redpaxos-0.6.0-py3-none-any.whl"
+_LOADS = {SINGLES: Load(1000), BATCHES: Load(10, 100)}
+# The baseline and Debian's JetStream have no atomic batches.
+_WITH_BATCHES = (OURS, STREAMS)
+_WARM_UP_SECONDS = 0.2
+# A system keeps working for a moment after its load.
+_PAUSE_SECONDS = 0.15
+
+MakeLog = Callable[[Path], Log]
+
+
+class Plan(Struct, frozen=True):
+    """How much to measure."""
+
+    round_count: int
+    seconds: float
+    read_count: int
+
+
+class Outcome(Struct, frozen=True):
+    """The results of a run."""
+
+    conditions: dict[str, str]
+    rates: dict[str, dict[str, list[float]]] = {}  # Entries a second by load and system, for each round.
+
+
+def run_log(plan: Plan, baseline: Checkout | None, note: Callable[[str], None], data_directory: Path | None) -> Outcome:
+    """Measure all loads. The default baseline is 0.6.0."""
+    with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary:
+        directory = Path(temporary)
+        outcome = Outcome(gather(directory))
+        conditions = outcome.conditions
+        conditions["rounds"] = f"{plan.round_count} of {plan.seconds} s a case; {plan.read_count:,} entries are read"
+        conditions["baseline from"] = str(baseline.directory) if baseline else _BASELINE_WHEEL.name
+        if is_memory(directory):
+            conditions["WARNING"] = "the data is in memory: name a directory on a disk with --data-dir"
+        makers: dict[str, MakeLog] = {
+            OURS: partial(RedpaxosLog, checkout=THIS_CHECKOUT),
+            BASELINE: partial(RedpaxosLog, checkout=baseline or unpack_wheel(_BASELINE_WHEEL, directory / "wheel")),
+        }
+        for name, kind, program, needed in (
+            (JETSTREAM, JetStreamLog, find_nats(), "nats-server"),
+            (STREAMS, StreamsLog, find_streams_server(), "Redis or Valkey with WAITAOF"),
+        ):
+            if program is None:
+                conditions[name] = f"left out: no {needed}; benchmarks/peers/install.sh installs it"
+            else:
+                makers[name] = partial(kind, program=program)
+        for number in range(plan.round_count):
+            note(f"round {number + 1} of {plan.round_count}")
+            # No system may always follow the same one.
+            in_order = dict(reversed(makers.items())) if number % 2 else makers
+            _run_round(plan, in_order, directory, outcome)
+        return outcome
+
+
+def _run_round(plan: Plan, makers: dict[str, MakeLog], directory: Path, outcome: Outcome) -> None:
+    with ExitStack() as stack:
+        own_directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=directory)))
+        logs: dict[str, Log] = {}
+        for number, (name, make) in enumerate(makers.items()):
+            log = make(own_directory / str(number))
+            stack.callback(log.close)
+            log.open()
+            log.append(_LOADS[SINGLES], _for_seconds(_WARM_UP_SECONDS))
+            outcome.conditions[name] = ", ".join(log.about().values())
+            logs[name] = log
+        for label, name, rate in _rates(plan, logs):
+            outcome.rates.setdefault(label, {}).setdefault(name, []).append(rate)
+
+
+def _rates(plan: Plan, logs: dict[str, Log]) -> Iterator[tuple[str, str, float]]:
+    """Measure each load on each system that has it, and yield both names with the rate."""
+    for label, load in _LOADS.items():
+        for name, log in logs.items():
+            if load.value_count == 1 or name in _WITH_BATCHES:
+                yield label, name, _append_rate(name, log, load, plan.seconds)
+    readable = {name: log for name, log in logs.items() if isinstance(log, RedpaxosLog)}
+    # Both read entries of single proposals, and both are filled first, so that the reads are close in time.
+    first_revisions = {name: log.last_revision() + 1 for name, log in readable.items()}
+    for log in readable.values():
+        log.append(_LOADS[SINGLES], lambda sent_count: sent_count < plan.read_count)
+    for name, log in readable.items():
+        _settle()
+        began = time.perf_counter()
+        count = log.read(first_revisions[name], plan.read_count)
+        yield READS, name, count / (time.perf_counter() - began)
+
+
+def _append_rate(name: str, log: Log, load: Load, seconds: float) -> float:
+    count_before = log.entry_count()
+    _settle()
+    began = time.perf_counter()
+    count = log.append(load, _for_seconds(seconds))
+    rate = count / (time.perf_counter() - began)
+    stored_count = log.entry_count() - count_before
+    if stored_count != count:
+        raise ProcessError(f"{name} has acknowledged {count} values, but stored {stored_count}")
+    return rate
+
+
+def _for_seconds(seconds: float) -> Limit:
+    """Return a limit that ends so many seconds from now, but lets the first requests through in any case."""
+    end = time.perf_counter() + seconds
+    return lambda sent_count: not sent_count or time.perf_counter() < end
+
+
+def _settle() -> None:
+    """Let the last load end, so that the next one does not pay for its writes."""
+    time.sleep(_PAUSE_SECONDS)
+    os.sync()
+
+
+def log_table(outcome: Outcome) -> str:
+    """Return the results as a Markdown table."""
+    rows = []
+    for label, rates in outcome.rates.items():
+        others = {name: theirs for name, theirs in rates.items() if name != OURS}
+        if label == BATCHES:
+            others = {f"the {BASELINE}'s single proposals": outcome.rates[SINGLES][BASELINE], **others}
+        rows += [[label, name, *compared(rates[OURS], theirs)] for name, theirs in others.items()]
+    return markdown(["load", "beside", "our entries a second", "theirs", "median ratio", "lowest to highest"], rows)

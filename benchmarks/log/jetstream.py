@@ -1,0 +1,128 @@
+"""A stream of NATS JetStream with three replicas in files, and otherwise its defaults."""
+
+import json
+import os
+import shutil
+import socket
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from benchmarks.log.base import (
+    BLANK_ID,
+    VALUE_BYTES,
+    Answers,
+    Limit,
+    Load,
+    keep_in_flight,
+    open_connection,
+    receive,
+    retry,
+)
+from benchmarks.systems.processes import Child, free_ports
+
+_NAMES = ("s1", "s2", "s3")
+_STREAM = {"name": "LOG", "subjects": ["log"], "num_replicas": 3, "storage": "file"}
+# While the servers elect a leader, a request may get no answer.
+_REQUEST_SECONDS = 1.0
+
+
+def find_nats() -> str | None:
+    """Return the program that the variable NATS_SERVER names, or else an installed one. Debian's is in /usr/sbin."""
+    if chosen := os.environ.get("NATS_SERVER"):
+        return shutil.which(chosen)
+    return shutil.which("nats-server") or shutil.which("/usr/sbin/nats-server")
+
+
+class JetStreamLog:
+    """Three servers. The publisher is connected to the stream's leader, which saves it two hops."""
+
+    def __init__(self, directory: Path, program: str) -> None:
+        self._directory = directory.absolute()
+        self._program = program
+        self._servers: list[Child] = []
+        self._ports: dict[str, int] = {}
+        self._leader = _NAMES[0]
+
+    def open(self) -> None:
+        """Start the servers, and create the stream."""
+        self._directory.mkdir(parents=True)
+        ports = free_ports(2 * len(_NAMES))
+        self._ports = dict(zip(_NAMES, ports[::2], strict=True))
+        addresses = [f"127.0.0.1:{port}" for port in ports[1::2]]
+        for name, address in zip(_NAMES, addresses, strict=True):
+            settings = {
+                "server_name": name,
+                "listen": f"127.0.0.1:{self._ports[name]}",
+                "jetstream": {"store_dir": str(self._directory / name)},
+                "cluster": {"name": "bench", "listen": address, "routes": [f"nats://{each}" for each in addresses]},
+            }
+            file = self._directory / f"{name}.conf"
+            file.write_text(json.dumps(settings, indent=2))
+            self._servers.append(Child([self._program, "-c", str(file)], self._directory / f"{name}.log"))
+        retry(lambda: "config" in self._request("$JS.API.STREAM.CREATE.LOG", _STREAM), "JetStream creates a stream")
+        retry(lambda: "seq" in self._request("log", "first"), "JetStream stores a message")
+        self._stream_info()
+
+    def close(self) -> None:
+        """End the servers."""
+        for server in self._servers:
+            server.close()
+
+    def about(self) -> Mapping[str, str]:
+        """Return the version."""
+        version = subprocess.run([self._program, "--version"], check=True, capture_output=True, text=True).stdout
+        return {"version": version.strip(), "durable": "does not sync each write"}
+
+    def append(self, load: Load, may_send: Limit) -> int:
+        """Publish single messages with ids, and count their acknowledgements."""
+        if load.value_count > 1:
+            raise ValueError("JetStream is measured only with single values")
+        headers = b"NATS/1.0\r\nNats-Msg-Id: %b\r\n\r\n" % BLANK_ID
+        sizes = b"%d %d" % (len(headers), len(headers) + VALUE_BYTES)
+        template = b"HPUB log inbox %b\r\n%b%b\r\n" % (sizes, headers, b"v" * VALUE_BYTES)
+        with self._connect() as connection:
+            answers = Answers(connection, b'"seq":', 1, b'"error":', (b"PING\r\n", b"PONG\r\n"))
+            return keep_in_flight(connection, template, answers, load.request_count, may_send)
+
+    def entry_count(self) -> int:
+        """Return the number of messages in the stream."""
+        return int(self._stream_info()["state"]["messages"])
+
+    def _stream_info(self) -> dict[str, Any]:
+        """Return the state of the stream, and use its leader from now on."""
+
+        def ask() -> dict[str, Any] | None:
+            info = self._request("$JS.API.STREAM.INFO.LOG", {})
+            return info if info.get("cluster", {}).get("leader") else None
+
+        info = retry(ask, "the stream has a leader")
+        self._leader = info["cluster"]["leader"]
+        return info
+
+    def _request(self, subject: str, body: object) -> dict[str, Any]:
+        for server in self._servers:
+            server.check()
+        payload = json.dumps(body).encode()
+        with self._connect() as connection:
+            connection.settimeout(_REQUEST_SECONDS)
+            connection.sendall(b"PUB %b inbox %d\r\n%b\r\n" % (subject.encode(), len(payload), payload))
+            with connection.makefile("rb") as lines:
+                for line in lines:
+                    if line.startswith(b"MSG inbox"):
+                        return dict(json.loads(lines.readline()))
+        raise ConnectionError("the server closed the connection")
+
+    def _connect(self) -> socket.socket:
+        """Return a connection that is subscribed to the subject `inbox`."""
+        connection = open_connection(f"nats://127.0.0.1:{self._ports[self._leader]}")
+        try:
+            connection.sendall(b'CONNECT {"verbose":false,"headers":true}\r\nSUB inbox 1\r\nPING\r\n')
+            greeting = b""
+            while b"PONG\r\n" not in greeting:
+                greeting += receive(connection)
+        except OSError:
+            connection.close()
+            raise
+        return connection

@@ -1,0 +1,94 @@
+"""The log of redpaxos, written and read on the JSON channels."""
+
+import time
+from collections.abc import Mapping
+from contextlib import closing
+from pathlib import Path
+
+import msgspec
+
+import redpaxos
+from benchmarks.load.wire import Wire, command
+from benchmarks.log.base import BLANK_ID, VALUE_BYTES, Answers, Limit, Load, keep_in_flight, open_connection, receive
+from benchmarks.systems.base import direct
+from benchmarks.systems.checkout import Checkout
+from benchmarks.systems.processes import ProcessError
+from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
+
+_PREFIX = f"redpaxos:{CLUSTER}:"
+_VALUE = b'"%b"' % (b"v" * (VALUE_BYTES - 2))
+_PAGE_SECONDS = 60.0
+
+
+class _Page(msgspec.Struct):
+    entries: list[msgspec.Raw] = []
+    next_revision: int = 0
+    reason: str = ""
+
+
+_decode_page = msgspec.json.Decoder(_Page).decode
+
+
+class RedpaxosLog:
+    """Three nodes of a checkout, and one Redis."""
+
+    def __init__(self, directory: Path, checkout: Checkout) -> None:
+        self._cluster = RedpaxosCluster(directory, route=direct, checkout=checkout, client_count=0)
+        self._probe_count = 0
+
+    def open(self) -> None:
+        """Start the server and the nodes."""
+        self._cluster.open()
+
+    def close(self) -> None:
+        """End them."""
+        self._cluster.close()
+
+    def about(self) -> Mapping[str, str]:
+        """Return the server, the release and the Python."""
+        return self._cluster.about()
+
+    def append(self, load: Load, may_send: Limit) -> int:
+        """Publish proposals, and count their entries on `chosen`."""
+        field = b'"value":%b' % _VALUE
+        if load.value_count > 1:
+            field = b'"values":[%b]' % b",".join([_VALUE] * load.value_count)
+        template = command(b"PUBLISH", f"{_PREFIX}propose".encode(), b'{"id":"%b",%b}' % (BLANK_ID, field))
+        with open_connection(self._cluster.url) as sending, open_connection(self._cluster.url) as listening:
+            sending.sendall(command(b"CLIENT", b"REPLY", b"OFF"))
+            for name in ("chosen", "rejected"):
+                listening.sendall(command(b"SUBSCRIBE", f"{_PREFIX}{name}".encode()))
+                receive(listening)
+            answers = Answers(listening, b'"revision":', load.value_count, b'"reason":')
+            return load.value_count * keep_in_flight(sending, template, answers, load.request_count, may_send)
+
+    def entry_count(self) -> int:
+        """Return the number of entries, without those that were added to learn it."""
+        return self.last_revision() - self._probe_count
+
+    def last_revision(self) -> int:
+        """Add an entry, and return its revision."""
+        self._probe_count += 1
+        with redpaxos.connect(self._cluster.url, cluster=CLUSTER) as client:
+            return client.propose("probe").revision
+
+    def read(self, first_revision: int, count: int) -> int:
+        """Read page after page, until at least `count` entries have come. Return how many have."""
+        revision = first_revision
+        with closing(Wire(self._cluster.url, f"{_PREFIX}reply:reader")) as wire:
+            while revision < first_revision + count:
+                wire.send([(f"{_PREFIX}propose", b'{"read":%d,"reply":"reader"}' % revision)])
+                page = _decode_page(_await_payload(wire))
+                if not page.entries or page.next_revision != revision + len(page.entries):
+                    raise ProcessError(f"the read of revision {revision} has failed: {page.reason or 'a wrong page'}")
+                revision = page.next_revision
+        return revision - first_revision
+
+
+def _await_payload(wire: Wire) -> bytes:
+    """Return the next payload, which may arrive in several chunks."""
+    deadline = time.monotonic() + _PAGE_SECONDS
+    while time.monotonic() < deadline:
+        if frames := wire.receive(_PAGE_SECONDS):
+            return frames[0][1]
+    raise TimeoutError(f"no page within {_PAGE_SECONDS:.0f} s")

@@ -1,0 +1,117 @@
+"""A Redis stream on a primary with two replicas, all with `appendfsync always`."""
+
+import os
+import re
+import shutil
+import socket
+import subprocess
+from collections import deque
+from collections.abc import Mapping
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+from benchmarks.load.wire import command
+from benchmarks.log.base import BLANK_ID, VALUE_BYTES, Limit, Load, open_connection, receive, retry, with_new_ids
+from benchmarks.systems.redis_always import SYNCED, durability, server_version
+from tests.servers import RedisServer, ServerError, server_of_the_wheel
+
+_WAITAOF_VERSION = (7, 2)
+# Waits until the primary and one replica have synced, which is a quorum. The reply has the two counts.
+_WAIT = command(b"WAITAOF", b"1", b"1", b"0")
+_WAIT_REPLIES = (b"*2\r\n:1\r\n:1\r\n", b"*2\r\n:1\r\n:2\r\n")
+# WAITAOF blocks its connection, so several take turns.
+_CONNECTION_COUNT = 2
+
+
+def find_streams_server() -> str | None:
+    """Return a Redis or Valkey that has WAITAOF: that of the variable STREAMS_SERVER, or else an installed one."""
+    if chosen := os.environ.get("STREAMS_SERVER"):
+        names = [chosen]
+    else:
+        names = ["redis-server", "valkey-server"]
+        with suppress(ServerError):
+            names.append(server_of_the_wheel())
+    return next((program for program in map(shutil.which, names) if program and _has_waitaof(program)), None)
+
+
+def _has_waitaof(program: str) -> bool:
+    output = subprocess.run([program, "--version"], check=False, capture_output=True, text=True).stdout
+    version = re.search(r"v=(\d+)\.(\d+)", output)
+    return version is not None and (int(version[1]), int(version[2])) >= _WAITAOF_VERSION
+
+
+class _Server(RedisServer):
+    def __init__(self, program: str, directory: Path, *options: str) -> None:
+        directory.mkdir(parents=True)
+        # A rewrite of the file would fall into only some rounds.
+        steady = ("--auto-aof-rewrite-percentage", "0", "--repl-diskless-sync-delay", "0")
+        super().__init__(*SYNCED, *steady, "--dir", str(directory), *options)
+        self._own_program = program
+
+    def _program(self) -> list[str]:
+        return [self._own_program]
+
+
+class StreamsLog:
+    """Three servers. A batch is a transaction."""
+
+    def __init__(self, directory: Path, program: str) -> None:
+        self._directory = directory.absolute()
+        self._program = program
+        self._servers = ExitStack()
+
+    def open(self) -> None:
+        """Start the servers, and wait until both replicas sync what they get."""
+        self._primary = self._servers.enter_context(_Server(self._program, self._directory / "primary"))
+        for name in ("replica-1", "replica-2"):
+            options = ("--replicaof", "127.0.0.1", str(self._primary.port))
+            self._servers.enter_context(_Server(self._program, self._directory / name, *options))
+        retry(self._are_replicas_synced, "both replicas confirm a sync")
+
+    def close(self) -> None:
+        """End the servers."""
+        self._servers.close()
+
+    def about(self) -> Mapping[str, str]:
+        """Return the version, and what is durable."""
+        return {"version": server_version(self._primary), "durable": durability(self._primary)}
+
+    def append(self, load: Load, may_send: Limit) -> int:
+        """Send each connection's share of the requests in one pipeline, which ends with WAITAOF."""
+        value = (b"value", b"v" * VALUE_BYTES)
+        template = command(b"XADD", b"log", b"*", b"id", BLANK_ID, *value)
+        if load.value_count > 1:
+            further = command(b"XADD", b"log", b"*", *value) * (load.value_count - 1)
+            template = command(b"MULTI") + template + further + command(b"EXEC")
+        share_count = load.request_count // _CONNECTION_COUNT
+        sent_count = 0
+        with ExitStack() as stack:
+            idle = [stack.enter_context(open_connection(self._primary.url)) for _ in range(_CONNECTION_COUNT)]
+            waiting: deque[socket.socket] = deque()
+            while True:
+                while idle and may_send(sent_count):
+                    waiting.append(idle.pop())
+                    waiting[-1].sendall(with_new_ids(template, share_count) + _WAIT)
+                    sent_count += share_count
+                if not waiting:
+                    return sent_count * load.value_count
+                _await_sync(waiting[0])
+                idle.append(waiting.popleft())
+
+    def entry_count(self) -> int:
+        """Return the length of the stream."""
+        return int(self._primary.cli("XLEN", "log"))
+
+    def _are_replicas_synced(self) -> bool:
+        with open_connection(self._primary.url) as connection:
+            connection.sendall(command(b"SET", b"ready", b"1"))
+            receive(connection)
+            connection.sendall(command(b"WAITAOF", b"1", b"2", b"200"))
+            return receive(connection).endswith(b":2\r\n")
+
+
+def _await_sync(connection: socket.socket) -> None:
+    """Read up to the reply to WAITAOF."""
+    tail = b""
+    while not tail.endswith(_WAIT_REPLIES):
+        tail = tail[-len(_WAIT_REPLIES[0]) :] + receive(connection)

@@ -1,0 +1,62 @@
+"""The comparison of logs counts answers exactly, pairs the right rates, and still runs."""
+
+import json
+import os
+from types import SimpleNamespace
+
+import pytest
+from click.testing import CliRunner
+
+from benchmarks.__main__ import main
+from benchmarks.log.base import BLANK_ID, Answers, keep_in_flight
+from benchmarks.log.comparison import BASELINE, BATCHES, READS, SINGLES, STREAMS, Outcome, log_table
+from benchmarks.systems.processes import ProcessError
+
+pytestmark = pytest.mark.needs("Linux")
+
+
+def run_loop(chunks, request_count):
+    """Keep two requests in flight, each with two markers. Return the count, and what was sent."""
+    sent = []
+    connection = SimpleNamespace(recv=lambda _: chunks.pop(0), sendall=sent.append)
+    answers = Answers(connection, b"done", 2, b"error")
+    return keep_in_flight(connection, BLANK_ID + b"\n", answers, 2, lambda count: count < request_count), sent
+
+
+def test_a_marker_that_spans_two_chunks_is_counted_once():
+    chunks = [b"done do", b"ne d", b"o", b"ne done", b" done don", b"e"]
+    count, sent = run_loop(chunks, 3)
+    assert (count, chunks) == (3, [])
+    assert [len(set(data.split())) for data in sent] == [2, 1]
+
+
+def test_a_refusal_ends_the_run():
+    with pytest.raises(ProcessError, match="error: full"):
+        run_loop([b"done err", b"or: full"], 2)
+
+
+def test_batches_are_compared_with_the_single_proposals_of_the_baseline_in_the_same_round():
+    rates = {
+        SINGLES: {"redpaxos": [20, 30], BASELINE: [10, 20]},
+        BATCHES: {"redpaxos": [40, 60], STREAMS: [40, 30]},
+    }
+    assert log_table(Outcome({}, rates)).splitlines()[3:] == [
+        f"| {BATCHES} | the baseline's single proposals | 50 | 15 | 3.50 | 3.00 to 4.00 |",
+        f"| {BATCHES} | Redis Streams | 50 | 35 | 1.50 | 1.00 to 2.00 |",
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+def test_a_short_run_measures_every_load_beside_release_6(tmp_path, monkeypatch):
+    monkeypatch.setattr("os.environ", os.environ.copy())
+    short = ["--rounds", "1", "--seconds", "0.1", "--entries", "2000"]
+
+    ran = CliRunner().invoke(main, ["log", *short, "--json", str(tmp_path / "run.json"), "--data-dir", str(tmp_path)])
+
+    assert ran.exit_code == 0, ran.output
+    outcome = json.loads((tmp_path / "run.json").read_text())
+    assert "release 6" in outcome["conditions"][BASELINE]
+    assert list(outcome["rates"]) == [SINGLES, BATCHES, READS]
+    assert all(rate > 0 for rates in outcome["rates"].values() for (rate,) in rates.values())
