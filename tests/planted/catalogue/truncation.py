@@ -83,8 +83,8 @@ MISTAKES = (
     Mistake(
         "a replica executes without the state that it executes on",
         "Replica._execute_any",
-        "() if self.is_without_state",
-        "() if False",
+        "replies = () if self.is_without_state",
+        "replies = () if False",
         "every replica has the same state at the same slot",
         _TRANSFER + "test_a_replica_without_state_asks_all_others_and_does_not_answer_reads",
     ),
