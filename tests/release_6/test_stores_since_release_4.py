@@ -1,4 +1,4 @@
-"""The stores and backups of 0.4.0 and 0.5.0 open whole. n3 was stopped, and the other nodes were killed."""
+"""The stores and backups of 0.4.0 and later open whole. n3 was stopped, and the other nodes were killed."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from tests.release_4.hotel import OPTIONS, Hotel
 from tests.releases import wheel_of
 from tests.stores import unpack
 
-pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.parametrize("release", [4, 5])]
+pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.parametrize("release", [4, 5, 6])]
 
 
 def require_whole(client):
