@@ -15,13 +15,16 @@ from redpaxos.client import Client
 from redpaxos.errors import RejectedError
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.ballot import FORGOTTEN
+from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import Put, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.records import Learned, Promised, Truncated, Voted
+from redpaxos.paxos.values import Append, Command, Trim, Upgrade
 from redpaxos.transport.open import open_transport
 from tests.cli.conftest import said
 from tests.integration.cluster import Cluster
@@ -78,6 +81,36 @@ def test_the_newest_log_goes_on_with_the_votes_of_the_highest_ballot_up_to_a_gap
             3,
             2,
         )
+
+
+def test_votes_give_the_batches_whose_conditions_hold(directory):
+    appends = batch(
+        Append("early", (b"0", b"0"), True, after="first"),
+        Append("first", (b"1", b"2"), True, if_last_revision=0),
+        Append("late", (b"0", b"0"), True, if_last_revision=0),
+        Append("", (b"3",), True),
+        Append("single", (b"4",), after="first"),
+    )
+    votes = [voted(0, Upgrade(APPEND_RELEASE)), Voted(LOG, 1, FIRST, appends)]
+    assert list(backup_of(directory("n1", acceptor=votes)).records(EntryRecord)) == [
+        EntryRecord(1, "first", "1", count=2),
+        EntryRecord(2, "", "2"),
+        EntryRecord(3, "", "3", count=1),
+        EntryRecord(4, "single", "4"),
+    ]
+
+
+@pytest.mark.parametrize("make", [Command, lambda name, value: Append(name, (value,), True)], ids=["single", "batch"])
+def test_a_slot_that_only_one_node_has_purged_is_no_sign_of_another_cluster(directory, make):
+    def log_with(*actions):
+        upgrade = Learned(LOG, 0, FIRST, batch(Upgrade(APPEND_RELEASE)), 1, 0, ())
+        return [upgrade, Learned(LOG, 1, FIRST, batch(*actions), 1, 1, (("a", 1),))]
+
+    trim = Learned(LOG, 2, FIRST, batch(Trim(2, 1)), 2, 0, ())
+    behind = directory("n1", log=log_with(make("a", b"1")))
+    purged = directory("n2", log=[*log_with(make("a", trimmed_value(b"1")), Trim(2, 1)), trim])
+    (entry,) = backup_of(behind, purged).records(EntryRecord)
+    assert (entry.id, entry.json) == ("a", trimmed_value(b"1").decode())
 
 
 def test_a_decree_is_forgotten_or_else_learned_or_else_has_its_latest_vote(directory):

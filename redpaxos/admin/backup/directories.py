@@ -50,7 +50,7 @@ from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.storage.snapshot import Origin, Verdict, check_snapshot, origin_of
-from redpaxos.paxos.values import Batch, ClassChange, Command, MajorityDigest, Operations
+from redpaxos.paxos.values import Batch, ClassChange, Command, LogCommand, MajorityDigest, Operations, Trim
 
 _STORES = ("acceptor.sqlite3", "log.sqlite3")
 _PAGE_BYTES = 1024 * 1024
@@ -230,9 +230,10 @@ def _check_one_history(copies: Sequence[_Copy]) -> None:
 
 
 def _untrimmed_part(learned: Learned) -> Batch:
-    """Return a slot's value without its commands, whose values a trim may have replaced on only some nodes."""
+    """Return a slot's value without its commands and trims, which only some nodes may have rewritten in a purge."""
     batch = decode_batch(learned.value)
-    return replace(batch, actions=tuple(action for action in batch.actions if not isinstance(action, Command)))
+    kept = tuple(action for action in batch.actions if not isinstance(action, LogCommand | Trim))
+    return replace(batch, actions=kept)
 
 
 class _RecoveredState(State):

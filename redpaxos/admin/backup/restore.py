@@ -10,7 +10,7 @@ a user's machine.
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from itertools import zip_longest
+from itertools import islice, zip_longest
 
 from msgspec.msgpack import encode
 from msgspec.structs import astuple, replace
@@ -27,8 +27,8 @@ from redpaxos.paxos.groups import decree_group
 from redpaxos.paxos.machines.kv.messages import Restoration, Restore, SavedKey, SetQuota
 from redpaxos.paxos.machines.loading import LOADER, LoadPiece
 from redpaxos.paxos.messages.backups import LoadLog
-from redpaxos.paxos.releases import LOADING_RELEASE, QUOTA_RELEASE, TTL_RELEASE
-from redpaxos.paxos.values import Command
+from redpaxos.paxos.releases import APPEND_RELEASE, LOADING_RELEASE, QUOTA_RELEASE, TTL_RELEASE
+from redpaxos.paxos.values import Append, Command, LogCommand
 from redpaxos.rpc.leaders import leads
 
 # These three divide the keys into steps. A restore that continues counts steps, so they belong to the file's format.
@@ -51,6 +51,8 @@ def restore_backup(
     Raises RejectedError if the cluster has other data or lacks a machine, NotDoneError if this call wrote nothing, and
     OutcomeUnknownError if the cluster may have a part of the backup: then call it again.
     """
+    if backup.has_batches:
+        thread_of(client).require_release(APPEND_RELEASE, "a restore of batches", timeout)
     # Keys are restored with their times to live, and users' machines need a still later release.
     thread_of(client).require_release(LOADING_RELEASE if backup.header.machines else TTL_RELEASE, "a restore", timeout)
     restoration = _restoration(Source(client, timeout), backup)
@@ -179,22 +181,18 @@ class _Loader:
             self._client.begin_log_at(summary.first_id_revision, timeout=self._timeout)
         begin = self._log_end()
         entries = (entry for entry in self._records(EntryRecord, "restoring log entries") if entry.revision >= begin)
-        lacking = (Command(entry.id, entry.json.encode()) for entry in entries)
-        # `first` is the revision of a page's first command, and `end` the first revision that the log lacks.
-        first = begin
-        end = begin
-        for commands in in_pages(lacking, action_size, _STEP_BYTES):
+        end = begin  # The first revision that the log lacks.
+        for page in in_pages(_commands(entries), lambda numbered: action_size(numbered[1]), _STEP_BYTES):
             # The leader may take only a part of a page, so the rest is offered until the log has all of it.
-            while end < first + len(commands):
-                end = self._append(end, commands[end - first :])
-            first += len(commands)
+            while lacking := tuple(command for revision, command in page if revision >= end):
+                end = self._append(end, lacking)
         self._client.trim(summary.first_revision, timeout=self._timeout)
 
     def _log_end(self) -> int:
         """Return the first revision that the leader's log lacks."""
         return self._append(first=0, commands=())  # Every log ends beyond revision 0, so the first answer counts.
 
-    def _append(self, first: int, commands: tuple[Command, ...]) -> int:
+    def _append(self, first: int, commands: tuple[LogCommand, ...]) -> int:
         """Offer the leader the entries from revision `first` on. Return the log's end once it is beyond `first`."""
         thread = thread_of(self._client)
         deadline = time.monotonic() + self._timeout
@@ -205,7 +203,7 @@ class _Loader:
                 self._leader = found.node if found else ""
                 continue
             # The commands go out once for each attempt. The requests in between only ask where the log ends.
-            offered: tuple[Command, ...] = ()
+            offered: tuple[LogCommand, ...] = ()
             if now >= offer_at:
                 offered = commands
                 offer_at = now + ATTEMPT_SECONDS
@@ -237,6 +235,16 @@ class _Loader:
         self._client.carry_out(
             decree_group(decree.name), decree.id, Command(decree.id, (decree.json or "").encode()), self._timeout
         )
+
+
+def _commands(entries: Iterator[EntryRecord]) -> Iterator[tuple[int, LogCommand]]:
+    """Yield the commands that give these entries, each with its first revision."""
+    for first in entries:
+        if first.count:
+            values = tuple(entry.json.encode() for entry in (first, *islice(entries, first.count - 1)))
+            yield first.revision, Append(first.id, values, is_batch=True)
+        else:
+            yield first.revision, Command(first.id, first.json.encode())
 
 
 def _size_in_step(key: SavedKey) -> int:

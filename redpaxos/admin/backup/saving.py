@@ -97,7 +97,7 @@ class State(ABC):
             if revision < end and not begins_there:
                 raise NotDoneError(f"node {self.node} does not have revision {revision} of the log: try again")
             yield from (
-                EntryRecord(entry.revision, entry.id, entry.value.decode())
+                EntryRecord(entry.revision, entry.id, entry.value.decode(), entry.count)
                 for entry in page.entries
                 if entry.revision < end
             )

@@ -4,10 +4,11 @@ from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.machines.kv.messages import Delete, Put, Restore, encode
 from redpaxos.paxos.messages.backups import LoadLog, ReadBackup, ReadDecrees, SavedDecree, Section
 from redpaxos.paxos.messages.local import Expired, Propose
+from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.requests.backups import ABANDON, BackupHandler, DecreeSource
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Promised, Truncated, Voted
-from redpaxos.paxos.values import Command, Trim
+from redpaxos.paxos.values import Append, Command, Trim, Upgrade
 from tests.unit.node_context import BLUE, FIRST, GREEN, batch, context, empty_store
 from tests.unit.requests.test_retention import Node, command, leading
 
@@ -49,6 +50,39 @@ def test_the_leader_loads_one_slot_at_the_end_of_the_log_once():
         1,
         0,
     ]
+
+
+def restoring(release=APPEND_RELEASE, **settings):
+    node = leading(**settings)
+    node.hear(Propose((Upgrade(release),)))
+    node.replica.executor.key_value.execute(encode(Restore("x", 0)))
+    return node
+
+
+def test_the_leader_loads_batches_and_single_entries_into_one_slot():
+    node = restoring()
+    node.hear(LoadLog(7, 1, (Append("a", (b"1", b"2"), True), GREEN, Append("", (b"3",), True))))
+    entries = read(node, Section.LOG).entries
+    assert [(entry.id, entry.count) for entry in entries] == [("a", 2), ("", 0), (GREEN.id, 0), ("", 1)]
+    assert len({entry.slot for entry in entries}) == 1
+
+
+def test_a_batch_is_not_loaded_before_the_upgrade_is_finalized():
+    node = restoring(APPEND_RELEASE - 1)
+    assert "finalize the upgrade" in node.hear(LoadLog(7, 1, (GREEN, Append("a", (b"1",), True))))[0].problem
+    assert node.replica.next_revision == 1
+
+
+def test_a_loaded_batch_has_to_be_valid_but_its_digests_do_not_count_against_the_limit():
+    node = restoring(value_bytes=40)
+
+    def problem_of(*values):
+        return node.hear(LoadLog(7, 1, (Append("a", values, True),)))[0].problem
+
+    assert "not JSON" in problem_of(b"1", b"{")
+    assert problem_of(b"1" * 40, b"2") == "together, the values have 41 bytes, at most 40 are allowed"
+    assert problem_of(trimmed_value(b"1"), trimmed_value(b"2"), b"3" * 38) == ""
+    assert node.replica.next_revision == 4
 
 
 def test_decrees_come_in_pages():
