@@ -1,0 +1,90 @@
+"""The fields of an append on the JSON channel, and the parser for many plain proposals."""
+
+import json
+
+import pytest
+
+from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.json_channels import parse_plain, parse_proposal, parse_request
+from redpaxos.paxos.messages.local import JsonCommands, JsonRead
+from redpaxos.paxos.releases import APPEND_RELEASE, REPLY_RELEASE
+from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Command
+
+DEEP = b"[" * 101 + b"]" * 101
+
+
+@pytest.mark.parametrize(
+    ("payload", "command"),
+    [
+        (b'{"values": [1.0, {"a": 2}], "id": "x"}', Append("x", (b"1.0", b'{"a": 2}'), True)),
+        (b'{"values": [null], "value": null}', Append("", (b"null",), True)),
+        (b'{"value": null, "if_last_revision": 0, "values": null}', Append("", (b"null",), False, 0)),
+        (b'{"values": [1], "if_last_revision": 7, "after": "w"}', Append("", (b"1",), True, 7, "w")),
+        (b'{"value": 1, "values": null, "if_last_revision": null, "after": null}', Command("", b"1")),
+    ],
+)
+def test_the_fields_combine_and_values_keep_their_text(payload, command):
+    assert parse_proposal(payload) == (LOG, command)
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"values": []}, "expected 1 to 1000 values, found 0"),
+        ({"values": [0] * (MAX_VALUE_COUNT + 1)}, "found 1001"),
+        ({"values": [1, json.loads(DEEP)]}, "nested more than 100 deep"),
+        ({"values": [1], "value": 1}, "not both"),
+        ({"after": "a"}, 'needs a "value" or "values"'),
+        ({"value": 1, "if_last_revision": -1}, "at least 0"),
+        ({"value": 1, "if_last_revision": 2**62}, "below 2"),
+        ({"value": 1, "if_last_revision": True}, "must be an integer"),
+        ({"value": 1, "after": ""}, "1 to 128 characters"),
+        ({"value": 1, "after": "a" * 129}, "1 to 128 characters"),
+        ({"value": 1, "after": "a", "id": "a"}, "its own id"),
+        ({"value": 1, "if_last_revision": 0, "decree": "d"}, "neither"),
+        ({"read": 1, "reply": "me", "after": "a"}, "neither"),
+    ],
+)
+def test_an_invalid_append_is_refused_with_its_reason(fields, reason):
+    with pytest.raises(MalformedError, match=reason):
+        parse_request(json.dumps(fields).encode())
+
+
+@pytest.mark.parametrize("release", [1, REPLY_RELEASE])
+@pytest.mark.parametrize("field", [b'"values": [1]', b'"if_last_revision": 0', b'"after": "a"', b'"after": null'])
+def test_the_fields_are_refused_until_the_upgrade_is_finalized(field, release):
+    with pytest.raises(MalformedError) as refused:
+        parse_request(b'{"value": null, %b}' % field, release)
+    assert str(refused.value).startswith("unknown:")
+    assert f"need release {APPEND_RELEASE}" in str(refused.value)
+
+
+def test_a_read_may_start_at_the_oldest_entry():
+    assert parse_request(b'{"read": 0, "reply": "me"}') == JsonRead(0, "me")
+    assert parse_proposal(b'{"read": 0, "reply": "me"}') == (LOG, None)
+
+
+def test_plain_proposals_are_parsed_together():
+    payloads = ['{"id": "a", "value": "é"}'.encode(), b'{"value": [1], "id": "b", "reply": "me"}']
+    commands = tuple(parse_request(payload).command for payload in payloads)
+    assert parse_plain(payloads, 100, APPEND_RELEASE) == JsonCommands(commands, ("", "me"))
+    assert parse_plain(payloads, 100, REPLY_RELEASE - 1) is None
+
+
+@pytest.mark.parametrize(
+    "payload",
+    [
+        b'{"value": 1}',
+        b'{"id": "", "value": 1}',
+        b'{"id": "b", "value": 1, "if_last_revision": 0}',
+        b'{"id": "b", "value": 1, "decree": "d"}',
+        b'{"id": "b", "value": 1, "reply": "a:b"}',
+        b'{"id": "b", "value": 1, "reply": ""}',
+        b'{"id": "b", "value": "\xff"}',
+        b'{"id": "b", "value": %b}' % DEEP,
+        b'{"id": "b", "value": "%b"}' % (b"x" * 1000),
+    ],
+)
+def test_any_other_payload_leaves_all_to_the_full_parser(payload):
+    assert parse_plain([b'{"id": "a", "value": 1}', payload], 1000, APPEND_RELEASE) is None

@@ -1,0 +1,364 @@
+"""Conditional, atomic and ordered appends, through the real roles of a leader and a follower."""
+
+import json
+
+import pytest
+
+from redpaxos.paxos.assembly import assemble_proposer
+from redpaxos.paxos.ballot import END_SLOT, ZERO
+from redpaxos.paxos.batch import append_start, decode_batch, encode_batch, entries_from, trimmed_value
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.json_channels import parse_request
+from redpaxos.paxos.messages.local import (
+    Deposed,
+    Elected,
+    Executed,
+    Expired,
+    Following,
+    JsonCommands,
+    Piggyback,
+    Propose,
+    Refusal,
+    RefusalCause,
+    Refused,
+    StartCampaign,
+)
+from redpaxos.paxos.messages.log import ReadSlots, TrimLog
+from redpaxos.paxos.messages.wire import (
+    NO_PREDECESSOR,
+    Accept,
+    Accepted,
+    Decided,
+    Outcome,
+    OutcomeKind,
+    Promise,
+    SubmitAppend,
+)
+from redpaxos.paxos.releases import APPEND_RELEASE
+from redpaxos.paxos.replica.appender import Appender
+from redpaxos.paxos.replica.purge import PURGE
+from redpaxos.paxos.requests.commands import CommandHandler
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.values import Append, Command, DigestRequest, Entry, Upgrade
+from tests.unit.node_context import FIRST, RIVAL, context, empty_store, end_cycle, started
+from tests.unit.requests.test_commands import sweeps
+from tests.unit.requests.test_retention import Node
+
+
+class Announcing(Node):
+    """A proposer that notes what it announces."""
+
+    def __init__(self, **settings):
+        self.announced = []
+        super().__init__(assemble_proposer, "p1", **settings)
+
+    def hear(self, message, source="p1"):
+        effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
+        self.announced += messages(effects)
+        said = [send.message for send in effects.send]
+        for accept in [one for one in said if isinstance(one, Accept)]:
+            for acceptor in ("a1", "a2"):
+                said += self.hear(Accepted(accept.ballot, accept.slot, accept.slot), acceptor)
+        return said + self.hear(Expired(PURGE)) if PURGE in started(effects) else said
+
+
+class Leader(Announcing):
+    """A leader of a cluster that has appends."""
+
+    def __init__(self, **settings):
+        super().__init__(**settings)
+        self.hear(StartCampaign(ZERO))
+        for acceptor in ("a1", "a2"):
+            self.hear(Promise(FIRST, 0, END_SLOT, ()), acceptor)
+        self.hear(Propose((Upgrade(APPEND_RELEASE),)))
+        self.context.releases.cluster = APPEND_RELEASE
+        self.context.releases.executed = APPEND_RELEASE
+
+    def publish(self, *requests):
+        """Publish requests in one cycle, and return the answers on their reply channels."""
+        self.announced = []
+        self.hear(published(*requests))
+        return [text for channel, text in self.announced if channel.startswith("reply:")]
+
+    def submit(self, append):
+        (outcome,) = [one for one in self.hear(SubmitAppend(append, 1, 1), "c") if isinstance(one, Outcome)]
+        return outcome
+
+
+def messages(effects):
+    announce = effects.announce
+    return [(each.json_channel, json.loads(text)) for each in announce for text in (each.payload, *each.more)]
+
+
+def published(*requests):
+    proposals = [parse_request(json.dumps({"reply": "me"} | request).encode()) for request in requests]
+    return JsonCommands(tuple(each.command for each in proposals), tuple(each.reply for each in proposals))
+
+
+def log_of(node, revision=1):
+    entries = entries_from(LOG, revision, 1 << 20, node.store)
+    return [(entry.revision, entry.id, json.loads(entry.value), entry.count) for entry in entries]
+
+
+def handler_of(*states, **settings):
+    node_context = context(settings=Settings(**settings))
+    node_context.releases.cluster = APPEND_RELEASE
+    handler = CommandHandler(LOG, node_context, empty_store())
+    for state in states:
+        handler.handle("p1", state)
+    return handler
+
+
+def conflict(request, last_revision):
+    return Refused((Refusal(published(request).commands[0], RefusalCause.CONFLICT, last_revision),))
+
+
+def proposed(effects):
+    return [command for message in effects.send_local for command in message.commands]
+
+
+LEADS = (Elected(FIRST, 0), Following("p1"))
+FOLLOWS = Following("p2")
+
+
+@pytest.mark.parametrize("ids", [("a", "b"), (None, None)])
+def test_of_two_appends_in_flight_at_one_revision_only_the_first_succeeds(ids):
+    leader = Leader()
+    won, lost = leader.publish(*({"id": name, "value": n, "if_last_revision": 0} for n, name in enumerate(ids)))
+    assert won["revision"] == 1
+    assert (lost["reason"], lost["last_revision"]) == ("conflict: the last revision is 1, not 0", 1)
+    assert "revision" not in lost
+    assert log_of(leader) == [(1, ids[0] or "", 0, 0)]
+
+
+def test_a_conflict_leaves_the_id_free_and_the_retry_of_a_success_is_a_repeat():
+    leader = Leader()
+    assert leader.publish({"id": "a", "value": 1, "if_last_revision": 7})[0]["last_revision"] == 0
+    request = {"id": "a", "value": 1, "if_last_revision": 0}
+    (first,) = leader.publish(request)
+    assert leader.publish(request) == [first | {"repeated": True}]
+
+
+def test_a_list_gets_consecutive_revisions_and_its_first_entry_is_the_answer():
+    leader = Leader()
+    request = {"id": "order", "values": [1, 2, 3]}
+    _, answer, _ = leader.publish({"value": 0}, request, {"values": [4]})
+    assert (answer["revision"], answer["count"], answer["value"]) == (2, 3, 1)
+    assert [text["value"] for channel, text in leader.announced if channel == "chosen"] == [0, 1, 2, 3, 4]
+    assert leader.publish(request) == [answer | {"repeated": True}]
+    assert log_of(leader) == [(1, "", 0, 0), (2, "order", 1, 3), (3, "", 2, 0), (4, "", 3, 0), (5, "", 4, 1)]
+
+
+def test_a_value_waits_for_its_predecessor_which_may_share_its_slot():
+    leader = Leader()
+    second = {"id": "b", "value": 2, "after": "a"}
+    (early,) = leader.publish(second)
+    assert (early["reason"].startswith("unknown:"), early["after"]) == (True, "a")
+    assert [answer["revision"] for answer in leader.publish({"id": "a", "values": [0, 1]}, second)] == [1, 3]
+
+
+def test_a_predecessor_may_be_trimmed_but_not_expired():
+    leader = Leader(kept_id_days=1)
+    leader.publish({"id": "a", "value": 1})
+    leader.hear(TrimLog(7, 2, False), "c")
+    assert leader.publish({"id": "b", "value": 2, "after": "a"})[0]["revision"] == 2
+    leader.wait(days=2)
+    (refusal,) = leader.publish({"id": "c", "value": 3, "after": "a"})
+    assert refusal["reason"].startswith("the id that it must follow has expired")
+
+
+def test_an_id_does_not_expire_while_a_part_of_its_list_is_kept():
+    leader = Leader(kept_id_days=1)
+    request = {"id": "list", "values": [2, 3, 4]}
+    leader.publish({"id": "a", "value": 1}, request, {"id": "x", "value": 9, "if_last_revision": 0})
+    leader.hear(TrimLog(7, 4, False), "c")
+    leader.wait(days=2)
+    assert leader.replica.horizon.first_id_revision == 2
+    assert leader.publish(request)[0]["count"] == 3
+    assert "is trimmed" in leader.publish({"id": "list", "values": [2, 5, 4]})[0]["reason"]
+    assert "is trimmed" in leader.publish({"id": "list", "value": 2})[0]["reason"]
+    assert log_of(leader, 4) == [(4, "", 4, 0)]
+    leader.hear(TrimLog(7, 5, False), "c")
+    leader.wait()
+    assert leader.replica.horizon.first_id_revision == 5
+
+
+def test_a_purged_slot_with_refusals_replays_to_the_same_revisions():
+    leader = Leader()
+    leader.publish(
+        {"id": "a", "values": ["secret", "secret"]},
+        {"id": "b", "value": "secret", "if_last_revision": 1},
+        {"id": "c", "value": "secret", "after": "d"},
+        {"id": "d", "values": ["secret", "kept"], "if_last_revision": 2, "after": "a"},
+    )
+    leader.hear(TrimLog(7, 4, False), "c")
+    assert b"secret" not in leader.stored()
+    learner = Node()
+    learner.learn_from(leader)
+    assert log_of(learner, 4) == log_of(leader, 4) == [(4, "", "kept", 0)]
+    assert [learner.store.revision_of(LOG, name) for name in "abcd"] == [1, None, None, 3]
+
+
+def test_a_command_that_would_make_a_slot_ambiguous_is_skipped():
+    learner = Node()
+    actions = (
+        Append("a", (b"1",), if_last_revision=5),
+        Command("a", b"2"),
+        Append("", (b"3",), if_last_revision=0),
+        Command("b", b"4"),
+    )
+    learner.hear(Decided(FIRST, 0, encode_batch(FIRST, actions)))
+    assert (log_of(learner), learner.replica.next_revision) == ([(1, "b", 4, 0)], 2)
+
+
+def test_a_client_of_an_earlier_release_sees_each_value_as_a_command():
+    leader = Leader()
+    leader.publish({"id": "x", "values": [8, 9], "after": "y"}, {"id": "a", "values": [1, 2]})
+    (page,) = leader.hear(ReadSlots(7, 1), "c")
+    (slot,) = page.slots
+    expected = (Command("x", b"8"), Command("", b"9"), Command("a", b"1"), Command("", b"2"))
+    assert (decode_batch(slot.value).actions, slot.revisions) == (expected, (0, 0, 1, 2))
+
+
+def test_purging_keeps_the_actions_that_came_along_with_the_commands():
+    leader = Leader()
+    leader.hear(Piggyback(DigestRequest()))
+    leader.publish({"values": ["secret"]})
+    leader.hear(TrimLog(7, 2, False), "c")
+    assert b"secret" not in leader.stored()
+    assert DigestRequest() in decode_batch(leader.store.learned_at_revision(LOG, 1).value).actions
+
+
+def test_a_revision_outside_any_list_is_its_own_start():
+    assert append_start(LOG, 1, empty_store()) == 1
+
+
+def test_entries_that_another_replica_has_numbered_are_found_by_their_id():
+    appender = Appender(LOG, empty_store())
+    entries = (Entry(1, 0, FIRST, "a", b"1", 2), Entry(2, 0, FIRST, "", b"2"), Entry(3, 0, FIRST, "", b"3"))
+    appender.remember(entries)
+    assert appender.find(Command("a", b"1")) == entries[:2]
+
+
+def test_a_waiting_client_gets_the_entry_that_won_its_id_and_nothing_is_announced():
+    handler = handler_of()
+    handler.handle("c", SubmitAppend(Append("a", (b"1",)), 1, 1))
+    entry = Entry(1, 0, RIVAL, "a", b"2")
+    effects = handler.handle("p1", Executed(0, RIVAL, (entry,)))
+    assert ([send.message.entries for send in effects.send], effects.announce) == ([(entry,)], ())
+
+
+def test_requests_with_one_id_and_different_conditions_each_get_their_own_answer():
+    leader = Leader()
+    requests = [{"id": "a", "value": n, "if_last_revision": revision} for n, revision in enumerate((3, 0, 0))]
+    refused, won, repeat = leader.publish(*requests)
+    assert (refused["last_revision"], won["value"], "repeated" in won) == (0, 1, False)
+    assert repeat == won | {"repeated": True}
+
+
+def test_a_client_gets_all_entries_or_the_reason_for_none():
+    leader = Leader()
+    append = Append("a", (b"1", b"2"), True, 0)
+    done = leader.submit(append)
+    assert [(entry.revision, entry.value) for entry in done.entries] == [(1, b"1"), (2, b"2")]
+    assert leader.submit(Append("a", (b"7",))).entries == done.entries
+    late = leader.submit(Append("b", (b"3",), if_last_revision=1))
+    assert (late.kind, late.last_revision) == (OutcomeKind.CONFLICT, 2)
+    early = leader.submit(Append("b", (b"3",), after="x"))
+    assert (early.kind, early.reason) == (OutcomeKind.NOT_DONE, NO_PREDECESSOR)
+    leader.hear(TrimLog(7, 3, False), "c")
+    assert leader.submit(append).entries == done.entries
+    assert leader.submit(Append("a", (b"1", b"3"))).entries[1].value == trimmed_value(b"2")
+
+
+def test_values_that_are_too_large_together_or_not_json_are_rejected():
+    leader = Leader(value_bytes=5)
+    reason = "together, the values have 6 bytes, at most 5 are allowed"
+    assert leader.publish({"id": "a", "values": [123, 456]})[0]["reason"] == reason
+    assert leader.submit(Append("a", (b"123", b"456"))).reason == reason
+    assert leader.submit(Append("a", (b"1", b"{"))).kind is OutcomeKind.REJECTED
+    assert log_of(leader) == []
+
+
+def test_no_append_is_proposed_before_the_upgrade_is_finalized():
+    handler = CommandHandler(LOG, context(), empty_store())
+    handler.handle("p1", Elected(FIRST, 0))
+    request = SubmitAppend(Append("a", (b"1",)), 1, 1)
+    assert not handler.is_usual(request)
+    effects = handler.handle("c", request)
+    assert ([send.message.kind for send in effects.send], proposed(effects)) == ([OutcomeKind.REDIRECT], [])
+
+
+def test_a_client_does_not_share_the_refusal_of_another_request_with_its_id():
+    handler = handler_of(*LEADS)
+    handler.handle("p1", published({"id": "a", "value": 1, "if_last_revision": 5}))
+    (send,) = handler.handle("c", SubmitAppend(Append("a", (b"1",), if_last_revision=0), 1, 1)).send
+    assert send.message.kind is OutcomeKind.REDIRECT
+
+
+@pytest.mark.parametrize(("last_revision", "kind"), [(4, OutcomeKind.UNKNOWN), (6, OutcomeKind.CONFLICT)])
+def test_only_a_passed_revision_settles_a_copy_from_an_earlier_term(last_revision, kind):
+    handler = handler_of(*LEADS)
+    request = {"id": "a", "value": 1, "if_last_revision": 5}
+    handler.handle("p1", published(request))
+    handler.handle("p1", Deposed(RIVAL))
+    handler.handle("p1", Elected(FIRST, 0))
+    handler.handle("c", SubmitAppend(published(request).commands[0], 1, 1))
+    assert [send.message.kind for send in handler.handle("p1", conflict(request, last_revision)).send] == [kind]
+
+
+@pytest.mark.parametrize("name", ["a", None])
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_follower_never_proposes_a_request_that_was_refused(name, is_late):
+    handler = handler_of(FOLLOWS)
+    request = {"id": name, "value": 1, "if_last_revision": 5}
+    for message in (published(request), conflict(request, 4))[:: -1 if is_late else 1]:
+        assert handler.handle("p1", message).announce == ()
+    assert proposed(handler.handle("p1", Elected(FIRST, 0))) == []
+
+
+def test_a_copy_that_arrives_after_a_refusal_and_an_election_is_told_to_retry():
+    handler = handler_of(FOLLOWS)
+    request = {"id": "a", "value": 1, "if_last_revision": 5}
+    for message in (conflict(request, 4), conflict(request, 4), *LEADS):
+        handler.handle("p1", message)
+    assert not handler.is_usual(published(request))
+    for _ in range(2):
+        assert messages(handler.handle("p1", published(request)))[0][1]["reason"].startswith("unknown:")
+    assert proposed(handler.handle("p1", published(request))) == list(published(request).commands)
+
+
+@pytest.mark.parametrize("refused", range(4))
+def test_a_follower_keeps_the_other_requests_with_the_id_of_a_refused_one(refused):
+    handler = handler_of(FOLLOWS)
+    requests = [{"id": "a", "value": 1, "if_last_revision": revision} for revision in range(4)]
+    handler.handle("p1", published(*requests[:3]))
+    handler.handle("p1", conflict(requests[refused], 9))
+    handler.handle("p1", Following("p1"))
+    seen = proposed(handler.handle("p1", Elected(FIRST, 0)))
+    for command in seen:
+        seen += proposed(handler.handle("p1", Refused((Refusal(command, RefusalCause.CONFLICT, 9),))))
+    assert [command.if_last_revision for command in seen] == [n for n in range(3) if n != refused]
+
+
+def test_a_new_leader_ignores_the_refusal_of_a_request_that_it_lacks():
+    handler = handler_of(*LEADS)
+    request = {"id": "a", "value": 1, "if_last_revision": 5}
+    assert handler.handle("p1", conflict(request, 4)).announce == ()
+    assert proposed(handler.handle("p1", published(request))) == list(published(request).commands)
+
+
+@pytest.mark.parametrize("state", [Elected(FIRST, 9), Following("")])
+def test_duplicates_are_bounded_in_size_and_are_answered_when_they_time_out(state):
+    handler = handler_of(state, waiting_bytes=700)
+    requests = [{"id": "a", "value": "x" * 50 + name, "reply": name} for name in "abc"]
+    effects = handler.handle("p1", published(*requests)) + sweeps(handler, 4)
+    answers = [(channel, text["reason"][:8]) for channel, text in messages(effects) if channel != "rejected"]
+    assert answers == [("reply:c", "unknown:"), ("reply:a", "unknown:"), ("reply:b", "unknown:")]
+
+
+def test_a_kept_request_that_lost_its_id_to_another_value_is_marked_as_a_repeat():
+    node = Announcing()
+    node.hear(published({"id": "seat", "value": "bob"}))
+    node.hear(Decided(RIVAL, 0, encode_batch(RIVAL, (Command("seat", b'"ann"'),))), "p2")
+    assert [(text["value"], text.get("repeated")) for _, text in node.announced] == [("ann", True)] * 2
