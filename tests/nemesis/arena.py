@@ -17,7 +17,7 @@ from redpaxos.client import Client
 from redpaxos.kv import Change
 from redpaxos.simulation.linearizability.history import Operation
 from tests.integration.cluster import Cluster, eventually
-from tests.nemesis.company import Chronicle, Company
+from tests.nemesis.company import PLAYER, Chronicle, Company
 from tests.nemesis.hosts import Hosts
 from tests.nemesis.judge import changes_since, complaints, end_of, gather, keep, require_healthy
 from tests.servers import RedisServer
@@ -47,6 +47,8 @@ class Round(Struct):
     acknowledged_count: int = 0
     unknown_count: int = 0
     seconds: float = 0.0
+    # The entries that conditional, batched and ordered publishers have added, by the first word of their values.
+    published_counts: dict[str, int] = field(default_factory=dict)
     # Of a soak: seconds since its start, and the resident megabytes of each node that was never killed.
     memory: list[tuple[float, list[float]]] = field(default_factory=list)
     # Of a soak: the rate of writes after it, divided by the rate before it.
@@ -56,9 +58,11 @@ class Round(Struct):
     def summary(self) -> str:
         """Return the round in one line."""
         slowest = max((fault.back_seconds for fault in self.faults), default=0.0)
+        published = "".join(f", {count:,} {kind} entries" for kind, count in sorted(self.published_counts.items()))
         return (
             f"{self.seconds:.0f} s, {self.node_count} nodes, {len(self.faults)} faults, back within {slowest:.1f} s; "
             f"{self.operation_count:,} operations, {self.acknowledged_count:,} acknowledged writes read again"
+            f"{published}"
         ) + ("" if self.kept_rate is None else f"; {self.kept_rate:.2f} times the first rate at the end")
 
 
@@ -74,6 +78,7 @@ class Arena:
         node_count: int = 3,
         client_count: int = 2,
         apart: bool = False,
+        client_module: str = PLAYER,
     ) -> None:
         self.round = Round(engine, seed, node_count)
         self.members = tuple(f"n{number}" for number in range(1, node_count + 1))
@@ -84,6 +89,7 @@ class Arena:
         self.under: dict[str, tuple[str, ...]] = {}
         self._directory = directory
         self._apart = apart
+        self._client_module = client_module
         # Changes before it are not judged: the store does not keep them all, where very many were made.
         self.first_revision = 1
         # Those from there on that were read already, for the same reason.
@@ -103,7 +109,7 @@ class Arena:
                 Cluster(self.server, self._directory, self.members, url=self.url, inside=self._inside)
             )
             self.company = parts.enter_context(
-                Company(self.cluster.name, self.members, self.round.seed, self._directory)
+                Company(self.cluster.name, self.members, self.round.seed, self._directory, self._client_module)
             )
             self.client: Client = parts.enter_context(self.cluster.client())
             self.cluster.start()
@@ -198,6 +204,7 @@ class Arena:
         found = complaints(evidence)
         self.round.operation_count = len(history)
         self.round.acknowledged_count = len(evidence.acknowledged)
+        self.round.published_counts = evidence.published_counts
         self.round.unknown_count = sum(operation.outcome == "unknown" for operation in history)
         self.round.seconds = round(time.monotonic() - self._began, 1)
         if found:

@@ -12,6 +12,8 @@ import msgspec
 from redpaxos.simulation.linearizability.history import Operation, RecordedOutcome
 from tests.nemesis.hosts import REPOSITORY
 
+PLAYER = "tests.nemesis.player"
+"""The module that a client process runs by default."""
 _END_SECONDS = 30.0
 PATIENCE = 1.0
 """How many times as long as they say progress may take; more in tests, which a busy machine must not fail."""
@@ -81,8 +83,9 @@ class Chronicle:
 class Company:
     """Client processes; use it in a `with` statement."""
 
-    def __init__(self, cluster: str, members: Sequence[str], seed: int, directory: Path) -> None:
+    def __init__(self, cluster: str, members: Sequence[str], seed: int, directory: Path, module: str = PLAYER) -> None:
         self.chronicle = Chronicle()
+        self._module = module
         self._cluster = cluster
         self._members = ",".join(members)
         self._seed = seed
@@ -102,7 +105,7 @@ class Company:
     def join(self, name: str, url: str, inside: Iterable[str] = ()) -> None:
         """Start a client process, on a host perhaps."""
         arguments = [url, self._cluster, self._members, name, str(self._seed)]
-        command = [*inside, sys.executable, "-m", "tests.nemesis.player", *arguments]
+        command = [*inside, sys.executable, "-m", self._module, *arguments]
         with self._complaints(name).open("ab") as complaints:
             process = subprocess.Popen(
                 command, cwd=REPOSITORY, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=complaints

@@ -54,6 +54,12 @@ class Evidence(Struct):
         ]
         return [one for one in done if not (one.key.startswith(f"{KV}/") and 0 < _revision(one) < self.first_revision)]
 
+    @property
+    def published_counts(self) -> dict[str, int]:
+        """How many entries of each kind in publishers.py the log has."""
+        kinds = (value.partition("/")[0] for _, _, value in next(iter(self.logs.values())))
+        return dict(Counter(kind for kind in kinds if kind in ("if", "batch", "chain")))
+
 
 def require_healthy(cluster: Cluster) -> None:
     """Require that no node has stopped by itself.
@@ -128,6 +134,7 @@ def complaints(evidence: Evidence) -> list[str]:
     """Everything that is wrong; empty if nothing is."""
     return [
         *_on_logs(evidence),
+        *_on_appends(evidence),
         *_on_decrees(evidence),
         *_on_keys(evidence),
         *contradictions([*evidence.history, *_last_words(evidence)]),
@@ -148,6 +155,23 @@ def _on_logs(evidence: Evidence) -> Iterator[str]:
     for operation in evidence.acknowledged:
         if operation.input[0] == "propose" and places.get(str(operation.input[1])) != operation.output:
             yield f"{operation.text()} was acknowledged, and the log has it at {places.get(str(operation.input[1]))}"
+
+
+def _on_appends(evidence: Evidence) -> Iterator[str]:
+    """Check what the values of publishers.py say about their own places."""
+    places = {value: revision for revision, _, value in next(iter(evidence.logs.values()))}
+    for value, revision in places.items():
+        match value.split("/"):
+            case ["if", last_revision, _] if revision != int(last_revision) + 1:
+                yield f"{value!r} is at revision {revision}, against its condition"
+            case ["batch", name, index, count]:
+                found = [places.get(f"batch/{name}/{each}/{count}") for each in range(int(count))]
+                first = revision - int(index)
+                if found != list(range(first, first + int(count))):
+                    yield f"the list of {value!r} is not whole: its revisions are {found}"
+            case ["chain", name, index] if int(index):
+                if places.get(f"chain/{name}/{int(index) - 1}", revision) >= revision:
+                    yield f"{value!r} does not follow its predecessor"
 
 
 def _on_decrees(evidence: Evidence) -> Iterator[str]:
@@ -204,7 +228,7 @@ def _last_words(evidence: Evidence) -> Iterator[Operation]:
 def _is_write(operation: Operation) -> bool:
     """Whether it changed something, as its client was told."""
     match operation.input[0]:
-        case "get" | "read" | "query" | "decide" | "acquire" | "release":
+        case "get" | "read" | "length" | "query" | "decide" | "acquire" | "release":
             return False
         case "compare_and_set_revision":
             return operation.output is not False

@@ -19,7 +19,7 @@ WHO = ("leader", "follower", "two", "leader", "all")
 def kill_round(seed: int, kill_count: int, directory: Path, node_count: int = 3) -> Round:
     """kill -9 of at least so many nodes, with frozen ones in between, and at last of all."""
     chance = Random(seed)
-    with Arena("kills", seed, directory, node_count=node_count) as arena:
+    with Arena("kills", seed, directory, node_count=node_count, client_module="tests.nemesis.publishers") as arena:
         killed, turn = node_count, 0
         while killed < kill_count:
             arena.chronicle.await_more(_BETWEEN, BACK_AFTER_KILL_SECONDS)

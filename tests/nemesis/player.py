@@ -11,7 +11,7 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from random import Random
 from typing import NamedTuple
 
@@ -72,6 +72,8 @@ class Table(NamedTuple):
     voice: Voice
     # Set when nobody should ask for anything more.
     stop: threading.Event
+    url: str
+    cluster: str
 
 
 class Player:
@@ -249,7 +251,7 @@ CAST: tuple[tuple[str, type[Player]], ...] = (
 )
 
 
-def main() -> None:
+def main(cast: Iterable[tuple[str, type[Player]]] = CAST) -> None:
     """Play until nobody wants more."""
     url, cluster, members, name, seed = sys.argv[1:]
     failures: list[BaseException] = []
@@ -262,8 +264,8 @@ def main() -> None:
             raise
 
     with redpaxos.connect(url, cluster=cluster) as client:
-        table = Table(client, tuple(members.split(",")), seed, Voice(), threading.Event())
-        threads = [threading.Thread(target=play, args=(kind(table, f"{name}.{part}"),)) for part, kind in CAST]
+        table = Table(client, tuple(members.split(",")), seed, Voice(), threading.Event(), url, cluster)
+        threads = [threading.Thread(target=play, args=(kind(table, f"{name}.{part}"),)) for part, kind in cast]
         for thread in threads:
             thread.start()
         sys.stdin.buffer.read()

@@ -124,3 +124,22 @@ def test_each_thing_that_may_not_happen_is_found(doctor: Callable[[Evidence], No
 def test_an_acknowledged_write_without_any_trace_is_found() -> None:
     evidence = replace(sound(), changes=[], items={"n1": [], "n2": []}, decrees={}, logs={"n1": [], "n2": []})
     assert sum("was acknowledged" in complaint or "was told" in complaint for complaint in complaints(evidence)) == 7
+
+
+@pytest.mark.parametrize(
+    ("values", "complaint"),
+    [
+        (["chain/a/0", "if/1/x", "batch/b/0/2", "batch/b/1/2", "chain/a/1"], ""),
+        (["other", "if/0/x"], "against its condition"),
+        (["batch/b/0/2"], "is not whole"),
+        (["batch/b/0/2", "other", "batch/b/1/2"], "is not whole"),
+        (["chain/a/1", "chain/a/0"], "does not follow its predecessor"),
+        (["chain/a/0", "chain/a/2"], "does not follow its predecessor"),
+    ],
+)
+def test_appends_without_an_answer_are_checked_by_their_values(values: list[str], complaint: str) -> None:
+    history = [Operation("c1", "log", ("propose", value), outcome=RecordedOutcome.UNKNOWN) for value in values]
+    log = [(revision, "", value) for revision, value in enumerate(values, 1)]
+    found = complaints(Evidence(history, {"n1": log}, [], {"n1": []}, {}))
+    assert bool(found) == bool(complaint)
+    assert all(complaint in text for text in found)

@@ -27,6 +27,7 @@ def test_every_acknowledged_write_survives_kill_9_and_frozen_nodes(tmp_path: Pat
     """Each fault costs a real cluster a start or an election."""
     done = kill_round(seed=3, kill_count=6, directory=tmp_path)
     assert kill_count_of([done]) >= 6
+    assert set(done.published_counts) == {"if", "batch", "chain"}
     assert done.acknowledged_count > 60
 
 
