@@ -2,6 +2,7 @@
 
 invariants         all invariants, checked at every write and every message
 requests           compares the log and the answers with what clients have sent
+appends            compares the answers to conditional, batched and ordered appends with the log
 replicas           compares the state of all replicas
 runners            compares the object of a replicated class with its stored state
 objects            finds where two objects of a replicated class differ

@@ -7,15 +7,17 @@ A `Trim` in a slot's batch drops the oldest entries of the log, and lets old ids
 """
 
 from collections.abc import Callable
+from typing import Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.batch import decode_batch, trimmed_value
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.storage.records import Voted
-from redpaxos.paxos.values import Batch, Command, Entry, Trim
+from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand, Trim
 from redpaxos.simulation.checkers.reference_replica import ExecutedOperation, ReferenceReplica
 from redpaxos.simulation.world.trace import render
 from redpaxos.tracing.ladder import describe_value
@@ -48,6 +50,18 @@ class Execution(Struct, frozen=True):
     new_ids: tuple[tuple[str, int], ...]
 
 
+class Refusal(Struct, frozen=True):
+    """Why an append added no entry: its predecessor is missing or has expired, or the log has another last revision."""
+
+    cause: Literal["missing", "expired", "conflict"]
+    last_revision: int = 0
+
+
+def as_append(command: LogCommand) -> Append:
+    """Return the append that does the same as this command."""
+    return Append(command.id, (command.value,)) if isinstance(command, Command) else command
+
+
 class Group:
     """The slots of one group, and its log up to the first slot that is not chosen."""
 
@@ -60,6 +74,10 @@ class Group:
         self.entries: list[Entry] = []
         # The revision of each command's id.
         self.revisions: dict[str, int] = {}
+        # The command that added each entry, or list of entries, by its first revision.
+        self.appended: dict[int, Append] = {}
+        # All refusals so far, by id and conditions. The values play no part in a refusal.
+        self.refusals: dict[tuple[str, int | None, str], list[Refusal]] = {}
         # Entries below this revision are trimmed.
         self.first_revision = 1
         # The ids of entries below this revision may be used again.
@@ -95,10 +113,14 @@ class Group:
             return False
         if len(found.actions) != len(chosen.actions) + 1:
             return False
-        # The commands whose entries are still kept must be whole. The others may have a digest for their value.
-        untrimmed = self.entries[self.first_revision - 1 :]
-        kept = {Command(entry.id, entry.value) for entry in untrimmed if entry.slot == number}
-        return kept <= set(found.actions) and all(map(_is_same_or_trimmed, chosen.actions, found.actions))
+        # The values of entries that are still kept must be whole. The others may be digests.
+        kept = {entry.value for entry in self.entries[self.first_revision - 1 :] if entry.slot == number}
+        values = {value for action in found.actions if isinstance(action, LogCommand) for value in action.values}
+        return kept <= values and all(map(_is_same_or_trimmed, chosen.actions, found.actions))
+
+    def refusals_of(self, append: Append) -> list[Refusal]:
+        """Return the refusals of all appends with this one's id and conditions."""
+        return self.refusals.setdefault((append.id, append.if_last_revision, append.after), [])
 
     def is_execution(self, number: int, found: Execution) -> bool:
         """Return whether a slot gave these revisions and ids. Ids that have expired do not count."""
@@ -108,8 +130,8 @@ class Group:
         ids = tuple((name, revision) for name, revision in execution.new_ids if revision >= self.first_id_revision)
         return Execution(execution.first_revision, execution.command_count, ids)
 
-    def execute(self) -> tuple[list[Entry], list[ExecutedOperation]]:
-        """Execute newly chosen slots. Return the new entries and the operations that were executed."""
+    def execute(self) -> tuple[list[Append], list[ExecutedOperation]]:
+        """Execute newly chosen slots. Return the commands that added entries, and the operations that were executed."""
         before = len(self.entries)
         operations: list[ExecutedOperation] = []
         while True:
@@ -117,25 +139,32 @@ class Group:
             if slot is None or slot.chosen_at == ZERO:
                 break
             operations += self._execute(slot, self.chosen_through)
-        return self.entries[before:], operations
+        revisions = range(before + 1, len(self.entries) + 1)
+        return [self.appended[revision] for revision in revisions if revision in self.appended], operations
 
     def _execute(self, slot: Slot, number: int) -> list[ExecutedOperation]:
-        """Append a slot's commands to the log, except those whose id is there already, and run its other actions."""
+        """Append a slot's commands to the log, except repeated and refused ones, and run its other actions."""
         batch = decode_batch(slot.value)
         first_revision = len(self.entries) + 1
         new_ids: list[tuple[str, int]] = []
-        for command in batch.actions:
-            if not isinstance(command, Command):
-                continue
+        for command in (as_append(action) for action in batch.actions if isinstance(action, LogCommand)):
             revision = len(self.entries) + 1
             # The id is in the log already, and has not expired. A new or empty id gives 0, which is below every
             # revision.
             if self.revisions.get(command.id, 0) >= self.first_id_revision:
                 continue
+            if (refusal := self._refusal(command)) is not None:
+                self.refusals_of(command).append(refusal)
+                continue
             if command.id:
                 self.revisions[command.id] = revision
                 new_ids.append((command.id, revision))
-            self.entries.append(Entry(revision, number, batch.ballot, command.id, command.value))
+            self.appended[revision] = command
+            first, *others = command.values
+            count = len(command.values) if command.is_batch else 0
+            self.entries.append(Entry(revision, number, batch.ballot, command.id, first, count))
+            for value in others:
+                self.entries.append(Entry(len(self.entries) + 1, number, batch.ballot, "", value))
         for trim in (action for action in batch.actions if isinstance(action, Trim)):
             self.first_revision = max(self.first_revision, trim.first_revision)
             self.first_id_revision = max(self.first_id_revision, trim.first_id_revision)
@@ -143,6 +172,16 @@ class Group:
         written = () if is_decree(self.name) else tuple(new_ids)
         self.executions.append(Execution(first_revision, len(self.entries) + 1 - first_revision, written))
         return self.reference.execute(number, batch)
+
+    def _refusal(self, append: Append) -> Refusal | None:
+        """Return why the log does not take this append now, or None if its conditions hold."""
+        if append.after and append.after not in self.revisions:
+            return Refusal("missing")
+        if append.after and self.revisions[append.after] < self.first_id_revision:
+            return Refusal("expired")
+        if append.if_last_revision not in (None, len(self.entries)):
+            return Refusal("conflict", len(self.entries))
+        return None
 
 
 class AcceptorFacts:
@@ -159,9 +198,13 @@ class AcceptorFacts:
 
 
 def _is_same_or_trimmed(chosen: object, found: object) -> bool:
-    """Return whether an action is the chosen one, or the chosen command with a digest for its value."""
+    """Return whether an action is the chosen one, or the chosen command with digests for some of its values."""
     if found == chosen:
         return True
+    if isinstance(chosen, Append) and isinstance(found, Append):
+        has_same_shape = len(found.values) == len(chosen.values) and replace(found, values=chosen.values) == chosen
+        pairs = zip(chosen.values, found.values, strict=False)
+        return has_same_shape and all(value in (whole, trimmed_value(whole)) for whole, value in pairs)
     return isinstance(chosen, Command) and found == Command(chosen.id, trimmed_value(chosen.value))
 
 

@@ -3,7 +3,7 @@
 An entry is named by its id, or by its value if it has no id. All requests with the same id count as one proposal. It
 took effect between the first request and the first answer; each further answer reads the revision of the entry. A read
 of the log covers only the entries on its page, because a replica may be behind. But an end that a quorum has
-confirmed is the length of the log.
+confirmed is the length of the log, and so is the last revision that a conflict names.
 
 `told` is the requests of clients with their results. The verbs with "door" publish on the JSON channel, and get no
 answer. A *token* is the name of an entry.
@@ -32,9 +32,9 @@ from redpaxos.simulation.linearizability.history import Operation, RecordedOutco
 from redpaxos.simulation.linearizability.models import AppendOnlyLog, Decree, KeyValueModel
 from redpaxos.simulation.linearizability.models.base import Model
 from redpaxos.simulation.linearizability.models.sum import Sum
-from redpaxos.simulation.scenarios.plan import MACHINE_VERBS
+from redpaxos.simulation.scenarios.plan import APPEND_VERBS, MACHINE_VERBS
 
-_PROPOSES = ("propose", "door")
+_PROPOSES = ("propose", "door", *APPEND_VERBS)
 _DECIDES = ("decide", "door-decree")
 
 
@@ -88,7 +88,20 @@ def log_history(told: list[RecordedRequest], group: Group) -> list[Operation]:
             operations += [
                 _operation(one, ("propose", one.request.value.decode()), RecordedOutcome.UNKNOWN) for _ in range(count)
             ]
-    return [*operations, *proposals.values()]
+    return [*operations, *proposals.values(), *_append_history(told, group)]
+
+
+def _append_history(told: list[RecordedRequest], group: Group) -> Iterator[Operation]:
+    """Yield a proposal for each entry without an id that an append has added, and each conflict as a length."""
+    appends = sorted((one for one in told if one.request.verb in APPEND_VERBS), key=lambda one: one.invoked)
+    for entry in (entry for entry in group.entries if not entry.id):
+        senders = (one for one in appends if entry.value in (one.request.value, *one.request.values))
+        if (first := next(senders, None)) is not None:
+            yield _operation(first, ("propose", _token(entry)), RecordedOutcome.UNKNOWN)
+    for one in (one for one in appends if one.outcome is OutcomeKind.CONFLICT):
+        # A request may share the answer to an earlier copy that is still in flight.
+        invoked = next(other.invoked for other in appends if other.request.id == one.request.id)
+        yield _operation(replace(one, invoked=invoked), ("length",), RecordedOutcome.DONE, one.last_revision)
 
 
 def decree_history(one: RecordedRequest) -> list[Operation]:

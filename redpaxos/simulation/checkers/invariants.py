@@ -2,7 +2,7 @@
 
 - agreement: At most one value is chosen for a slot, and all learners, readers and clients get that value. If a node
   says that a value was decided at a ballot, a quorum voted for it at that ballot.
-- validity: Only proposed values are chosen.
+- validity: Only proposed values are chosen, each with the conditions that it was proposed with.
 - one value a ballot: All Accepts and votes for one slot and ballot have the same value. Decrees of a node on an old log
   are exempt.
 - promises: A promise never falls, not even in a restart. A vote has the ballot of the promise on disk.
@@ -14,7 +14,8 @@
 - synced is on disk: A store that is opened has a prefix of what was written, with everything that was synced.
 - ballots: A proposer uses only its own ballots, and none again after a restart. A node on an old log may repeat ballots
   of decrees.
-- one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same.
+- one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same. An append
+  adds all its values if its conditions hold at its place in the log, and else none.
 - one state: After the same slot all replicas have the same digest, and the sessions that follow from the log.
 - whole change: The log gets all that a method of a replicated class has changed (runners.py).
 - releases: The log names a release only when every member has it, and no node speaks or executes as that release
@@ -26,7 +27,8 @@
   asked.
 - fencing: Each write to the key-value store has a higher revision than all before.
 - outcomes: DONE names an entry of the log, and NOT_DONE a command that never appears there. An operation has the result
-  of its one execution. Only a session that has ended is reported as ended.
+  of its one execution. Only a session that has ended is reported as ended. An append is refused only as the log has
+  refused it (appends.py).
 
 A copy of a store is behind if another copy has promised, voted or proposed more. The votes of such a copy count for
 nothing, and its own proposals are not judged. But if the copy meets a quorum in which no member is a witness of the
@@ -44,12 +46,15 @@ from msgspec import Struct
 
 from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.ballot import ZERO, Ballot
+from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.groups import FOUNDING, LOG, is_decree
 from redpaxos.paxos.members import decode_members
 from redpaxos.paxos.quorum import Quorum
+from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.storage.cluster_id import founded_release
 from redpaxos.paxos.storage.records import Learned, Marked, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
 from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.values import Append
 from redpaxos.simulation.checkers.facts import AcceptorFacts, Execution, Group, Slot, shown
 from redpaxos.simulation.checkers.leases import LeaseChecker
 from redpaxos.simulation.checkers.lives import Lives
@@ -325,15 +330,18 @@ class Invariants:
                 )
         slot.chosen_at = record.ballot
         slot.value = record.value
+        has_append = any(isinstance(action, Append) for action in decode_batch(record.value).actions)
+        if has_append and (group.name != LOG or self.release < APPEND_RELEASE):
+            self.fail("releases", f"{where} has an append, while the log names release {self.release}")
         # This slot may let the log go on. Execute it as far as it is chosen, and check what that has done.
-        entries, operations = group.execute()
+        commands, operations = group.execute()
         if inconsistency := self.session_leases.check_expired():
             self.fail("leases", inconsistency)
         if inconsistency := group.reference.ephemeral.wrong_release:
             self.fail("releases", inconsistency)
         if inconsistency := group.reference.ephemeral.wrong_time:
             self.fail("leases", inconsistency)
-        self.requests.check_executed(group, entries, operations)
+        self.requests.check_executed(group, commands, operations)
 
     def _round_used(self, disk: Disk, record: RoundUsed) -> None:
         """Check that a round on disk is above all that this proposer has used, and record it."""

@@ -11,7 +11,7 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import CHOSEN
+from redpaxos.paxos.json_channels import CHOSEN, REJECTED, reply_channel
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.membership import OtherCluster, StoreRegistered
 from redpaxos.paxos.messages.reads import LeaderConfirmed
@@ -33,11 +33,13 @@ from redpaxos.paxos.messages.wire import (
     ProbeReply,
     Promise,
     Results,
+    SubmitAppend,
     VotesPage,
     WireMessage,
 )
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 from redpaxos.paxos.values import Entry
+from redpaxos.simulation.checkers.appends import RejectedText
 from redpaxos.simulation.checkers.facts import shown
 from redpaxos.simulation.checkers.invariants import ONE_HISTORY, Invariants
 from redpaxos.simulation.scenarios.plan import CLONE
@@ -53,9 +55,12 @@ class _ChosenText(msgspec.Struct):
     id: str | None
     value: msgspec.Raw
     ballot: Ballot
+    count: int = 0
+    repeated: bool = False
 
 
 _chosen_decoder = msgspec.json.Decoder(_ChosenText)
+_rejected_decoder = msgspec.json.Decoder(RejectedText)
 # A learner asks at most eight nodes, one after the other, and then the acceptors.
 _MOST_ASKS = 20
 # The checker hears all nodes, so it keeps more frames that may be repeated than one of them does.
@@ -74,14 +79,15 @@ class MessageChecker:
         # The frames in which each incarnation of a learner has asked for a slot, since it last asked the acceptors.
         self._asking_frames: defaultdict[tuple[str, int, int], set[int]] = defaultdict(set)
         self._chosen_channel = channels.json_channel(CHOSEN)
+        self._rejected_channel = channels.json_channel(REJECTED)
+        self._reply_prefix = channels.json_channel(reply_channel(""))
         # The prefix of all channels that carry frames, and not JSON.
         self._internal = channels.outgoing(ACCEPTORS, "").partition(ACCEPTORS)[0]
 
     def inspect(self, endpoint: Endpoint, channel: str, payload: bytes) -> object:
         """Check a payload, and return what the trace shows of it."""
         if not channel.startswith(self._internal):
-            if channel == self._chosen_channel:
-                self._check_chosen_text(endpoint.name, payload)
+            self._check_json(endpoint.name, channel, payload)
             return f"{channel.rpartition(':')[2]}: {render(payload)}"
         try:
             envelope = self._reader.read(payload, channel)
@@ -100,9 +106,15 @@ class MessageChecker:
                 self._check_message(from_disk, letter.group, letter.message)
                 if isinstance(letter.message, Results):
                     self._check_results(envelope.source, channel, letter.message)
+                elif isinstance(letter.message, Outcome) and letter.group == LOG:
+                    self._invariants.requests.appends.check_outcome(
+                        envelope.source, self._receiver(channel), letter.message
+                    )
         for letter in envelope.letters:
             if isinstance(letter.message, Call):
                 self._invariants.session_leases.note_call(letter.message)
+            elif isinstance(letter.message, SubmitAppend):
+                self._invariants.requests.appends.note_attempt(envelope.source, letter.message)
         return envelope
 
     def corrupt(self, channel: str, payload: bytes, drawn: float) -> bytes:
@@ -151,11 +163,20 @@ class MessageChecker:
                 "releases", f"the log names release {release}, member {envelope.source} has {envelope.offer}"
             )
 
-    def _check_chosen_text(self, who: str, payload: bytes) -> None:
-        """Check that an entry which is published on the JSON channel `chosen` is in its log or decree."""
+    def _check_json(self, who: str, channel: str, payload: bytes) -> None:
+        """Check an answer on `chosen`, on `rejected` or on a reply channel."""
+        reply = channel.removeprefix(self._reply_prefix) if channel.startswith(self._reply_prefix) else ""
+        if channel == self._rejected_channel or (reply and "reason" in msgspec.json.decode(payload)):
+            self._invariants.requests.appends.check_rejected(who, reply, _rejected_decoder.decode(payload))
+        elif channel == self._chosen_channel or reply:
+            self._check_chosen_text(who, reply, payload)
+
+    def _check_chosen_text(self, who: str, reply: str, payload: bytes) -> None:
+        """Check that a published entry is in its log or decree, and answers the request with this reply name."""
         text = _chosen_decoder.decode(payload)
-        entry = Entry(text.revision, text.slot, text.ballot, text.id or "", bytes(text.value))
+        entry = Entry(text.revision, text.slot, text.ballot, text.id or "", bytes(text.value), text.count)
         self._invariants.requests.check_entry(f"{who} on the JSON channel", text.group, entry, answers_id=True)
+        self._invariants.requests.appends.check_committed(who, reply, entry, is_repeated=text.repeated)
 
     def _check_message(self, envelope: Envelope, group: str, message: WireMessage) -> None:
         """Compare one message of a node with the facts. Kinds that state nothing about the facts pass unchecked."""
@@ -182,7 +203,8 @@ class MessageChecker:
             case ProbeReply():
                 self._check_chosen_through(envelope, group, message.chosen_through)
             case Outcome() if message.kind is OutcomeKind.DONE:
-                self._invariants.requests.check_entry(envelope.source, group, message.entries[0], answers_id=True)
+                for entry in message.entries:
+                    self._invariants.requests.check_entry(envelope.source, group, entry, answers_id=True)
             case AskChosen() | AskVotes() if group == LOG:
                 self._check_catch_up(envelope, message)
             case LogPage():
@@ -231,9 +253,11 @@ class MessageChecker:
 
     def _check_results(self, who: str, channel: str, message: Results) -> None:
         """Check the results that a node sends to the client whose channel this is."""
-        client = channel.removeprefix(self._internal).partition(":from:")[0]
         for result in message.results:
-            self._invariants.requests.check_result(who, client, result)
+            self._invariants.requests.check_result(who, self._receiver(channel), result)
+
+    def _receiver(self, channel: str) -> str:
+        return channel.removeprefix(self._internal).partition(":from:")[0]
 
     def _check_ballot(self, envelope: Envelope, group: str, ballot: Ballot, *, proposes: bool = True) -> None:
         self._invariants.used(

@@ -23,6 +23,8 @@ class RecordedRequest(Struct):
     chosen_through: int = 0
     # The first revision that did not exist, by the answer to "end".
     end_revision: int = 0
+    # The log's last revision, by the answer to an append that met a conflict.
+    last_revision: int = 0
 
 
 class Inconsistency(Struct, frozen=True):

@@ -18,8 +18,9 @@ from redpaxos.paxos.machines.kv.messages import (
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.sessions import raised_in
-from redpaxos.paxos.values import Command, Entry
-from redpaxos.simulation.checkers.facts import Fail, Group
+from redpaxos.paxos.values import Append, Entry, LogCommand
+from redpaxos.simulation.checkers.appends import AppendChecker
+from redpaxos.simulation.checkers.facts import Fail, Group, as_append
 from redpaxos.simulation.checkers.leases import LeaseChecker
 from redpaxos.simulation.checkers.reference_replica import (
     ExecutedOperation,
@@ -45,8 +46,9 @@ class RequestChecker:
         self._group = group
         self._leases = leases
         self._fail = fail
+        self.appends = AppendChecker(group(LOG), fail)
         # The commands that clients proposed, by group.
-        self._proposed: dict[str, set[Command]] = {}
+        self._proposed: dict[str, set[Append]] = {}
         self._request_counts: dict[tuple[str, str], _RequestCounts] = {}
         # The commands that clients sent to state machines. The empty one keeps a session alive.
         self._operations: set[tuple[str, bytes]] = {("", b"")}
@@ -54,14 +56,16 @@ class RequestChecker:
         self._has_revisions = machines.get(KEY_VALUE) is KeyValue
         self._last_revision = 0
 
-    def check_executed(self, group: Group, entries: list[Entry], operations: list[ExecutedOperation]) -> None:
-        """Check that clients have sent the entries and operations of newly chosen slots."""
-        for entry in entries:
-            was_proposed = Command(entry.id, entry.value) in self._proposed.get(group.name, ())
+    def check_executed(self, group: Group, commands: list[Append], operations: list[ExecutedOperation]) -> None:
+        """Check that clients have sent the commands and operations of newly chosen slots, conditions included."""
+        for command in commands:
+            was_proposed = command in self._proposed.get(group.name, ())
             # The nodes themselves propose the cluster's id.
             if group.name != FOUNDING and not was_proposed:
-                self._fail("validity", f"no client proposed {render(entry)} in {group.name}")
-            self._check_not_done(group, entry.id)
+                self._fail("validity", f"no client proposed {render(command)} in {group.name}")
+            self._check_not_done(group, command.id)
+            if group.name == LOG:
+                self.appends.check_executed(command)
         for operation in operations:
             if (operation.machine, operation.command) not in self._operations:
                 self._fail("validity", f"no client sent {render(operation)}")
@@ -82,9 +86,11 @@ class RequestChecker:
                 )
             self._last_revision = result.revision
 
-    def note_command(self, group: str, command: Command) -> None:
+    def note_command(self, group: str, command: LogCommand) -> None:
         """Record a command that a client is about to send."""
-        self._proposed.setdefault(group, set()).add(command)
+        self._proposed.setdefault(group, set()).add(as_append(command))
+        if group == LOG:
+            self.appends.note_request(command)
         if command.id:
             self._request_counts.setdefault((group, command.id), _RequestCounts()).request_count += 1
 

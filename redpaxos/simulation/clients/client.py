@@ -4,21 +4,27 @@ A client has `lane_count` callers, which stand for its threads. Each caller send
 requests and their results become the history that is checked at the end of the run.
 
     propose, decide, query      a request to the log or to a decree
+    append                      a request to the log that may have a list of values, and conditions
     members                     a request to decide on a membership; `key` is its number
     read                        a page of the log, from any node that answers
     end                         the end of the log, as a quorum confirms it
     call, ask, ask-stale, watch an operation on a state machine, or a query; `key` is the state machine
     door, door-decree, door-ask a message on the JSON channel, without waiting for the answer
+    door-append                 the same for an append
     garbage                     a malformed payload
 """
 
+import json
 import math
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
+from msgspec.structs import replace
+
 from redpaxos.errors import (
     CommandRaisedError,
+    ConflictError,
     ForgottenError,
     NotDoneError,
     OutcomeUnknownError,
@@ -33,21 +39,22 @@ from redpaxos.paxos.groups import LOG, decree_group, members_group
 from redpaxos.paxos.json_channels import PROPOSE
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.decrees import ForgetDecrees
-from redpaxos.paxos.messages.wire import LogPage, OutcomeKind, Query, ReadLog, Submit, WireMessage
+from redpaxos.paxos.messages.wire import LogPage, OutcomeKind, Query, ReadLog, Submit, SubmitAppend, WireMessage
 from redpaxos.paxos.settings import CallSettings
-from redpaxos.paxos.values import Command
+from redpaxos.paxos.values import Append, Command, LogCommand
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.sessions import PendingOperation
+from redpaxos.simulation.checkers.facts import as_append
 from redpaxos.simulation.checkers.invariants import Invariants, place_of
 from redpaxos.simulation.checkers.recorded_request import RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import raised_body
-from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER, MACHINE_VERBS, ClientPlan, Request
+from redpaxos.simulation.scenarios.plan import APPEND_VERBS, CHANNELS, CLUSTER, MACHINE_VERBS, ClientPlan, Request
 from redpaxos.simulation.world.network import Network
 from redpaxos.simulation.world.world import World
 from redpaxos.transport.base import TransportError
 
-JSON_CHANNEL_VERBS = ("door", "door-decree", "door-ask", "garbage")
+JSON_CHANNEL_VERBS = ("door", "door-decree", "door-ask", "door-append", "garbage")
 
 _PAUSE_SECONDS = 0.05
 # A client may send one request this often at once.
@@ -59,8 +66,10 @@ _OUTCOMES = (
     (UndecidedError, OutcomeKind.UNDECIDED),
     (ForgottenError | OutcomeUnknownError, OutcomeKind.UNKNOWN),
     (NotDoneError | TrimmedError, OutcomeKind.NOT_DONE),
+    (ConflictError, OutcomeKind.CONFLICT),
     (RejectedError, OutcomeKind.REJECTED),
 )
+_REFUSALS = (OutcomeKind.NOT_DONE, OutcomeKind.CONFLICT, OutcomeKind.REJECTED)
 
 
 class SimulatedClient:
@@ -84,6 +93,8 @@ class SimulatedClient:
         self._callers: list[Reply[None]] = []
         self._due = math.inf  # When the next pass is planned.
         self._ask_counts: Counter[tuple[str, str]] = Counter()  # By group and id.
+        # The `if_last_revision` of each append that was sent with an offset.
+        self._conditions: dict[tuple[Append, int], int] = {}
         # All that the engine sends goes through `_count_and_send`.
         self._send = self.engine.connection.send
         self.engine.connection.send = self._count_and_send  # type: ignore[method-assign]
@@ -138,7 +149,7 @@ class SimulatedClient:
         """Send a message for the engine, and count its requests, because a client that never pauses is a fault."""
         is_sent = self._send(target, group, message)
         # _check_pauses() compares this count with the time that the request took.
-        if is_sent and isinstance(message, Submit | Query):
+        if is_sent and isinstance(message, Submit | SubmitAppend | Query):
             self._ask_counts[group, message.id if isinstance(message, Query) else message.commands[0].id] += 1
         return is_sent
 
@@ -156,11 +167,12 @@ class SimulatedClient:
         former_ask_count = self._ask_counts[group_of(request), request.id]
         self.told.append(record)
         self._world.note(self.name, f"wants {request.verb} {request.key} {request.id}")
+        command = self._command(request)
         if request.verb in JSON_CHANNEL_VERBS:
-            self._publish_json(request)
+            self._publish_json(request, command)
             return None
         try:
-            await self._carry_out(request, record)
+            await self._carry_out(request, command, record)
             outcome = OutcomeKind.DONE
         except CommandRaisedError as error:
             outcome = OutcomeKind.DONE
@@ -168,16 +180,35 @@ class SimulatedClient:
             record.body = raised_body(error.type_name)
         except RedpaxosError as error:
             outcome = next(outcome for kind, outcome in _OUTCOMES if isinstance(error, kind))
+            if isinstance(error, ConflictError):
+                record.last_revision = error.last_revision
         record.outcome = outcome
         record.responded = self._world.moment()
         record.chosen_through = self.invariants.group(LOG).chosen_through
         self._world.note(self.name, f"was told {outcome.name} for {request.verb} {request.key} {request.id}")
         # The checker then makes sure that the command never appears in the log or decree.
-        if outcome is OutcomeKind.NOT_DONE and request.verb in ("propose", "decide", "members"):
+        if outcome is OutcomeKind.NOT_DONE and request.verb in ("propose", "append", "decide", "members"):
             self.invariants.requests.note_not_done(group_of(request), request.id)
+        if outcome in _REFUSALS and isinstance(command, Append):
+            self.invariants.requests.appends.note_refused(command)
         ask_count = self._ask_counts[group_of(request), request.id] - former_ask_count
         self._check_pauses(record, ask_count, self._world.now - began)
         return outcome
+
+    def _command(self, request: Request) -> LogCommand:
+        """Return what a request proposes, if its verb proposes anything."""
+        if request.verb not in APPEND_VERBS or not (
+            request.values or request.after or request.revision_offset is not None
+        ):
+            return Command(request.id, request.value)
+        append = Append(request.id, request.values or (request.value,), bool(request.values), after=request.after)
+        if request.revision_offset is None:
+            return append
+        revision = max(0, len(self.invariants.group(LOG).entries) + request.revision_offset)
+        # A retry has the condition of the first request.
+        return replace(
+            append, if_last_revision=self._conditions.setdefault((append, request.revision_offset), revision)
+        )
 
     def _check_pauses(self, record: RecordedRequest, ask_count: int, seconds: float) -> None:
         """Check that a request's id was not sent too often while the request lasted. Callers may share an id."""
@@ -188,7 +219,7 @@ class SimulatedClient:
         if ask_count > call_count * (_BURST_ASK_COUNT + _ASKS_A_SECOND * seconds):
             self.invariants.fail("progress", f"{self.name} asked {ask_count} times in {seconds:.3f} s without a pause")
 
-    async def _carry_out(self, request: Request, record: RecordedRequest) -> None:
+    async def _carry_out(self, request: Request, command: LogCommand, record: RecordedRequest) -> None:
         """Send a request through the engine, and put its answer into the record."""
         engine = self.engine
         group = group_of(request)
@@ -224,24 +255,31 @@ class SimulatedClient:
                     # Nothing has changed within the time.
                     raise NotDoneError
                 record.body = body
+            case _ if isinstance(command, Append):
+                self.invariants.requests.note_command(group, command)
+                record.entries = await engine.append(command, timeout)
             case _:
                 # Without a command, the engine asks for the decree's value. "forget" does that first, because only a
                 # decided decree may be forgotten.
-                command = None if request.verb in ("query", "forget") else Command(request.id, request.value)
-                if command is not None:
-                    self.invariants.requests.note_command(group, command)
-                record.entries = (await engine.carry_out(group, request.id, command, timeout),)
+                proposed = None if request.verb in ("query", "forget") else command
+                if proposed is not None:
+                    self.invariants.requests.note_command(group, proposed)
+                record.entries = (await engine.carry_out(group, request.id, proposed, timeout),)
                 if request.verb == "forget":
                     # This is sent only once on purpose, so that some actors miss it.
                     engine.connection.send(EVERYONE, LOG, ForgetDecrees(number=0, names=(request.key,)))
 
-    def _publish_json(self, request: Request) -> None:
+    def _publish_json(self, request: Request, command: LogCommand) -> None:
         """Publish a JSON message or a malformed payload."""
-        if request.verb in ("door", "door-decree"):
-            self.invariants.requests.note_command(group_of(request), Command(request.id, request.value))
+        reply = f"{self.name}-{len(self.told)}" if request.wants_reply else ""
+        if request.verb in ("door", "door-decree", "door-append"):
+            self.invariants.requests.note_command(group_of(request), command)
+        if request.verb == "door-append":
+            self.invariants.requests.appends.note_published(command, reply)
+        payload = _append_payload(command, reply) if request.verb == "door-append" else _json_payload(request)
         try:
             self._endpoint.publish(
-                request.key if request.verb == "garbage" else CHANNELS.json_channel(PROPOSE), _json_payload(request)
+                request.key if request.verb == "garbage" else CHANNELS.json_channel(PROPOSE), payload
             )
         except TransportError:
             self._world.note(self.name, "could not publish")
@@ -259,6 +297,15 @@ def group_of(request: Request) -> str:
     if request.verb == "members":
         return members_group(int(request.key))
     return decree_group(request.key) if request.key and request.verb not in MACHINE_VERBS else LOG
+
+
+def _append_payload(command: LogCommand, reply: str) -> bytes:
+    """Return the JSON text of an append, without the fields that it does not use."""
+    append = as_append(command)
+    fields = [b'"values": [%b]' % b", ".join(append.values) if append.is_batch else b'"value": %b' % append.values[0]]
+    optional = {"id": append.id, "reply": reply, "if_last_revision": append.if_last_revision, "after": append.after}
+    fields += [f'"{name}": {json.dumps(value)}'.encode() for name, value in optional.items() if value not in ("", None)]
+    return b"{%b}" % b", ".join(fields)
 
 
 def _json_payload(request: Request) -> bytes:

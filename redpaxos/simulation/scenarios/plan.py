@@ -20,6 +20,9 @@ ROUNDS = "rounds"
 MACHINE_VERBS = ("call", "ask", "ask-stale", "watch")
 """For requests with these verbs `key` is a state machine. For all others it is a decree, or empty for the log."""
 
+APPEND_VERBS = ("append", "door-append")
+"""Requests with these verbs may have a list of values, and conditions."""
+
 Delivery = tuple[str, str, str, int]
 """The name of a delivery: sender, receiver, kind of message, and its number among those on this link."""
 
@@ -110,6 +113,14 @@ class Request(Struct, frozen=True):
     until_done: bool = False
     # The only node to read from, or empty for any node that answers.
     node: str = ""
+    # The remaining fields are for appends. A list of values, in place of `value`.
+    values: tuple[bytes, ...] = ()
+    # `if_last_revision`, relative to the log's last revision when such a request is first sent; None for no condition.
+    revision_offset: int | None = None
+    # An id that must be in the log already.
+    after: str = ""
+    # Whether a published append names a reply channel.
+    wants_reply: bool = False
 
 
 class ClientPlan(Struct, frozen=True):

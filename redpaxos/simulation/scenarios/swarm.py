@@ -17,6 +17,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import AFTER, BEFORE, BURSTS, ERROR, FULL, LINKS
 from redpaxos.simulation.scenarios.limits import draw_limits
 from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, Fault, LinkPlan, NodePlan, Plan
+from redpaxos.simulation.scenarios.targeted.appends import with_appends
 from redpaxos.simulation.scenarios.targeted.contention import with_contention
 from redpaxos.simulation.scenarios.targeted.copies import after_the_turn, copying, with_copies
 from redpaxos.simulation.scenarios.targeted.disks import lose_disk_of_voter, roll_back_proposer, with_real_stores
@@ -72,6 +73,7 @@ _ADDITIONS = (
     with_seat_changes,
     with_copies,
     with_quotas,
+    with_appends,
 )
 
 

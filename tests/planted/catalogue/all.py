@@ -3,6 +3,7 @@
 from tests.planted.catalogue import (
     acceptor,
     admission,
+    appends,
     broadcaster,
     callers,
     classes,
@@ -49,6 +50,7 @@ MISTAKES = (
     *lineage.MISTAKES,
     *cluster_id.MISTAKES,
     *log.MISTAKES,
+    *appends.MISTAKES,
     *members.MISTAKES,
     *ephemeral.MISTAKES,
     *expiry.MISTAKES,

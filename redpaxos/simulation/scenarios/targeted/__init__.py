@@ -10,5 +10,6 @@ quotas             an operator sets quotas that the clients' keys meet
 sequential         one caller, whose operations take the fast paths, and copies of members under it
 networks           several Redis servers, which fail one by one, and links that stay slow
 upgrades           nodes of two releases, and upgrades
+appends            conditional, batched and ordered appends
 forgetting         truncated and trimmed logs, ids that expire, forgotten decrees
 """

@@ -1,0 +1,161 @@
+"""Check that every answer to an append is true: to a client's SubmitAppend, and on the JSON channels.
+
+The facts (facts.py) know which appends the chosen slots have refused, and why. An answer may name only such a refusal.
+It belongs to its request by the attempt's number, or by the reply name. Without a reply name it has only an id, and has
+to be true of some request with that id.
+"""
+
+import re
+from collections import Counter
+
+import msgspec
+
+from redpaxos.paxos.messages.wire import NO_PREDECESSOR, Outcome, OutcomeKind, SubmitAppend
+from redpaxos.paxos.values import Append, Entry, LogCommand
+from redpaxos.simulation.checkers.facts import Fail, Group, Refusal, as_append
+from redpaxos.simulation.world.trace import render
+
+_TRIMMED_REPEAT = re.compile(r"already chosen at revision (\d+)")
+
+
+class RejectedText(msgspec.Struct):
+    """A refusal on a JSON channel."""
+
+    reason: str
+    id: str = ""
+    last_revision: int | None = None
+    after: str = ""
+    revision: int | None = None
+
+
+class AppendChecker:
+    """Compare the answers to appends with the facts of the log."""
+
+    def __init__(self, log: Group, fail: Fail) -> None:
+        self._log = log
+        self._fail = fail
+        # What each client has sent in each attempt.
+        self._attempts: dict[tuple[str, int], Append] = {}
+        # The published requests, by their reply name and by their id.
+        self._by_reply: dict[str, Append] = {}
+        self._by_id: dict[str, list[Append]] = {}
+        # For each append, how many of its requests may still put it into the log, or have done so.
+        self._open_counts: Counter[Append] = Counter()
+        # The published requests that no node may ever execute.
+        self._invalid: set[Append] = set()
+
+    # ---- requests ----------------------------------------------------------------------------------------------------
+
+    def note_request(self, command: LogCommand) -> None:
+        """Record a request for the log that a client is about to send or publish."""
+        self._open_counts[as_append(command)] += 1
+
+    def note_attempt(self, client: str, message: SubmitAppend) -> None:
+        """Record one transmission of a client's request."""
+        self._attempts[client, message.attempt] = message.append
+
+    def note_published(self, command: LogCommand, reply: str) -> None:
+        """Record a request for the log on the JSON channel. A reply name must be used for only one request."""
+        self._by_id.setdefault(command.id, []).append(as_append(command))
+        if reply:
+            self._by_reply[reply] = as_append(command)
+
+    def note_refused(self, append: Append) -> None:
+        """Record that a client's call has ended with an error which promises that this call appends nothing."""
+        revisions = [revision for revision, executed in self._log.appended.items() if executed == append]
+        # If a call outlasts its id, its retry is a new request, which may be refused after the call has succeeded.
+        if revisions and revisions[0] < self._log.first_id_revision:
+            return
+        self._open_counts[append] -= 1
+        if revisions:
+            self.check_executed(append)
+
+    def check_executed(self, append: Append) -> None:
+        """Check that an append which has added entries was not refused permanently."""
+        if self._open_counts[append] <= 0 or append in self._invalid:
+            self._fail("outcomes", f"{render(append)} was refused permanently, but the log has it")
+
+    # ---- answers to clients ------------------------------------------------------------------------------------------
+
+    def check_outcome(self, who: str, client: str, outcome: Outcome) -> None:
+        """Check an answer for each attempt that it names. Each single entry is checked in requests.py."""
+        for attempt in outcome.attempts:
+            append = self._attempts.get((client, attempt))
+            if problem := self._wrong_outcome(append, outcome):
+                self._fail("outcomes", f"{who} tells {client} {render(outcome)} for {render(append)}: {problem}")
+
+    def _wrong_outcome(self, append: Append | None, outcome: Outcome) -> str:
+        """Return what is wrong with an answer, or an empty string. `append` is None for a plain Submit."""
+        is_refusal = outcome.kind is OutcomeKind.CONFLICT or outcome.reason == NO_PREDECESSOR
+        if append is None:
+            return "it has no condition that could fail" if is_refusal else ""
+        if outcome.kind is OutcomeKind.CONFLICT:
+            return self._wrong_refusal(append, Refusal("conflict", outcome.last_revision))
+        if is_refusal:
+            return self._wrong_refusal(append, Refusal("missing"), Refusal("expired"))
+        if outcome.kind is not OutcomeKind.DONE:
+            return ""
+        first = outcome.entries[0]
+        revisions = range(first.revision, first.revision + max(1, first.count))
+        if first.id != append.id or [entry.revision for entry in outcome.entries] != list(revisions):
+            return "these are not all entries of its id"
+        return ""
+
+    def _wrong_refusal(self, append: Append, *refusals: Refusal) -> str:
+        """Return an empty string if a chosen slot has refused this id under these conditions in one of these ways."""
+        known = self._log.refusals_of(append)
+        return "" if any(refusal in known for refusal in refusals) else f"the log's refusals are {render(tuple(known))}"
+
+    # ---- answers on the JSON channels --------------------------------------------------------------------------------
+
+    def check_committed(self, who: str, reply: str, entry: Entry, *, is_repeated: bool) -> None:
+        """Check that an entry of the log answers the request with this reply name."""
+        append = self._by_reply.get(reply)
+        if append is not None and (problem := self._wrong_entry(append, entry, is_repeated=is_repeated)):
+            self._fail("outcomes", f"{who} answers {render(append)} with {render(entry)}: {problem}")
+
+    def _wrong_entry(self, append: Append, entry: Entry, *, is_repeated: bool) -> str:
+        executed = self._log.appended.get(entry.revision)
+        if executed is None or entry.id != append.id:
+            return "that is not the first entry of its id"
+        if is_repeated:
+            return "" if append.id else "a request without an id repeats nothing"
+        return "" if executed == append else f"it is not marked as repeated, but comes from {render(executed)}"
+
+    def check_rejected(self, who: str, reply: str, text: RejectedText) -> None:
+        """Check a refusal on the channel with this reply name, or on `rejected` if the name is empty."""
+        if text.revision is not None:
+            return self._fail("outcomes", f"{who} publishes a refusal that has a revision: {render(text)}")
+        if reply in self._by_reply:
+            requests = [self._by_reply[reply]]
+        elif text.last_revision is not None or text.after:
+            requests = self._by_id.get(text.id, [])
+        else:
+            return None
+        problems = [self._wrong_rejection(append, text) for append in requests]
+        if all(problems):
+            told = f"{who} refuses {render(tuple(requests))} with {render(text)}"
+            self._fail("outcomes", f"{told}: {'; '.join(problems)}")
+        return None
+
+    def _wrong_rejection(self, append: Append, text: RejectedText) -> str:
+        is_final = not text.reason.startswith("unknown:")
+        if text.id != append.id:
+            return "it has another id"
+        if text.reason.startswith("conflict:") != (text.last_revision is not None):
+            return "a conflict has both its reason and the last revision"
+        if text.last_revision is not None:
+            return self._wrong_refusal(append, Refusal("conflict", text.last_revision))
+        if text.after:
+            refusals = [Refusal("expired")] if is_final else [Refusal("missing"), Refusal("expired")]
+            return self._wrong_refusal(append, *refusals) if text.after == append.after else "it follows another id"
+        return self._wrong_final_rejection(append, text.reason) if is_final else ""
+
+    def _wrong_final_rejection(self, append: Append, reason: str) -> str:
+        """Check a refusal that no condition caused: a trimmed entry has the id, or the request is invalid."""
+        if repeat := _TRIMMED_REPEAT.search(reason):
+            revision = int(repeat[1])
+            is_trimmed = revision < self._log.first_revision and revision in self._log.appended
+            return "" if is_trimmed and self._log.appended[revision].id == append.id else "no trimmed entry has its id"
+        self._invalid.add(append)
+        return "the log has it" if append in self._log.appended.values() else ""

@@ -1,0 +1,103 @@
+"""Plans with conditional, batched and ordered appends, from clients and on the JSON channel.
+
+Requests with the verb `append` go through a client's engine, and those with `door-append` are published.
+"""
+
+from collections.abc import Iterator
+from itertools import count
+from random import Random
+
+from msgspec.structs import replace
+
+from redpaxos.simulation.scenarios.fault_kinds import EMPTIED
+from redpaxos.simulation.scenarios.plan import ClientPlan, Plan, Request
+
+_RUN_SHARE = 0.06
+_TRIMMING_RUN_SHARE = 0.4
+# All values differ from each other, and from those of other clients.
+_FIRST_VALUE = 1000
+_TIMEOUT_SECONDS = 0.5
+_SHARED_ID_COUNT = 5
+
+
+def with_appends(plan: Plan) -> Plan:
+    """Return the same plan, or one with clients that append: often if it trims the log.
+
+    A separate random stream leaves all other draws unchanged.
+    """
+    chance = Random(f"log appends {plan.seed}")
+    settings = plan.settings
+    trims = settings.kept_entry_count or settings.kept_entry_bytes or settings.kept_entry_days
+    # A published request names no cluster id, so it could reach the cluster that follows the emptied disks.
+    is_emptied = any(fault.kind == EMPTIED for fault in plan.faults)
+    is_drawn = chance.random() < (_TRIMMING_RUN_SHARE if trims else _RUN_SHARE)
+    return appending(plan, chance) if is_drawn and not is_emptied else plan
+
+
+def appending(plan: Plan, chance: Random) -> Plan:
+    """Return the plan with writers that compete for ids and revisions, and a publisher that keeps its order."""
+    values = (b"%d" % number for number in count(_FIRST_VALUE))
+    # Requests that are sent at the same time share a slot, or wait together for a leader.
+    moments = [chance.uniform(0.2, 1.0) * plan.chaos_seconds for _ in range(chance.choice((3, 8, 20)))]
+    requests: list[Request] = []
+    for _ in range(chance.choice((10, 25, 40))):
+        # A request that comes alone is more likely to name the right revision.
+        at = chance.choice(moments) if chance.random() < 0.6 else chance.uniform(0.3, 1.0) * plan.chaos_seconds
+        if requests and chance.random() < 0.35:
+            requests.append(_draw_retry(chance, chance.choice(requests), at, values))
+        else:
+            requests.append(_draw_append(chance, at, f"w{len(requests)}", values))
+    requests.sort(key=lambda request: request.at)
+    writers = [ClientPlan(f"writer{first}", tuple(requests[first::2]), lane_count=4) for first in range(2)]
+    publisher = ClientPlan("ordered", _draw_pipeline(chance, moments, values))
+    return replace(plan, clients=(*plan.clients, *writers, publisher))
+
+
+def _draw_append(chance: Random, at: float, own_id: str, values: Iterator[bytes]) -> Request:
+    """Draw a request with any combination of the three fields, or with none."""
+    verb = chance.choice(("append", "door-append"))
+    ids = [own_id, _draw_shared_id(chance), *([""] if verb == "door-append" else [])]
+    request = Request(at, verb, id=chance.choice(ids), timeout=_TIMEOUT_SECONDS, wants_reply=chance.random() < 0.8)
+    return _with_conditions(chance, _with_values(chance, request, values))
+
+
+def _draw_shared_id(chance: Random) -> str:
+    return f"both-{chance.randrange(_SHARED_ID_COUNT)}"
+
+
+def _with_values(chance: Random, request: Request, values: Iterator[bytes]) -> Request:
+    """Return the request with a new value, or a list of them. The longest list exceeds the lowest `value_bytes`."""
+    if chance.random() < 0.5:
+        return replace(request, value=next(values), values=())
+    return replace(request, value=b"", values=tuple(next(values) for _ in range(chance.choice((1, 2, 2, 3, 5)))))
+
+
+def _with_conditions(chance: Random, request: Request) -> Request:
+    """Return the request with new conditions. The revision is often the right one, and else behind or ahead."""
+    return replace(
+        request,
+        revision_offset=chance.choice((0, 0, 0, -1, 1, 2)) if chance.random() < 0.5 else None,
+        after=chance.choice((_draw_shared_id(chance), "chain-0")) if chance.random() < 0.4 else "",
+    )
+
+
+def _draw_retry(chance: Random, request: Request, at: float, values: Iterator[bytes]) -> Request:
+    """Draw a request with an earlier one's id: the same again, or with other values or conditions."""
+    verb = chance.choice(("append", "door-append")) if request.id else request.verb
+    retry = replace(request, at=chance.choice((at, request.at)), verb=verb)
+    if chance.random() < 0.3:
+        retry = _with_values(chance, retry, values)
+    return _with_conditions(chance, retry) if chance.random() < 0.4 else retry
+
+
+def _draw_pipeline(chance: Random, moments: list[float], values: Iterator[bytes]) -> tuple[Request, ...]:
+    """Draw requests that each follow the one before. They are published in overlapping windows, without waiting."""
+    chain = []
+    for number in range(chance.choice((3, 8))):
+        after = f"chain-{number - 1}" if number else ""
+        request = Request(0.0, "door-append", id=f"chain-{number}", after=after, wants_reply=True)
+        chain.append(_with_values(chance, request, values))
+    times = sorted(chance.choices(moments, k=4))
+    return tuple(
+        replace(request, at=at) for first, at in enumerate(times) for request in chain[first // 2 : 2 * first + 3]
+    )
