@@ -77,6 +77,7 @@ if TYPE_CHECKING:
     from os import PathLike
 
     from redpaxos.client import Client as Client
+    from redpaxos.client.producer import Producer as Producer
     from redpaxos.decisions import Decision as Decision
     from redpaxos.kv import KeyValueStore as KeyValueStore
     from redpaxos.locks import Lock as Lock
@@ -110,6 +111,7 @@ _LAZY = {
     "Decision": "redpaxos.decisions",
     "KeyValueStore": "redpaxos.kv",
     "Lock": "redpaxos.locks",
+    "Producer": "redpaxos.client.producer",
     "serve": "redpaxos.node",
 }
 

@@ -11,6 +11,7 @@ the queue for a lock, and any other request that it made may be executed, now or
 
     lock     a lock for tasks
     leader   runs a coroutine on one of many processes
+    producer appends a stream of values in order
     recipes  the semaphore, the queue and the other recipes for tasks
     node     an embedded node
     bridge   awaits the calls of the synchronous client
@@ -39,6 +40,7 @@ from redpaxos.asyncio.bridge import (
 from redpaxos.asyncio.leader import Leader, Term
 from redpaxos.asyncio.lock import Event, Lock, _Tasks
 from redpaxos.asyncio.node import Node
+from redpaxos.asyncio.producer import Producer
 from redpaxos.asyncio.recipes import RecipeFactories
 from redpaxos.client.ephemeral import check_callback
 from redpaxos.errors import NotAwaitedError, RejectedError
@@ -54,7 +56,19 @@ if TYPE_CHECKING:
 
     from redpaxos.node import NodeOptions
 
-__all__ = ["Client", "Event", "KeyValueStore", "Leader", "Lock", "MachineClient", "Node", "Term", "connect", "serve"]
+__all__ = [
+    "Client",
+    "Event",
+    "KeyValueStore",
+    "Leader",
+    "Lock",
+    "MachineClient",
+    "Node",
+    "Producer",
+    "Term",
+    "connect",
+    "serve",
+]
 
 
 class KeyValueStore(AsyncWrapper[kv.KeyValueStore], kv.AdvisesOnNames):
@@ -192,6 +206,16 @@ class Client(RecipeFactories):
         if unknown:
             raise unknown_keyword(Client.lead, next(iter(unknown)))
         return Leader(self._wrapped._store(ttl), name, work, holder)  # noqa: SLF001 - the client that this wraps.
+
+    def producer(
+        self,
+        *,
+        id: str | None = None,
+        if_last_revision: int | None = None,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
+    ) -> Producer:
+        """Return a producer, for an `async with`. See client.Client.producer()."""
+        return Producer(self._wrapped.producer(id=id, if_last_revision=if_last_revision, timeout=timeout))
 
     def machine(self, name: str) -> MachineClient:
         """Return a client of the state machine that the nodes run under this name."""

@@ -9,6 +9,8 @@ Commands import slow modules where they use them, so that `--help` and usage err
     variables          finds misspelled environment variables
     completion         completes `--option=value` in bash
     input              values from an argument or from standard input
+    json_lines         values from a JSON Lines file
+    line_import        appends them to the log, for `propose --lines`
     output             results as text or as JSON; escapes what would control the terminal
     exit_codes         from an exception to an exit code and a one-line message
     demo/              shows how three nodes survive the loss of their leader

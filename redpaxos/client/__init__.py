@@ -4,6 +4,7 @@ environment  finds the cluster that the environment names, and connects to it
 ephemeral    runs a program's callback when its ephemeral keys are lost
 explicit     decides which configured options apply when a program names its servers and its cluster
 forgetting   trims the log, lists and forgets decrees
+producer     appends a stream of values in order
 shared       keeps the clients that the parts of a process share
 """
 
@@ -16,6 +17,7 @@ from typing import Any, Never, Self, Unpack
 from redpaxos.channels.names import check_name
 from redpaxos.client.ephemeral import add_callback
 from redpaxos.client.forgetting import forget_decrees, list_decrees, trim_log
+from redpaxos.client.producer import Producer
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, ForgottenError, IdUsedError
 from redpaxos.iteration import Iteration, never_ends_silently
@@ -113,8 +115,8 @@ class Client(Described):
     def close(self) -> None:
         """Close the client and its transport; idempotent. Any thread, signal handler or finalizer may call this.
 
-        - It first stops the client's leaders, and waits a limited time for their work and for unlocks that are in
-          flight. If an exception interrupts the caller, closing continues in that order.
+        - It first flushes producers and stops the client's leaders, and waits a limited time for them and for unlocks
+          in flight. If an exception interrupts the caller, closing continues in that order.
         - Other requests in flight fail with NotDoneError or OutcomeUnknownError. Later requests raise NotDoneError.
         - In a forked process this does nothing, because the transport belongs to the parent.
         """
@@ -329,6 +331,24 @@ class Client(Described):
         last_revision = checked_last_revision(if_last_revision)
         append = Append(request_id, to_json_batch(values), is_batch=True, if_last_revision=last_revision)
         return self._append(append, timeout)
+
+    def producer(
+        self,
+        *,
+        id: str | None = None,
+        if_last_revision: int | None = None,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
+    ) -> Producer:
+        """Return a producer, which appends many values in order without waiting for each. Use it in a `with`.
+
+        - With the `id` of an earlier producer, it resumes that one's work: send the same values again from the first,
+          and only the missing ones are appended. A value that differs fails with IdUsedError. This works while the
+          nodes remember the ids, which is `kept_id_days` at least.
+        - With `if_last_revision`, its values must follow that revision with no other entry between them. Otherwise it
+          fails with ConflictError.
+        - It fails when a batch is not committed within `timeout` seconds. With `math.inf` it survives any outage.
+        """
+        return Producer(self._thread, self._query_client, id, if_last_revision, self._thread.seconds(timeout))
 
     def _append(self, append: Append, timeout: float | timedelta) -> list[Decision]:
         """Have an append executed, and return its entries. Raises IdUsedError if its id has other values."""

@@ -22,6 +22,7 @@ The engine, which has no thread, lock or clock of its own, so that the simulator
     window       limits the bytes that are under way, in both directions
     leaders      finds the leader, and transfers leadership
     commands     has a value chosen, for the log or for a decree
+    producer_queue  appends a producer's values in order, in batches
     sessions/    has operations executed, each once
     reads        reads state machines and the log
 """

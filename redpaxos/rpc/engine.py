@@ -1,11 +1,13 @@
 """Put the parts of a client's engine together. The engine has all state of the client."""
 
+import logging
 from random import Random
 
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.settings import CALL_SETTINGS, CallSettings
 from redpaxos.rpc.commands import Commands
 from redpaxos.rpc.connection import Connection
+from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import LeaderFinder
 from redpaxos.rpc.loop import Loop
 from redpaxos.rpc.reads import Reads
@@ -37,7 +39,16 @@ class Engine:
         commands = Commands(self.connection, self.leaders, self.window, self.reads, only_node)
         self.carry_out = commands.carry_out
         self.append = commands.append
+        self.producer_tasks: dict[Reply[None], None] = {}  # One for each producer that has values queued.
         self.run_pass = self.loop.run_pass
+
+    async def flush_producers(self, timeout: float) -> None:
+        """Wait for the values of producers that were left open, and warn unless they are committed."""
+        deadline = self.loop.now + timeout
+        for task in list(self.producer_tasks):
+            if not await self.loop.wait(task, deadline) or task.outcomes[0][1] is not None:
+                self.producer_tasks.pop(task, None)
+                logging.getLogger("redpaxos").warning("a producer was not closed, and its last values may be lost")
 
     def close(self) -> None:
         """End all calls as not done or unknown, and ask the leader to close the sessions."""

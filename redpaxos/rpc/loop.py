@@ -45,7 +45,7 @@ class Loop:
         self._timer_limit = _SPARE_TIMER_COUNT  # With more timers than this, the cancelled ones are dropped.
         # Numbers the timers, so that those of the same time keep their order.
         self._numbers = count()
-        self._is_closed = False
+        self.is_closed = False
 
     def start(self, work: Work[T], task: Reply[T] | None = None) -> Reply[T]:
         """Run a coroutine in this pass, and return the reply that gets its result or error."""
@@ -53,7 +53,7 @@ class Loop:
             task = Reply()
         self._tasks[task] = work
         self.soon(partial(self._step, task))
-        if self._is_closed:
+        if self.is_closed:
             self.cancel(task)
         return task
 
@@ -61,11 +61,11 @@ class Loop:
         """End another task where it waits, if it still runs. Its `finally` blocks run, and must not wait."""
         if (work := self._tasks.pop(task, None)) is not None:
             work.close()
-            task.finish(error=NotDoneError(CLOSED if self._is_closed else "the call was abandoned"))
+            task.finish(error=NotDoneError(CLOSED if self.is_closed else "the call was abandoned"))
 
     def close(self) -> None:
         """End all tasks. Each gets NotDoneError where it waits, so that the task can say what became of its request."""
-        self._is_closed = True
+        self.is_closed = True
         for task in list(self._tasks):
             self._step(task, NotDoneError(CLOSED))
             self.cancel(task)  # The task may have caught the error, and wait again.

@@ -50,6 +50,8 @@ _REPEAT_SECONDS = 0.25
 _GATHER_COUNT = 8
 """With this many operations under way, the client *gathers* new ones for a moment, and sends them together."""
 _GATHER_SECONDS = 0.001
+_FLUSH_MARGIN_SECONDS = 1.0
+"""The end of the process waits this much longer than a flush, so that the flush can log its failure."""
 _CANNOT_WAIT = (
     "it was called where it cannot wait for an answer: in a callback or finalizer on a redpaxos thread, or during"
     " interpreter shutdown"
@@ -358,6 +360,7 @@ class ClientThread:
     async def _close(self, closer: threading.Thread) -> None:
         """Let the leaders and holders end, and then have the client ended. `closer` has asked for that."""
         self.is_closing = True
+        await self.engine.flush_producers(self._timeout)  # First, because the values may depend on a lock.
         await self.locks.prepare_close(closer)
         self.is_closed = True  # The present pass then calls end().
 
@@ -385,12 +388,18 @@ def _watch_exit(thread: ClientThread) -> None:
 
 
 def _prepare_exit(*, is_last: bool) -> None:
-    """Let all clients finish their unlocks, at the same time. The clients stay open for the program's exit handlers."""
+    """Let all clients flush their producers and finish their unlocks. They stay open for other exit handlers."""
+    _run_on_all(lambda thread: thread.engine.flush_producers(thread.seconds(CLIENT_TIMEOUT)), _FLUSH_MARGIN_SECONDS)
+    _run_on_all(lambda thread: thread.locks.prepare_exit(is_last=is_last))
+
+
+def _run_on_all(work: Callable[[ClientThread], Work[None]], margin_seconds: float = 0.0) -> None:
+    """Run a coroutine on all clients at the same time, and wait for each up to its timeout and the margin."""
     tasks: dict[ClientThread, Reply[None]] = {thread: Reply() for thread in _open.copy() if not thread.is_forked}
     for thread, task in tasks.items():
-        thread.start(task, partial(thread.locks.prepare_exit, is_last=is_last))
+        thread.start(task, work, thread)
     for thread, task in tasks.items():
-        wait_for(task, thread.seconds(CLIENT_TIMEOUT))
+        wait_for(task, thread.seconds(CLIENT_TIMEOUT) + margin_seconds)
 
 
 class _ExitHandler:

@@ -1,0 +1,87 @@
+"""A producer for tasks."""
+
+import asyncio
+from collections import deque
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from typing import Any, Self
+
+from redpaxos.asyncio.bridge import AsyncWrapper, run_in_greenlet
+from redpaxos.client import producer
+from redpaxos.decisions import Decision
+
+
+class Producer(AsyncWrapper[producer.Producer]):
+    """Appends values to the log in order, as the synchronous producer does (redpaxos/client/producer.py).
+
+    The tasks of one event loop may share it::
+
+        async with cluster.producer() as producer:
+            future = await producer.send({"order": 44})
+        print(future.result().revision)
+    """
+
+    def __init__(self, behind: producer.Producer) -> None:
+        super().__init__(behind)
+        self._turn = asyncio.Lock()  # Keeps the order of the tasks that wait for room.
+        # The synchronous futures, which end in this order, each with the future that its caller has.
+        self._futures: deque[tuple[Future[Decision], asyncio.Future[Decision]]] = deque()
+        self._is_waking = False  # Whether the loop was asked to call _copy_outcomes(), and has not done so yet.
+
+    @property
+    def id(self) -> str:
+        """Return the id with which another producer can resume this one's work."""
+        return self._wrapped.id
+
+    async def send(self, value: Any) -> asyncio.Future[Decision]:
+        """Wait for room, queue a JSON value, and return a future of its entry.
+
+        If this call is cancelled, the value is not sent. Cancelling the future does not withdraw the value.
+        """
+        loop = asyncio.get_running_loop()
+        async with self._turn:
+            sent = await run_in_greenlet(partial(self._wrapped.send, value))
+        future: asyncio.Future[Decision] = loop.create_future()
+        self._futures.append((sent, future))
+        sent.add_done_callback(partial(self._wake, loop))
+        return future
+
+    async def flush(self) -> None:
+        """Wait until all values sent so far have their outcomes, and raise the error of the first that failed."""
+        try:
+            await run_in_greenlet(self._wrapped.flush)
+        finally:
+            self._copy_outcomes()
+
+    async def close(self) -> None:
+        """Refuse further values, and flush; idempotent."""
+        await self.__aexit__(None, None, None)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        try:
+            await run_in_greenlet(partial(self._wrapped.__exit__, kind, error, traceback))
+        finally:
+            self._copy_outcomes()
+
+    def _wake(self, loop: asyncio.AbstractEventLoop, _sent: object) -> None:
+        """Wake the event loop, once for all futures of a batch."""
+        if not self._is_waking:
+            self._is_waking = True
+            with suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(self._copy_outcomes)
+
+    def _copy_outcomes(self) -> None:
+        self._is_waking = False
+        while self._futures and self._futures[0][0].done():
+            sent, future = self._futures.popleft()
+            if future.done():
+                continue  # Its caller has cancelled it.
+            if (error := sent.exception()) is None:
+                future.set_result(sent.result())
+            else:
+                future.set_exception(error)
+                future.exception()  # The producer raises the failure, so asyncio need not log it for each value.

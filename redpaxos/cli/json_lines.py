@@ -1,0 +1,67 @@
+"""Read JSON Lines of any length, whatever their byte order mark and line ends."""
+
+import io
+import json
+from collections.abc import Generator
+from itertools import count
+from typing import BinaryIO
+
+from msgspec import Raw
+
+from redpaxos.errors import RejectedError
+from redpaxos.rpc.arguments import SIZE_LIMIT, to_json
+from redpaxos.text import has_byte_order_mark, shortened
+
+_LINE_CHARACTERS = 16 * 1024 * 1024
+"""No cluster takes a value of this size, so a longer line is not read to its end."""
+
+
+class LineError(Exception):
+    """A line cannot be read, or is not a valid value. The message names its number."""
+
+
+def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
+    """Yield the number and the JSON text of each line that is not blank. Raises LineError."""
+    buffered = stream if isinstance(stream, io.BufferedReader) else io.BufferedReader(stream)  # type: ignore[type-var]
+    text = None
+    number = 1
+    try:
+        text = _decoded(buffered)
+        for number in count(1):
+            line = text.readline(_LINE_CHARACTERS)
+            if not line:
+                return
+            if len(line) == _LINE_CHARACTERS:
+                raise LineError(f"line {number} is too long: {SIZE_LIMIT}")
+            # Files that were joined have a byte order mark at each joint.
+            if content := line.lstrip("\ufeff").strip():
+                yield number, _value(content, number)
+    except OSError as error:
+        raise LineError(f"cannot read line {number}: {error.strerror}") from error
+    except UnicodeDecodeError as error:
+        raise LineError(f"line {number} or a later one is not {error.encoding.upper()}: save it as UTF-8") from error
+    finally:
+        # A wrapper would close the caller's stream when it is collected.
+        if text is not None and not stream.closed:
+            text.detach()
+            if buffered is not stream:
+                buffered.detach()
+
+
+def _decoded(stream: io.BufferedReader) -> io.TextIOWrapper:
+    """Return the stream as text. Invalid characters become surrogates, so that the error can name their line."""
+    head = stream.peek(4)[:4]
+    encoding = json.detect_encoding(head) if has_byte_order_mark(head) else "utf-8"
+    errors = "surrogateescape" if encoding.startswith("utf-8") else "surrogatepass"
+    return io.TextIOWrapper(stream, encoding, errors)
+
+
+def _value(content: str, number: int) -> Raw:
+    if "\0" in content:
+        raise LineError(f"line {number} has NUL bytes, like UTF-16 without a byte order mark: save it as UTF-8")
+    try:
+        return Raw(to_json(Raw(content.encode())))
+    except UnicodeEncodeError as error:
+        raise LineError(f"line {number} is not UTF-8: save it as UTF-8") from error
+    except RejectedError as error:
+        raise LineError(f"line {number}, {shortened(content)}, is not one valid JSON value ({error})") from error

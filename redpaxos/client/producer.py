@@ -1,0 +1,165 @@
+"""Append a stream of values to the log in order, without waiting for each."""
+
+from concurrent.futures import Future
+from contextlib import suppress
+from copy import copy
+from typing import Any, Self
+
+from redpaxos.decisions import Decision
+from redpaxos.errors import CLOSED, NotDoneError, RedpaxosError, RejectedError
+from redpaxos.rpc.arguments import checked_id, checked_last_revision, to_json
+from redpaxos.rpc.connection import PAUSE_SECONDS
+from redpaxos.rpc.futures import InterruptibleFuture, Reply, can_wait, wait_for
+from redpaxos.rpc.handles import QueryClient
+from redpaxos.rpc.producer_queue import ProducerQueue
+from redpaxos.rpc.reprs import Described
+from redpaxos.rpc.thread import ClientThread
+
+ID_CHARACTERS = 100
+"""The longest id of a producer. The ids of its batches add a number."""
+# With this many values or bytes without an outcome, send() waits.
+_WAITING_COUNT = 10_000
+_WAITING_BYTES = 8 * 1024 * 1024
+
+
+class Producer(Described):
+    """Appends values to the log in the order of the send() calls, each once. `Client.producer` creates one.
+
+    >>> with cluster.producer() as producer:
+    ...     futures = [producer.send({"order": number}) for number in range(3)]
+    >>> futures[-1].result().value
+    {'order': 2}
+
+    - It batches values and retries by itself. Any number of threads may share it.
+    - After a value fails, no later one is appended, and send(), flush() and close() raise that value's error.
+    - Leaving a `with` closes it, even after an exception. Only KeyboardInterrupt or a cancellation does not wait: the
+      batch in flight may still be appended, and the later values fail with NotDoneError.
+    - If it is left open, closing the client or ending the process waits for its values, up to the client's timeout.
+    """
+
+    def __init__(
+        self,
+        thread: ClientThread,
+        query_client: QueryClient,
+        producer_id: str | None,
+        if_last_revision: int | None,
+        timeout: float,
+    ) -> None:
+        thread.check_process()
+        self._id = checked_id(producer_id)
+        if len(self._id) > ID_CHARACTERS:
+            raise RejectedError(f"a producer's id has at most {ID_CHARACTERS} characters, found {len(self._id)}")
+        self._thread = thread
+        self._query_client = query_client  # The client is closed when nothing refers to this.
+        self._queue = ProducerQueue(thread.engine, self._id, checked_last_revision(if_last_revision), timeout)
+        self._refusal: BaseException | None = None  # The error of a value that never reached the queue.
+        self._is_closed = False
+
+    def _describe(self) -> str:
+        state = "closed" if self._is_closed else "open"
+        return f"{self._id!r}, {state if self._error is None else 'failed'}, {self._thread.where}"
+
+    @property
+    def id(self) -> str:
+        """Return the id with which another producer can resume this one's work."""
+        return self._id
+
+    def send(self, value: Any) -> Future[Decision]:
+        """Queue a JSON value, and return a future of its entry. Waits while 10,000 values or 8 MiB are queued.
+
+        The future's error is OutcomeUnknownError if the value may have been appended. After any other, it was not.
+        The future cannot be cancelled. Its callbacks run on the client's thread: they may send, but must not wait.
+
+        Raises RejectedError if the producer is closed, or if the value is invalid, which counts as its failure.
+        """
+        thread = self._thread
+        self._check_open()
+        try:
+            text = to_json(value)
+        except RejectedError as error:
+            self._refusal = copy(error)
+            raise
+        self._await_room()
+        future: InterruptibleFuture[Decision] = InterruptibleFuture()
+        thread.posted_bytes += len(text)
+        thread.post(self._queue.add, text, future, reply=future)
+        if thread.is_closed:  # The client may end without passing the value to the queue.
+            future.add_done_callback(self._note_refusal)
+        return future
+
+    def flush(self) -> None:
+        """Wait until all values sent so far have their outcomes, and raise the error of the first that failed."""
+        self._thread.check_process()
+        flushed: Reply[None] = Reply()
+        self._thread.post(self._queue.notify_flushed, flushed, reply=flushed)
+        with suppress(NotDoneError):  # The client has ended, and has given every value its outcome before.
+            self._thread.result_of(flushed)
+        self._raise_failure()
+
+    def close(self) -> None:
+        """Refuse further values, and flush; idempotent. In a forked process this does nothing."""
+        if self._thread.is_forked:
+            return
+        self._is_closed = True
+        try:
+            self.flush()
+        except BaseException as error:
+            if _is_interruption(error):
+                self._abandon()
+            raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if error is not None and _is_interruption(error):
+            self._abandon()
+            return
+        try:
+            self.close()
+        except RedpaxosError as failure:
+            is_raised_already = error is not None and type(error) is type(failure) and error.args == failure.args
+            if not is_raised_already:
+                raise
+
+    @property
+    def _error(self) -> BaseException | None:
+        """The error of the first value that failed. The queue's values precede one that was refused."""
+        return self._queue.error or self._refusal
+
+    def _note_refusal(self, future: Future[Decision]) -> None:
+        self._refusal = self._refusal or future.exception()
+
+    def _raise_failure(self) -> None:
+        if (error := self._error) is not None:
+            raise copy(error)
+
+    def _check_open(self) -> None:
+        self._thread.check_process()
+        self._raise_failure()
+        if self._is_closed:
+            raise RejectedError("the producer is closed")
+        if self._thread.is_closed:
+            raise NotDoneError(CLOSED)
+
+    def _await_room(self) -> None:
+        """Wait while the queue is full. This needs no timeout, because the queue fails if it makes no progress."""
+        thread = self._thread
+        queue = self._queue
+        while True:
+            progress = queue.progress
+            count = len(thread.inbox) + len(queue.values)
+            size_bytes = thread.posted_bytes + queue.size_bytes
+            if (count < _WAITING_COUNT and size_bytes < _WAITING_BYTES) or not can_wait():
+                return
+            wait_for(progress, PAUSE_SECONDS)  # The inbox may hold other work, whose end is not reported.
+            self._check_open()
+
+    def _abandon(self) -> None:
+        self._is_closed = True
+        self._thread.post(self._queue.abandon)
+
+
+def _is_interruption(error: BaseException) -> bool:
+    """Return whether the exception asks to stop waiting, as Ctrl-C and a task's cancellation do."""
+    return not isinstance(error, Exception | SystemExit | GeneratorExit)

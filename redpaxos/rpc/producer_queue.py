@@ -1,0 +1,163 @@
+"""Append a producer's values in order, in batches.
+
+One batch is in flight at a time, and the values that arrive meanwhile form the next. So no retry can change the order,
+and whatever follows a failed batch has certainly not been sent.
+
+A batch's id is the producer's id with the number of the batch's first value. If the log has that id already, its
+entries are matched with the values, however many they are, and the next batch begins behind them. So a producer with
+the id and the values of an earlier one continues where that one stopped, even if a batch of it is still in flight.
+"""
+
+from collections import deque
+from copy import copy
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from redpaxos.decisions import Decision
+from redpaxos.errors import CLOSED, ConflictError, IdUsedError, NotDoneError, RejectedError
+from redpaxos.paxos.batch import trimmed_value
+from redpaxos.paxos.releases import APPEND_RELEASE
+from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry
+from redpaxos.rpc.commands import is_same_json, to_decision
+from redpaxos.rpc.engine import Engine
+from redpaxos.rpc.futures import Reply
+
+_BATCH_BYTES = 512 * 1024
+
+
+class _Value(NamedTuple):
+    text: bytes
+    future: Reply[Decision]
+
+
+class ProducerQueue:
+    """The values of one producer that have no outcome yet. Other threads may only read its public attributes."""
+
+    def __init__(self, engine: Engine, producer_id: str, if_last_revision: int | None, timeout: float) -> None:
+        self.values: deque[_Value] = deque()
+        self.size_bytes = 0
+        self.error: Exception | None = None  # Of the first value that failed.
+        self.progress: Reply[None] = Reply()  # Is finished and replaced whenever values have left the queue.
+        self._engine = engine
+        self._id = producer_id
+        self._if_last_revision = if_last_revision  # The condition of the next batch.
+        self._timeout = timeout
+        self._batch_bytes = _BATCH_BYTES
+        self._committed_count = 0
+        self._offered_count = 0  # How many values, from the first on, share the error if this step fails.
+        self._entries: deque[Entry] = deque()  # The entries of the last batch that are not matched with a value yet.
+        self._task: Reply[None] | None = None
+        self._is_abandoned = False
+
+    def add(self, text: bytes, future: Reply[Decision]) -> None:
+        """Queue a value, whose entry or error the future gets."""
+        if self.error is None and self._engine.loop.is_closed:
+            self.error = NotDoneError(CLOSED)
+        if self.error is not None:
+            future.finish(error=self._skipped())
+            return
+        self.values.append(_Value(text, future))
+        self.size_bytes += len(text)
+        if self._task is None:
+            self._task = self._engine.loop.start(self._run())
+            if not self._is_abandoned:
+                self._engine.producer_tasks[self._task] = None
+
+    def notify_flushed(self, flushed: Reply[None]) -> None:
+        """Finish the reply once the values that are queued now have their outcomes, and their callbacks have run."""
+        if self.values:
+            self.values[-1].future.wakers[partial(self._engine.loop.soon, flushed.finish)] = None
+        else:
+            flushed.finish()
+
+    def abandon(self) -> None:
+        """Send no further batch, and do not let the end of the client wait for the one in flight."""
+        self._is_abandoned = True
+        if self._task is not None:
+            self._engine.producer_tasks.pop(self._task, None)
+
+    async def _run(self) -> None:
+        try:
+            while self.values:
+                if not self._entries:
+                    self._entries.extend(await self._append_batch())
+                self._match_entries()
+                self._report_progress()
+        except Exception as error:
+            self._fail(error)
+            raise
+        finally:
+            assert self._task is not None
+            self._engine.producer_tasks.pop(self._task, None)
+            self._task = None
+
+    async def _append_batch(self) -> tuple[Entry, ...]:
+        """Append the first values, and return the entries that the log has under the batch's id."""
+        batch_id = f"{self._id}#{self._committed_count + 1}"
+        while True:
+            texts = self._next_batch()
+            self._offered_count = len(texts)
+            if self._is_abandoned:
+                raise NotDoneError("the producer was interrupted before it sent this value")
+            append = Append(batch_id, texts, is_batch=True, if_last_revision=self._if_last_revision)
+            try:
+                return await self._engine.append(append, self._timeout, retries_not_done=True)
+            except RejectedError as error:
+                is_gated = self._engine.connection.release < APPEND_RELEASE
+                if len(texts) == 1 or is_gated or isinstance(error, ConflictError):
+                    raise
+                # The nodes may have a lower size limit. Smaller batches either fit, or isolate the value that cannot.
+                self._batch_bytes = sum(map(len, texts)) // 2
+
+    def _next_batch(self) -> tuple[bytes, ...]:
+        """Return as many of the first values as fit into a batch, and at least one."""
+        texts: list[bytes] = []
+        size_bytes = 0
+        for value in islice(self.values, MAX_VALUE_COUNT):
+            size_bytes += len(value.text)
+            if texts and size_bytes > self._batch_bytes:
+                break
+            texts.append(value.text)
+        return tuple(texts)
+
+    def _match_entries(self) -> None:
+        """Give the first values their entries. Raises IdUsedError if an earlier producer had another value there."""
+        self._offered_count = 1
+        while self._entries and self.values:
+            entry = self._entries.popleft()
+            text, future = self.values[0]
+            if not is_same_json(text, entry.value):
+                if entry.value != trimmed_value(text):
+                    problem = f"producer id {self._id!r} was already used with a different value"
+                    place = f"number {self._committed_count + 1}, at revision {entry.revision}"
+                    raise IdUsedError(f"{problem} {place}: nothing more was appended", to_decision(entry, mine=False))
+                entry = replace(entry, value=text)
+            decision = to_decision(entry, mine=True)
+            self.values.popleft()
+            self.size_bytes -= len(text)
+            self._committed_count += 1
+            if self._if_last_revision is not None:
+                self._if_last_revision = entry.revision
+            future.finish(decision)
+
+    def _fail(self, error: Exception) -> None:
+        """End the values that were offered with the error, and all later ones as not done."""
+        self.error = error
+        failed = self.values
+        self.values = deque()
+        self.size_bytes = 0
+        for index, value in enumerate(failed):
+            # Each future has its own exception, because raising one adds to its traceback.
+            value.future.finish(error=copy(error) if index < self._offered_count else self._skipped())
+        self._report_progress()
+
+    def _skipped(self) -> NotDoneError:
+        return NotDoneError(f"the value was not sent, because an earlier value of the producer failed ({self.error})")
+
+    def _report_progress(self) -> None:
+        progress = self.progress
+        self.progress = Reply()
+        progress.finish()
