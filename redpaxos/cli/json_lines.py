@@ -4,7 +4,7 @@ import io
 import json
 from collections.abc import Generator
 from itertools import count
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 from msgspec import Raw
 
@@ -22,7 +22,7 @@ class LineError(Exception):
 
 def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
     """Yield the number and the JSON text of each line that is not blank. Raises LineError."""
-    buffered = stream if isinstance(stream, io.BufferedReader) else io.BufferedReader(stream)  # type: ignore[type-var]
+    buffered: Any = stream if isinstance(stream, io.BufferedReader) else io.BufferedReader(stream)  # type: ignore[type-var]
     text = None
     number = 1
     try:

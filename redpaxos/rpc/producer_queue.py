@@ -17,7 +17,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from redpaxos.decisions import Decision
-from redpaxos.errors import CLOSED, ConflictError, IdUsedError, NotDoneError, RejectedError
+from redpaxos.errors import CLOSED, ConflictError, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry
@@ -105,6 +105,11 @@ class ProducerQueue:
             append = Append(batch_id, texts, is_batch=True, if_last_revision=self._if_last_revision)
             try:
                 return await self._engine.append(append, self._timeout, retries_not_done=True)
+            except OutcomeUnknownError as error:
+                first = self._committed_count + 1
+                problem = f"no answer for values {first} to {first + len(texts) - 1}, which may be appended"
+                advice = f"to resume, send all values again through a producer with id {self._id}"
+                raise self._engine.connection.doubt(f"{problem}: {advice}", batch_id) from error
             except RejectedError as error:
                 is_gated = self._engine.connection.release < APPEND_RELEASE
                 if len(texts) == 1 or is_gated or isinstance(error, ConflictError):

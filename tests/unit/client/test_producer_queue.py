@@ -1,0 +1,113 @@
+"""A producer has one batch in flight, and its futures tell committed, not done and unknown apart."""
+
+from functools import partial
+
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, SubmitAppend
+from redpaxos.paxos.releases import APPEND_RELEASE
+from redpaxos.paxos.values import Entry
+from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.producer_queue import ProducerQueue
+from redpaxos.transport.base import TransportDownError
+from tests.unit.client.rig import Rig
+
+TIMEOUT = 10.0
+
+
+class Sender(Rig):
+    """One producer, whose client knows the leader."""
+
+    def __init__(self):
+        super().__init__()
+        self.names("n1", "n1")
+        self.queue = ProducerQueue(self.engine, "p", None, TIMEOUT)
+        self.futures = []
+
+    def send(self, *texts):
+        futures = [Reply() for _ in texts]
+        self.futures += futures
+        self.run_pass(*(partial(self.queue.add, text, future) for text, future in zip(texts, futures, strict=True)))
+
+    def batches(self):
+        return [message for _, message in self.sent() if isinstance(message, SubmitAppend)]
+
+    def commit(self, request, *texts):
+        """Answer that the log has these values under the request's id."""
+        entries = tuple(Entry(number, 0, Ballot(1, "n1"), "", text) for number, text in enumerate(texts, 1))
+        self.hear("n1", Outcome(request.append.id, OutcomeKind.DONE, entries, "", "", (request.attempt,)))
+
+    def errors(self):
+        return [type(future.outcomes[0][1]) for future in self.futures]
+
+
+def test_values_wait_for_the_batch_in_flight_and_form_the_next():
+    sender = Sender()
+    sender.send(b"1", b"2")
+    sender.send(b"3")
+    sender.send(b"4")
+    (first,) = sender.batches()
+    assert (first.append.id, first.append.values) == ("p#1", (b"1", b"2"))
+    sender.commit(first, b"1", b"2")
+    (second,) = sender.batches()
+    assert (second.append.id, second.append.values) == ("p#3", (b"3", b"4"))
+
+
+def test_only_the_batch_in_flight_is_unknown_and_nothing_follows_it():
+    sender = Sender()
+    sender.send(b"1", b"2")
+    sender.send(b"3")
+    sender.wait(TIMEOUT)
+    sender.names("n1", "n1")
+    sender.send(b"4")
+    assert sender.errors() == [OutcomeUnknownError, OutcomeUnknownError, NotDoneError, NotDoneError]
+    assert {request.append.id for request in sender.batches()} == {"p#1"}
+
+
+def test_a_batch_that_never_left_is_not_done():
+    sender = Sender()
+    sender.failure = TransportDownError("no server")
+    sender.send(b"1", b"2")
+    sender.wait(TIMEOUT)
+    assert sender.errors() == [NotDoneError, NotDoneError]
+
+
+def test_closing_the_client_ends_every_future():
+    sender = Sender()
+    sender.send(b"1")
+    sender.send(b"2")
+    sender.engine.close()
+    sender.send(b"3")
+    assert sender.errors() == [OutcomeUnknownError, NotDoneError, NotDoneError]
+
+
+def test_a_producer_continues_behind_an_earlier_batch_that_is_shorter_or_longer():
+    sender = Sender()
+    sender.send(b"1", b"2")
+    sender.commit(*sender.batches(), b"1")
+    (second,) = sender.batches()
+    assert (second.append.id, second.append.values) == ("p#2", (b"2",))
+    sender.commit(second, b"2", b"3")
+    sender.send(b"3", b"4")
+    (third,) = sender.batches()
+    assert (third.append.id, third.append.values) == ("p#4", (b"4",))
+
+
+def test_an_abandoned_producer_finishes_only_the_batch_in_flight():
+    sender = Sender()
+    sender.send(b"1")
+    sender.send(b"2")
+    sender.queue.abandon()
+    assert not sender.engine.producer_tasks
+    sender.commit(*sender.batches(), b"1")
+    assert sender.errors() == [type(None), NotDoneError]
+    assert sender.batches() == []
+
+
+def test_a_cluster_that_is_not_finalized_rejects_the_whole_batch(monkeypatch):
+    monkeypatch.setattr("tests.unit.client.rig.RELEASE", APPEND_RELEASE - 1)
+    sender = Sender()
+    sender.send(b"1", b"2")
+    sender.names("n1", "n1")
+    sender.wait(TIMEOUT)
+    assert sender.errors() == [RejectedError, RejectedError]
