@@ -253,12 +253,14 @@ class _RecordedClient(Client):
     def lock(self, name: str, *, holder: str = "", ttl: float = 10.0, **options: Any) -> Lock:
         return _RecordedLock(self._chronicle, self.name, self._store(ttl), name, holder, **options)
 
-    def propose(self, value: Any, *, id: str | None = None, timeout: float = 10.0) -> Decision:
+    def propose(
+        self, value: Any, *, id: str | None = None, if_last_revision: int | None = None, timeout: float = 10.0
+    ) -> Decision:
         chosen = secrets.token_hex(16) if id is None else id
         number = self._chronicle.begin(self.name, LOG, ("propose", label_of(chosen, to_json(value))))
         try:
             with self._chronicle.asking(number):
-                decision = super().propose(value, id=chosen, timeout=timeout)
+                decision = super().propose(value, id=chosen, if_last_revision=if_last_revision, timeout=timeout)
         except IdUsedError as error:
             found = error.decision
             self._saw(LOG, ("read", found.revision, 1), (label_of(found.id, found.json),), time.monotonic_ns())

@@ -9,12 +9,12 @@
 No call occupies a thread, so a thousand tasks may wait for locks. A cancelled task stops waiting immediately: it leaves
 the queue for a lock, and any other request that it made may be executed, now or later.
 
-    lock     a lock for tasks
-    leader   runs a coroutine on one of many processes
-    producer appends a stream of values in order
-    recipes  the semaphore, the queue and the other recipes for tasks
-    node     an embedded node
-    bridge   awaits the calls of the synchronous client
+    lock      a lock for tasks
+    leader    runs a coroutine on one of many processes
+    producer  appends a stream of values in order
+    recipes   the semaphore, the queue and the other recipes for tasks
+    node      an embedded node
+    bridge    awaits the calls of the synchronous client
 """
 
 from asyncio import CancelledError
