@@ -64,6 +64,8 @@ def print_decision(group: str, decision: "Decision", *, as_json: bool) -> None:
         record |= {"value": Raw(decision.json), "ballot": decision.ballot}
         if name:
             record["decree"] = name
+        if decision.count:
+            record["count"] = decision.count
         record["mine"] = decision.mine
         print_json(record)
         return

@@ -72,7 +72,7 @@ def test_an_option_sends_text_that_looks_like_json_as_a_string(cluster: Redpaxos
 def test_ctrl_c_during_a_proposal_prints_how_to_repeat_it(cluster: Redpaxos, monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[str] = []
 
-    def interrupted(client: Client, value: object, *, id: str, timeout: float) -> None:
+    def interrupted(client: Client, value: object, *, id: str, **_: object) -> None:
         asked.append(id)
         raise KeyboardInterrupt
 

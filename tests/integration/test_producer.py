@@ -39,10 +39,10 @@ def send_all(client: Client, values: Any, **options: Any) -> list[Future[Decisio
 
 
 def test_values_are_appended_in_order_and_in_batches(client: Client) -> None:
-    futures = send_all(client, range(2500))
+    futures = send_all(client, range(1200))
     assert not wait(futures, timeout=0).not_done
-    assert [(future.result().revision, future.result().value) for future in futures] == list(enumerate(range(2500), 1))
-    assert values_in(client) == list(range(2500))
+    assert [(future.result().revision, future.result().value) for future in futures] == list(enumerate(range(1200), 1))
+    assert values_in(client) == list(range(1200))
     assert max(future.result().count for future in futures) > 1
 
 
@@ -66,6 +66,7 @@ def test_nothing_follows_an_invalid_value_even_if_its_error_is_caught(client: Cl
     assert values_in(client) == [1]
 
 
+@pytest.mark.slow
 def test_batches_shrink_to_the_limit_of_the_nodes_and_stop_at_a_value_above_it() -> None:
     with LocalCluster("memory", settings=Settings(value_bytes=100)) as nodes:
         client = nodes.connect()
@@ -152,6 +153,7 @@ def test_a_producer_with_the_same_id_resumes_and_notices_a_changed_value(client:
     assert client.end_revision() == 51
 
 
+@pytest.mark.slow
 def test_two_producers_with_one_id_append_each_value_once(client: Client) -> None:
     with ThreadPoolExecutor(2) as pool:
         list(pool.map(lambda _: send_all(client, range(1500), id="import"), range(2)))

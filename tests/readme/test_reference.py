@@ -21,7 +21,7 @@ OPTIONS = {
     option.strip("`"): (variable.strip("`"), default.strip("`"))
     for option, variable, default, _ in table(CONFIGURATION, "| option")
 }
-_KINDS = r'(?:MalformedError\(|EnvelopeRejectedError\(|refused\[|_rejections\.refuse\()\s*"([a-z ]+)"'
+_KINDS = r'(?:MalformedError\(|EnvelopeRejectedError\(|refused\[|_rejections\.refuse\()\s*"([a-z_ ]+)"'
 _UNITS = {"": 1, "KiB": 1024, "MiB": 1024 * 1024}
 
 
