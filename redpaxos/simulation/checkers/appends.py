@@ -120,7 +120,9 @@ class AppendChecker:
             return "that is not the first entry of its id"
         if is_repeated:
             return "" if append.id else "a request without an id repeats nothing"
-        return "" if executed == append else f"it is not marked as repeated, but comes from {render(executed)}"
+        # With the same id and values it is the same proposal, which may have been executed under other conditions.
+        is_own = executed.values == append.values if append.id else executed == append
+        return "" if is_own else f"it is not marked as repeated, but comes from {render(executed)}"
 
     def check_rejected(self, who: str, reply: str, text: RejectedText) -> None:
         """Check a refusal on the channel with this reply name, or on `rejected` if the name is empty."""
