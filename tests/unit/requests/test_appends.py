@@ -362,3 +362,13 @@ def test_a_kept_request_that_lost_its_id_to_another_value_is_marked_as_a_repeat(
     node.hear(published({"id": "seat", "value": "bob"}))
     node.hear(Decided(RIVAL, 0, encode_batch(RIVAL, (Command("seat", b'"ann"'),))), "p2")
     assert [(text["value"], text.get("repeated")) for _, text in node.announced] == [("ann", True)] * 2
+
+
+@pytest.mark.parametrize("condition", [{"if_last_revision": 7}, {"after": "missing"}])
+def test_a_request_without_an_id_is_not_answered_by_the_equal_value_of_another(condition):
+    node = Announcing()
+    node.context.releases.cluster = APPEND_RELEASE
+    node.hear(published({"value": 1, **condition}, {"values": [1]}))
+    node.hear(Decided(RIVAL, 0, encode_batch(RIVAL, (Command("", b"1"),))), "p2")
+    assert node.store.learned_end(LOG) == (1, 2)
+    assert node.announced == []
