@@ -68,7 +68,8 @@ def _bounded(kind: Any, meta: Meta, chance: Random) -> Any:
         return chance.choice((0, 1, chance.randrange(8), chance.getrandbits(40), _LIMIT - 2, _LIMIT - 1))
     assert meta.max_length is not None, "a text or a tuple with bounds needs an upper one"
     if typing.get_origin(kind) is tuple:
-        return draw(kind, chance)
+        items = draw(kind, chance)
+        return items if len(items) >= (meta.min_length or 0) else _bounded(kind, meta, chance)
     least, most = meta.min_length or 0, meta.max_length
     return _text(chance, chance.choice((least, min(most, least + 3), most)))
 
