@@ -372,3 +372,13 @@ def test_a_request_without_an_id_is_not_answered_by_the_equal_value_of_another(c
     node.hear(Decided(RIVAL, 0, encode_batch(RIVAL, (Command("", b"1"),))), "p2")
     assert node.store.learned_end(LOG) == (1, 2)
     assert node.announced == []
+
+
+def test_a_leader_that_was_replaced_unnoticed_marks_the_other_value_of_its_id_as_repeated():
+    leader = Leader()
+    slot, _ = leader.store.learned_end(LOG)
+    # No acceptor answers this proposal.
+    end_cycle(leader.store, leader.roles, leader.roles.handle("p1", published({"id": "a", "value": 1})))
+    leader.hear(Decided(RIVAL, slot, encode_batch(RIVAL, (Command("a", b"2"),))), "p2")
+    (answer,) = [text for channel, text in leader.announced if channel == "reply:me"]
+    assert (answer["value"], answer["repeated"]) == (2, True)
