@@ -382,3 +382,11 @@ def test_a_leader_that_was_replaced_unnoticed_marks_the_other_value_of_its_id_as
     leader.hear(Decided(RIVAL, slot, encode_batch(RIVAL, (Command("a", b"2"),))), "p2")
     (answer,) = [text for channel, text in leader.announced if channel == "reply:me"]
     assert (answer["value"], answer["repeated"]) == (2, True)
+
+
+def test_a_new_leader_does_not_both_propose_a_request_and_refuse_it_for_a_recovered_copy():
+    handler = handler_of(Elected(FIRST, 1), Following("p1"))
+    request = {"id": "a", "value": 1, "if_last_revision": 5}
+    handler.handle("p1", published(request, {"id": "b", "value": 2}))
+    assert proposed(handler.handle("p1", Executed(0, FIRST, (), has_refusals=True))) == []
+    assert proposed(handler.handle("p1", conflict(request, 0))) == [Command("b", b"2")]
