@@ -69,3 +69,12 @@ def test_appends_keep_their_promises_through_faults_trims_and_upgrades():
 def test_the_general_search_draws_appends_too():
     verbs = {request.verb for plan in map(draw, range(60)) for client in plan.clients for request in client.requests}
     assert {"append", "door-append"} <= verbs
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed", [100872, 100623], ids=["a new leader recovers refused copies", "a published append is cut short"]
+)
+def test_a_run_that_once_failed_keeps_all_invariants(seed):
+    result = run(plan=plan_with_appends(seed))
+    assert result.violation is None, result.report()

@@ -15,6 +15,7 @@ from redpaxos.paxos.values import Append, Entry, LogCommand
 from redpaxos.simulation.checkers.facts import Fail, Group, Refusal, as_append
 from redpaxos.simulation.world.trace import render
 
+_REPLY_FIELD = re.compile(rb'"reply": "([^"]+)"')
 _TRIMMED_REPEAT = re.compile(r"already chosen at revision (\d+)")
 
 
@@ -43,6 +44,8 @@ class AppendChecker:
         self._open_counts: Counter[Append] = Counter()
         # The published requests that no node may ever execute.
         self._invalid: set[Append] = set()
+        # The reply names of requests that a link has corrupted for some node.
+        self._corrupted: set[str] = set()
 
     # ---- requests ----------------------------------------------------------------------------------------------------
 
@@ -59,6 +62,10 @@ class AppendChecker:
         self._by_id.setdefault(command.id, []).append(as_append(command))
         if reply:
             self._by_reply[reply] = as_append(command)
+
+    def note_corrupted(self, payload: bytes) -> None:
+        """Record that a node gets only a part of this payload, and so may refuse it as malformed."""
+        self._corrupted.update(name.decode(errors="replace") for name in _REPLY_FIELD.findall(payload))
 
     def note_refused(self, append: Append) -> None:
         """Record that a client's call has ended with an error which promises that this call appends nothing."""
@@ -128,6 +135,8 @@ class AppendChecker:
         """Check a refusal on the channel with this reply name, or on `rejected` if the name is empty."""
         if text.revision is not None:
             return self._fail("outcomes", f"{who} publishes a refusal that has a revision: {render(text)}")
+        if reply in self._corrupted and text.reason.startswith("not a proposal:"):
+            return None
         if reply in self._by_reply:
             requests = [self._by_reply[reply]]
         elif text.last_revision is not None or text.after:

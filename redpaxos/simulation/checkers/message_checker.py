@@ -122,6 +122,7 @@ class MessageChecker:
 
         It is cut short or, if frames are signed, has a flipped bit.
         """
+        self._invariants.requests.appends.note_corrupted(payload)
         place = int(len(payload) * drawn)
         bad = payload[:place]
         # Every frame begins with these two bytes. Without a signature, a flipped bit could go unnoticed.
