@@ -41,7 +41,13 @@ class Producer(AsyncWrapper[producer.Producer]):
         """
         loop = asyncio.get_running_loop()
         async with self._turn:
-            sent = await run_in_greenlet(partial(self._wrapped.send, value))
+            if self._is_waking:
+                # A task that always finds room would otherwise starve the loop, and finished futures would pile up.
+                await asyncio.sleep(0)
+            # The steps of the synchronous send(). A greenlet for each value would cost more than the rest of its work.
+            if not self._wrapped._has_room:  # noqa: SLF001 - the producer that this wraps.
+                await run_in_greenlet(self._wrapped._await_room)  # noqa: SLF001
+            sent = self._wrapped._enqueue(value)  # noqa: SLF001
         future: asyncio.Future[Decision] = loop.create_future()
         self._futures.append((sent, future))
         sent.add_done_callback(partial(self._wake, loop))

@@ -64,4 +64,5 @@ def _value(content: str, number: int) -> Raw:
     except UnicodeEncodeError as error:
         raise LineError(f"line {number} is not UTF-8: save it as UTF-8") from error
     except RejectedError as error:
-        raise LineError(f"line {number}, {shortened(content)}, is not one valid JSON value ({error})") from error
+        cause = str(error).removeprefix("value: ").replace("at line 1, column", "at column")
+        raise LineError(f"line {number} is not one valid value ({cause}): {shortened(content)}") from error

@@ -17,6 +17,7 @@ from redpaxos.cli.exit_codes import ExitCode, exit_code_of, say
 from redpaxos.cli.json_lines import LineError, read_values
 from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_result
+from redpaxos.client import thread_of
 from redpaxos.client.producer import ID_CHARACTERS, Producer
 from redpaxos.decisions import Decision
 from redpaxos.errors import IdUsedError, OutcomeUnknownError, RedpaxosError, RejectedError
@@ -80,7 +81,8 @@ def import_lines(
                 return ExitCode.USAGE
             except RedpaxosError as error:
                 tally.collect()
-                say(_failure(error, tally.pending[0][0], import_id, resume) if tally.pending else str(error))
+                where = thread_of(client).where
+                say(_failure(error, tally.pending[0][0], import_id, where, resume) if tally.pending else str(error))
                 return exit_code_of(error) or ExitCode.NOT_DONE
     _print_summary(tally, import_id, as_json=as_json)
     return ExitCode.DONE
@@ -136,14 +138,14 @@ def _progress_bar(total: int | None) -> Iterator[Callable[[], None]]:
         yield lambda: progress.advance(task)
 
 
-def _failure(error: RedpaxosError, line: int, import_id: str, resume: str) -> str:
+def _failure(error: RedpaxosError, line: int, import_id: str, where: str, resume: str) -> str:
     """Return the message for an import whose first line that is not committed has this number."""
     if isinstance(error, IdUsedError):
         problem = f"line {line} differs from revision {error.decision.revision}, which was imported in its place"
         advice = "restore the file to resume, or choose another --id to import all of its lines"
         return f"{problem} with id {import_id}; nothing was appended: {advice}"
     if isinstance(error, OutcomeUnknownError):
-        return f"the outcome from line {line} on is unknown, because the cluster did not answer in time: {resume}"
+        return f"the outcome from line {line} on is unknown, because {where} did not answer in time: {resume}"
     stopped = f"stopped at line {line}: {error}"
     return stopped if isinstance(error, RejectedError) else f"{stopped}; {resume}"
 

@@ -72,6 +72,10 @@ class Producer(Described):
 
         Raises RejectedError if the producer is closed, or if the value is invalid, which counts as its failure.
         """
+        self._await_room()
+        return self._enqueue(value)
+
+    def _enqueue(self, value: Any) -> Future[Decision]:
         thread = self._thread
         self._check_open()
         try:
@@ -79,7 +83,6 @@ class Producer(Described):
         except RejectedError as error:
             self._refusal = copy(error)
             raise
-        self._await_room()
         future: InterruptibleFuture[Decision] = InterruptibleFuture()
         thread.posted_bytes += len(text)
         thread.post(self._queue.add, text, future, reply=future)
@@ -142,18 +145,20 @@ class Producer(Described):
         if self._thread.is_closed:
             raise NotDoneError(CLOSED)
 
+    @property
+    def _has_room(self) -> bool:
+        count = len(self._thread.inbox) + len(self._queue.values)
+        size_bytes = self._thread.posted_bytes + self._queue.size_bytes
+        return count < _WAITING_COUNT and size_bytes < _WAITING_BYTES
+
     def _await_room(self) -> None:
         """Wait while the queue is full. This needs no timeout, because the queue fails if it makes no progress."""
-        thread = self._thread
-        queue = self._queue
         while True:
-            progress = queue.progress
-            count = len(thread.inbox) + len(queue.values)
-            size_bytes = thread.posted_bytes + queue.size_bytes
-            if (count < _WAITING_COUNT and size_bytes < _WAITING_BYTES) or not can_wait():
+            progress = self._queue.progress  # Before the check, so that no progress in between is missed.
+            if self._has_room or not can_wait():
                 return
-            wait_for(progress, PAUSE_SECONDS)  # The inbox may hold other work, whose end is not reported.
             self._check_open()
+            wait_for(progress, PAUSE_SECONDS)  # The inbox may hold other work, whose end is not reported.
 
     def _abandon(self) -> None:
         self._is_closed = True

@@ -184,6 +184,17 @@ def test_tasks_keep_their_order_while_they_wait_for_room(client: Client, monkeyp
     assert values_in(client) == list(range(200))
 
 
+def test_a_task_that_always_finds_room_lets_its_futures_finish(client: Client) -> None:
+    async def main() -> None:
+        async with redpaxos.asyncio.Client(client).producer() as producer:
+            first = await producer.send(1)
+            producer._wrapped.flush()  # noqa: SLF001 - blocks the loop, as a busy task does.
+            await producer.send(2)
+            assert first.done()
+
+    asyncio.run(main())
+
+
 def test_a_failure_reaches_a_task_through_its_future_and_its_block(client: Client) -> None:
     async def main() -> None:
         producer = redpaxos.asyncio.Client(client).producer(if_last_revision=7)
