@@ -1,5 +1,8 @@
 """Answers published reads of the log, `{"read": REVISION, "reply": NAME}`, with a page or a refusal.
 
+Revision 0 stands for the oldest entry that is not trimmed. A page has the id of the cluster, because a revision means
+nothing in the log of another cluster with the same name.
+
 Only the leader sends pages. A read waits for a quorum confirmation that began after it arrived (queries.py), and then
 until the store has every slot that the confirmation names. So a page's end is above every entry that was chosen before
 the read, even if another node has taken over unnoticed.
@@ -9,6 +12,7 @@ timer drives all of this, so the role observes no slots and adds nothing to the 
 """
 
 from collections import OrderedDict, deque
+from collections.abc import Iterator
 from math import inf
 from typing import assert_never, get_args
 
@@ -19,30 +23,38 @@ from redpaxos.paxos.batch import entries_of
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Announcement, Effects, StartTimer, merge_effects, sending_local
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import chosen_text, reply_channel
+from redpaxos.paxos.json_channels import chosen_texts, reply_channel
 from redpaxos.paxos.messages.local import Deposed, Elected, Expired, JsonRead
 from redpaxos.paxos.messages.wire import OVERLOADED
 from redpaxos.paxos.requests.queries import ConfirmEnd, EndConfirmed
 from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import Learned
+from redpaxos.paxos.values import Entry
 
 JsonReadMessage = JsonRead | EndConfirmed | Elected | Deposed | Expired
 
 NEXT_READ = "next published read"
 
-_PAGE_ENTRY_COUNT = 1000
-# A page is made from about this many bytes of slots. It bounds how long a write waits behind one page.
-_SCAN_BYTES = 64 * 1024
+_PAGE_ENTRY_COUNT = 10_000
+# The store is read in steps of this size.
+_SCAN_BYTES = 32 * 1024
 _WAITING_COUNT = 1000
 # One consumer cannot fill the queue.
 _WAITING_COUNT_PER_NAME = 64
-# The parts of the pause after a page. Each is several times what the leader spends on that work.
-_READ_SECONDS = 0.002
-_SLOT_SECONDS = 50e-6
-_COMMAND_SECONDS = 15e-6
-_BYTE_SECONDS = 30e-9
-# While this many reads wait and the log grows, the pauses are longer.
+# The estimated cost of a page to the leader, by its parts.
+_READ_SECONDS = 500e-6
+_SLOT_SECONDS = 12e-6
+_ENTRY_SECONDS = 1e-6
+_BYTE_SECONDS = 8e-9
+# A page ends with the slot that reaches this cost, which bounds how long a write waits behind it. Each read also waits
+# for the writes in flight, so with much smaller pages a consumer could not catch up with a busy publisher.
+_PAGE_SECONDS = 0.006
+# The pause after a page equals its cost. It is longer while the log grows, and longer again while many reads wait.
+_WRITE_PAUSE_FACTOR = 3
 _FLOOD_COUNT = 32
 _FLOOD_PAUSE_FACTOR = 4
+# How often a confirmed read checks whether the store has its slots.
+_POLL_SECONDS = 0.001
 
 # As for proposals, "unknown:" tells the client to retry.
 _NO_LEADER = "unknown: no leader is confirmed by a quorum, try later"
@@ -56,6 +68,7 @@ class _Page(Struct, omit_defaults=True):
     next_revision: int
     end_revision: int
     id: str = ""
+    cluster_id: str = ""
 
 
 class _Refusal(Struct, omit_defaults=True):
@@ -63,6 +76,7 @@ class _Refusal(Struct, omit_defaults=True):
     reason: str
     first_revision: int = 0
     id: str = ""
+    cluster_id: str = ""
 
 
 class _WaitingRead(Struct):
@@ -75,8 +89,8 @@ def _reply(read: JsonRead, answer: _Page | _Refusal) -> Effects:
     return Effects(announce=(Announcement(reply_channel(read.reply), msgspec.json.encode(answer)),))
 
 
-def _refuse(read: JsonRead, reason: str, first_revision: int = 0) -> Effects:
-    return _reply(read, _Refusal(read.first_revision, reason, first_revision, read.id))
+def _refuse(read: JsonRead, reason: str) -> Effects:
+    return _reply(read, _Refusal(read.first_revision, reason, id=read.id))
 
 
 class JsonReadHandler:
@@ -87,6 +101,7 @@ class JsonReadHandler:
     def __init__(self, context: NodeContext, store_reader: StoreReader) -> None:
         self._settings = context.settings
         self._time = context.time
+        self._cluster_id = context.cluster_id
         self._store_reader = store_reader
         self._is_leader = False
         # Reply names are served round-robin, so that one consumer's flood does not starve the others.
@@ -163,11 +178,13 @@ class JsonReadHandler:
         if number > self._confirmed.number:
             return self._wait(self._settings.retry_seconds)
         end_slot, end_revision = self._store_reader.learned_end(LOG)
-        if end_slot < self._confirmed.end_slot:
-            return self._wait(_READ_SECONDS)
+        if end_slot < self._confirmed.end_slot or self._cluster_id.is_awaited:
+            return self._wait(_POLL_SECONDS)
         self._waiting.move_to_end(name)
         answer, pause_seconds = self._answer(self._take(name), end_revision)
-        if self._waiting_count >= _FLOOD_COUNT and end_slot > self._last_end_slot:
+        if end_slot > self._last_end_slot:
+            pause_seconds *= _WRITE_PAUSE_FACTOR
+        if self._waiting_count >= _FLOOD_COUNT:
             pause_seconds *= _FLOOD_PAUSE_FACTOR
         self._last_end_slot = end_slot
         return answer + self._wait(pause_seconds)
@@ -177,29 +194,38 @@ class JsonReadHandler:
         return Effects(timers=(StartTimer(NEXT_READ, seconds),))
 
     def _answer(self, read: JsonRead, end_revision: int) -> tuple[Effects, float]:
-        """Return the page, or a refusal that says where a trimmed log begins, and the seconds to pause."""
-        start = max(read.first_revision, 1)
+        """Return the page, or a refusal that says where a trimmed log begins, and its cost in seconds."""
         first_revision = self._store_reader.horizon(LOG).first_revision
+        start = read.first_revision or first_revision
+        cluster_id = self._cluster_id.known
         if start < first_revision:
             reason = f"revision {start} is trimmed: the log begins at revision {first_revision}"
-            return _refuse(read, reason, first_revision), _READ_SECONDS
+            return _reply(read, _Refusal(start, reason, first_revision, read.id, cluster_id)), _READ_SECONDS
         end_revision = max(end_revision, first_revision)
-        entries, pause_seconds = self._read_entries(start, end_revision)
-        page = _Page(read.first_revision, entries, first_revision, start + len(entries), end_revision, read.id)
-        return _reply(read, page), pause_seconds
+        entries, cost_seconds = self._read_entries(start, end_revision)
+        texts = list(map(Raw, chosen_texts(LOG, entries)))
+        page = _Page(read.first_revision, texts, first_revision, start + len(texts), end_revision, read.id, cluster_id)
+        return _reply(read, page), cost_seconds
 
-    def _read_entries(self, start: int, end_revision: int) -> tuple[list[Raw], float]:
-        """Return a page of entries from `start` on, and the seconds to pause for that work."""
-        entries: list[Raw] = []
-        pause_seconds = _READ_SECONDS
+    def _read_entries(self, start: int, end_revision: int) -> tuple[list[Entry], float]:
+        """Return a page of entries from `start` on, and its cost in seconds."""
+        entries: list[Entry] = []
+        cost_seconds = _READ_SECONDS
         first = self._store_reader.learned_at_revision(LOG, start) if start < end_revision else None
         if first is None:
-            return entries, pause_seconds
-        for slot in self._store_reader.learned(LOG, first.slot, min(self._settings.page_bytes, _SCAN_BYTES)):
-            pause_seconds += _SLOT_SECONDS + len(slot.value) * _BYTE_SECONDS
-            room = _PAGE_ENTRY_COUNT - len(entries)
-            if room and slot.command_count:
-                pause_seconds += slot.command_count * _COMMAND_SECONDS
-                wanted = [entry for entry in entries_of(slot, self._store_reader) if entry.revision >= start]
-                entries += [Raw(chosen_text(LOG, entry)) for entry in wanted[:room]]
-        return entries, pause_seconds
+            return entries, cost_seconds
+        size = 0
+        for slot in self._slots_from(first.slot):
+            size += len(slot.value)
+            cost_seconds += _SLOT_SECONDS + slot.command_count * _ENTRY_SECONDS + len(slot.value) * _BYTE_SECONDS
+            if slot.command_count:
+                entries += [entry for entry in entries_of(slot, self._store_reader) if entry.revision >= start]
+            if cost_seconds >= _PAGE_SECONDS or size >= self._settings.page_bytes:
+                break
+        return entries[:_PAGE_ENTRY_COUNT], cost_seconds
+
+    def _slots_from(self, first_slot: int) -> Iterator[Learned]:
+        """Yield the stored slots from this one on."""
+        while slots := self._store_reader.learned(LOG, first_slot, _SCAN_BYTES):
+            yield from slots
+            first_slot = slots[-1].slot + 1

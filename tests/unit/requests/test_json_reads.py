@@ -20,6 +20,7 @@ from tests.unit.node_context import BLUE, FIRST, GREEN, RED, RIVAL, batch, conte
 
 NO_LEADER = {"read": 1, "reason": "unknown: no leader is confirmed by a quorum, try later"}
 OVERLOADED = {"read": 1, "reason": "unknown: overloaded, try later"}
+CLUSTER_ID = "0123456789abcdef"
 READ = JsonRead(1, "me")
 TIMER = Expired(NEXT_READ)
 
@@ -31,6 +32,7 @@ class Leader:
         self.store = empty_store()
         self.time = CycleTime()
         node = context(time=self.time)
+        self.cluster_id = node.cluster_id
         replica = Replica(LOG, self.store)
         self.queries = QueryHandler(node, replica.executor, 0)
         self.roles = RoleGroup("p1", [replica, self.queries, JsonReadHandler(node, self.store)])
@@ -78,7 +80,8 @@ def test_a_page_skips_repeated_ids(start: int, values: list[str], next_revision:
 
 
 @pytest.mark.parametrize(
-    ("value_bytes", "slot_size", "page_sizes"), [(1, 700, [1000, 1000, 100]), (300_000, 1, [1] * 3)]
+    ("value_bytes", "slot_size", "page_sizes"),
+    [(1, 3000, [6000, 3000]), (1, 10_500, [10_000, 500] * 3), (300_000, 1, [1] * 3)],
 )
 def test_pages_are_bounded_in_entries_and_bytes(value_bytes: int, slot_size: int, page_sizes: list[int]) -> None:
     command = Command("", b'"%s"' % (b"x" * value_bytes))
@@ -87,7 +90,7 @@ def test_pages_are_bounded_in_entries_and_bytes(value_bytes: int, slot_size: int
     for size in page_sizes:
         page = leader.read(start)
         assert [entry["revision"] for entry in page["entries"]] == list(range(start, start + size))
-        assert started(leader.effects)[NEXT_READ].after_seconds > 0.01
+        assert started(leader.effects)[NEXT_READ].after_seconds > 0.002
         start = page["next_revision"]
     assert start == page["end_revision"]
 
@@ -99,6 +102,40 @@ def test_a_trimmed_start_is_named(first_revision: int) -> None:
     assert leader.read(1, "r") == {"read": 1, "reason": reason, "first_revision": first_revision, "id": "r"}
     page = leader.read(first_revision)
     assert (page["first_revision"], page["next_revision"], page["end_revision"]) == (first_revision, 3, 3)
+
+
+@pytest.mark.parametrize(("first_revision", "revisions"), [(2, [2]), (3, [])])
+def test_revision_0_is_the_oldest_entry_when_the_page_is_made(first_revision: int, revisions: list[int]) -> None:
+    leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED))
+    assert leader.cycle(JsonRead(0, "me")) == []
+    leader.cycle(Chosen(2, FIRST, encode_batch(FIRST, [Trim(first_revision, 1)])))
+    (page,) = leader.confirm()
+    assert [entry["revision"] for entry in page["entries"]] == revisions
+    assert (page["read"], page["first_revision"], page["next_revision"]) == (0, first_revision, 3)
+
+
+def test_a_page_and_a_trimmed_start_name_the_cluster() -> None:
+    leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED), encode_batch(FIRST, [Trim(2, 1)]))
+    leader.cluster_id.adopt(CLUSTER_ID)
+    assert [leader.read(revision)["cluster_id"] for revision in (1, 2, 99)] == [CLUSTER_ID] * 3
+
+
+def test_a_new_cluster_sends_no_page_before_it_has_an_id() -> None:
+    leader = Leader()
+    leader.cluster_id.is_awaited = True
+    assert leader.cycle(READ) == leader.confirm() == []
+    leader.cluster_id.adopt(CLUSTER_ID)
+    leader.cluster_id.is_awaited = False
+    assert leader.cycle(TIMER)[0]["cluster_id"] == CLUSTER_ID
+
+
+def test_the_pause_is_longer_only_while_the_log_grows() -> None:
+    leader = Leader(batch(BLUE))
+    pauses = []
+    for _ in range(2):
+        leader.read(1)
+        pauses.append(started(leader.effects)[NEXT_READ].after_seconds)
+    assert pauses[0] == 3 * pauses[1]
 
 
 def test_a_confirmation_does_not_cover_a_read_that_arrived_after_it_began() -> None:
@@ -149,15 +186,18 @@ def test_a_flood_gets_one_page_after_each_pause_and_the_rest_is_refused() -> Non
 
 def test_a_flood_yields_to_other_consumers_and_to_writes() -> None:
     leader = Leader(batch(BLUE))
-    leader.read(1)
+    leader.read(9)
+    leader.read(9)
+    polite_seconds = started(leader.effects)[NEXT_READ].after_seconds
     for message in (*[JsonRead(9, "me")] * 60, JsonRead(9, "other", "polite"), TIMER):
         leader.cycle(message)
     leader.confirm()
     assert leader.cycle(TIMER)[0]["id"] == "polite"
-    idle_seconds = started(leader.effects)[NEXT_READ].after_seconds
+    flood_seconds = started(leader.effects)[NEXT_READ].after_seconds
+    assert flood_seconds == 4 * polite_seconds
     leader.cycle(Chosen(1, FIRST, batch(RED)))
     leader.cycle(TIMER)
-    assert started(leader.effects)[NEXT_READ].after_seconds == 4 * idle_seconds
+    assert started(leader.effects)[NEXT_READ].after_seconds == 3 * flood_seconds
 
 
 def test_the_reads_of_many_consumers_are_bounded_together() -> None:
