@@ -85,6 +85,8 @@ def print_entry(group: str, entry: "Entry", *, as_json: bool) -> None:
         _print_json_text(chosen_text(group, entry))
         return
     notes = f"ballot {ballot_text(entry.ballot)}" + (f"  id {entry.id}" if entry.id else "")
+    if entry.count:
+        notes += f"  batch of {entry.count}"
     print_value(numbered(entry.revision), entry.value.decode(), notes)
 
 

@@ -53,7 +53,7 @@ class SlotPrinter:
                 case LoggedCommand(revision, command_id, value):
                     yield {
                         "kind": "value",
-                        "revision": revision or None,  # A command whose id was already in the log got none.
+                        "revision": revision or None,  # A repeated or refused command got none.
                         "id": command_id or None,
                         "value": msgspec.Raw(value),
                     }
@@ -120,7 +120,7 @@ def _text(record: dict[str, Any]) -> tuple[str, list[str]]:
         case {"kind": "finding", "audited_slot": slot}:
             return f"majority digest: most replicas have the same state after slot {slot}", []
         case {"kind": "value", "revision": revision, "id": command_id, "value": value}:
-            notes = [f"revision {revision}" if revision else "its id was already in the log"]
+            notes = [f"revision {revision}" if revision else "its id was already in the log, or a condition failed"]
             if command_id:
                 notes.append(f"id {command_id}")
             return bytes(value).decode(), notes

@@ -12,6 +12,7 @@ import math
 import secrets
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from msgspec import Struct
 
@@ -56,7 +57,7 @@ LoggedAction = OpenSession | Operations | CloseSession | ExpireSession | DigestR
 
 
 class LoggedCommand(Struct, frozen=True):
-    """A proposed value. Its `revision` is 0 if the log had its id before, because then it gave no entry."""
+    """A proposed value. Its `revision` is 0 if it gave no entry, because its id was in use or a condition failed."""
 
     revision: int
     id: str
@@ -81,6 +82,23 @@ def logged_slot(slot: int, chosen: ChosenSlot) -> LoggedSlot:
         if isinstance(action, Command | LoggedAction)
     )
     return LoggedSlot(slot, (chosen.ballot.round, chosen.ballot.node), actions)
+
+
+def skip_trimmed(read: Callable[[int], Iterator[Entry]], revision: int) -> Iterator[Entry]:
+    """Yield what `read` finds from this revision on, or from the oldest entry if the log begins later.
+
+    Retention may move the beginning at any time. After the first entry that raises TrimmedError, so there is no gap.
+    """
+    while True:
+        try:
+            entries = read(revision)
+            first = next(entries, None)
+            break
+        except TrimmedError as error:
+            revision = error.first_revision
+    if first is not None:
+        yield first
+        yield from entries
 
 
 class _End:
@@ -128,9 +146,17 @@ class LogReader:
         self._unconfirmed_at = -math.inf  # When a read last gave up on a quorum, unless one has answered since.
 
     def entries(
+        self, from_revision: int | None, *, follow: bool, node: str, needs_quorum: bool, timeout: float
+    ) -> Iterator[Entry]:
+        """Yield the entries from a revision on, or with None from the oldest one, as Client.entries() does."""
+        read = partial(self._entries_from, follow=follow, node=node, needs_quorum=needs_quorum, timeout=timeout)
+        if from_revision is not None:
+            return read(from_revision)
+        return skip_trimmed(read, self.trimmed_end)
+
+    def _entries_from(
         self, from_revision: int, *, follow: bool, node: str, needs_quorum: bool, timeout: float
     ) -> Iterator[Entry]:
-        """Yield the entries from a revision on, as Client.entries() does."""
         check_type("from_revision", from_revision, int)
         if not 1 <= from_revision < END_SLOT:
             raise RejectedError(f"the revision must be from 1 to {END_SLOT - 1}, found {from_revision}")

@@ -119,7 +119,8 @@ def test_sessions_are_numbered_only_if_the_log_is_read_from_its_start(capsys: Ca
 
 def test_a_value_has_a_revision_unless_its_id_was_already_in_the_log(capsys: Capture) -> None:
     commands = LoggedCommand(4, "", b'{"a": 1}'), LoggedCommand(0, "x\n", b'"again"')
-    assert text(capsys, *commands) == ['{"a": 1}  revision 4', '"again"  its id was already in the log  id x\\x0a']
+    skipped = '"again"  its id was already in the log, or a condition failed  id x\\x0a'
+    assert text(capsys, *commands) == ['{"a": 1}  revision 4', skipped]
     assert records(capsys, *commands) == [
         {"kind": "value", "revision": 4, "id": None, "value": {"a": 1}},
         {"kind": "value", "revision": None, "id": "x\n", "value": "again"},

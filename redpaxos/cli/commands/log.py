@@ -4,6 +4,7 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from itertools import chain, islice
 from typing import TYPE_CHECKING, TypeVar
 
 import click
@@ -17,6 +18,7 @@ from redpaxos.errors import NotDoneError, OtherClusterError
 
 if TYPE_CHECKING:
     from redpaxos.client import Client
+    from redpaxos.paxos.values import Entry
 
 T = TypeVar("T")
 
@@ -53,19 +55,24 @@ def show(
 ) -> None:
     """Print the proposed values in the log.
 
-    Prints the revision, value and ballot of each retained entry that was chosen before the command started. If no
-    quorum confirms the end of the log, prints what one node has and warns on standard error. With --node, prints that
-    node's view without waiting for a quorum.
+    Prints the revision, value and ballot of each retained entry that was chosen before the command started. The first
+    entry of a batch also has the batch's size.
+
+    If no quorum confirms the end of the log, prints what one node has and warns on standard error. With --node, prints
+    that node's view without waiting for a quorum.
     """
     from redpaxos.paxos.groups import LOG
+    from redpaxos.rpc.log_reader import skip_trimmed
 
     with _reading(cluster) as client:
-        first = from_revision or client.first_revision(node=node, needs_quorum=require_quorum, timeout=timeout)
-        # Revisions begin at 1. A later beginning that the user has not asked for needs an explanation.
-        if first > (from_revision or 1):
-            say(f"the log begins at revision {first}: earlier entries are trimmed")
-        _say_if_beyond_end(client, first, node, timeout, needs_quorum=require_quorum)
-        for entry in client.entries(first, node=node, needs_quorum=require_quorum, timeout=timeout):
+        read = partial(client.entries, node=node, needs_quorum=require_quorum, timeout=timeout)
+        if from_revision:
+            _say_if_beyond_end(client, from_revision, node, timeout, needs_quorum=require_quorum)
+            entries: Iterator[Entry] = read(from_revision)
+        else:
+            first = client.first_revision(node=node, needs_quorum=require_quorum, timeout=timeout)
+            entries = skip_trimmed(partial(_read_from_beginning, read), first)
+        for entry in entries:
             print_entry(LOG, entry, as_json=as_json)
 
 
@@ -88,6 +95,7 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
     Runs until Ctrl-C. Once started, it waits out an outage of Redis or the cluster and resumes where it left off.
     """
     from redpaxos.paxos.groups import LOG
+    from redpaxos.rpc.log_reader import skip_trimmed
 
     with _reading(cluster) as client:
         first = from_revision or max(
@@ -96,7 +104,8 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
         )
         _say_if_beyond_end(client, first, node, timeout)
         read = partial(client.entries, follow=True, node=node, timeout=timeout)
-        for entry in patiently(read, first, lambda entry: entry.revision):
+        follow = partial(patiently, read, place=lambda entry: entry.revision)
+        for entry in follow(first) if from_revision else skip_trimmed(follow, first):
             print_entry(LOG, entry, as_json=as_json)
 
 
@@ -183,6 +192,15 @@ def _reading(cluster: Cluster) -> Iterator["Client"]:
             yield client
     finally:
         log_reader.log.removeHandler(handler)
+
+
+def _read_from_beginning(read: Callable[[int], Iterator["Entry"]], first_revision: int) -> Iterator["Entry"]:
+    """Yield the whole log. If it is trimmed, tell the user where it begins, once the read has confirmed that."""
+    entries = read(first_revision)
+    first_entries = list(islice(entries, 1))
+    if first_revision > 1:
+        say(f"the log begins at revision {first_revision}: earlier entries are trimmed")
+    yield from chain(first_entries, entries)
 
 
 def _say_if_beyond_end(
