@@ -1,23 +1,33 @@
 // Follow a cluster's log from a given revision, and print every entry once, in order. It needs `npm install redis`.
 //
-//     node consumer.js CLUSTER REVISION [redis://localhost:6379]
-//     node consumer.js demo 1
+//     node consumer.js CLUSTER REVISION[@CLUSTER_ID] [redis://localhost:6379]
+//     node consumer.js demo 0
 //
-// To resume, pass the last revision that you have processed plus one. It exits with 1 if that revision is trimmed.
+// Revision 0 is the oldest entry. To resume, pass the last revision that you have processed plus one, and the cluster's
+// ID, which it prints on standard error. It exits with 1 if that revision is trimmed, or if the cluster was replaced.
 const { randomUUID } = require("node:crypto");
 const { createClient } = require("redis");
 
 const POLL_MILLISECONDS = 1000;
-const MAX_EARLY_ENTRIES = 10_000;
 
 function fail(error) {
   console.error(error.message || error.code);
   process.exit(1);
 }
 
-async function main(cluster, revision, url = "redis://localhost:6379") {
-  let next = Number(revision);
-  if (!Number.isSafeInteger(next) || next < 1) throw new Error("usage: node consumer.js CLUSTER REVISION [URL]");
+// Yield the text of each entry in a page, because JSON.parse rounds large numbers.
+function* entryTexts(page) {
+  let [depth, start] = [0, 0];
+  for (const { 0: token, index } of page.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[{}]/g)) {
+    if (token === "{" && ++depth === 2) start = index;
+    if (token === "}" && depth-- === 2) yield page.slice(start, index + 1).replace(/[\r\n]/g, " ");
+  }
+}
+
+async function main(cluster, position = "", url = "redis://localhost:6379") {
+  let [, next, clusterId] = position.match(/^(\d+)(?:@(\w+))?$/) ?? [];
+  next = Number(next);
+  if (!Number.isSafeInteger(next)) throw new Error("usage: node consumer.js CLUSTER REVISION[@CLUSTER_ID] [URL]");
   const [publisher, listener] = [createClient({ url, disableOfflineQueue: true }), createClient({ url })];
   // Without a handler for "error", the first connection fails immediately. With one, the clients reconnect.
   await Promise.all([publisher.connect(), listener.connect()]);
@@ -25,47 +35,34 @@ async function main(cluster, revision, url = "redis://localhost:6379") {
 
   const channel = (name) => `redpaxos:${cluster}:${name}`;
   const reply = randomUUID();
-  let end = next; // Every revision below this one is known to exist.
-  let reading = null; // The revision of the read in flight.
+  let [isReading, hasNews] = [true, false];
   let timer;
-  const early = new Map(); // Entries beyond a gap, so that only the gap has to be read.
 
   // The timer retries a lost read, and finds entries whose announcement was lost.
   function read() {
-    reading = next;
+    [isReading, hasNews] = [true, false];
     publisher.publish(channel("propose"), JSON.stringify({ read: next, reply })).catch(() => {});
     clearTimeout(timer);
     timer = setTimeout(read, POLL_MILLISECONDS);
   }
 
-  function consume(entries, endRevision) {
-    for (const entry of entries) {
-      const isKept = entry.revision > next && early.size < MAX_EARLY_ENTRIES;
-      if (entry.revision === next || isKept) early.set(entry.revision, entry);
-      while (early.has(next)) {
-        console.log(JSON.stringify(early.get(next)));
-        early.delete(next++);
-      }
-    }
-    end = Math.max(end, endRevision);
-    if (next < end && reading === null) read();
-  }
-
   await listener.subscribe(channel(`reply:${reply}`), (text) => {
     const page = JSON.parse(text);
-    if (page.reason) {
-      const isObsolete = page.read < next;
-      if (!isObsolete && !page.reason.startsWith("unknown:")) fail(new Error(page.reason));
-      return;
+    if (page.read !== next || page.reason?.startsWith("unknown:")) return;
+    if (page.cluster_id && !clusterId) console.error(`cluster ID ${(clusterId = page.cluster_id)}`);
+    if (page.cluster_id && page.cluster_id !== clusterId) {
+      fail(new Error(`the cluster was replaced: its ID is ${page.cluster_id}, not ${clusterId}`));
     }
-    if (page.read === reading) reading = null;
-    consume(page.entries, page.end_revision);
+    if (page.reason) fail(new Error(page.reason));
+    if (page.entries.length > 0) {
+      console.log([...entryTexts(text)].join("\n"));
+      next = page.next_revision;
+    }
+    isReading = false;
+    if (hasNews || page.next_revision < page.end_revision) read();
   });
-  await listener.subscribe(channel("chosen"), (text) => {
-    const entry = JSON.parse(text);
-    delete entry.repeated; // The answer to a retry may be the first that we hear of an entry.
-    if (entry.decree === undefined) consume([entry], entry.revision + 1);
-  });
+  // An announcement does not name its cluster, so it only triggers a read.
+  await listener.subscribe(channel("chosen"), () => (isReading ? (hasNews = true) : read()));
   read();
 }
 

@@ -27,10 +27,10 @@ def read_entries(consumer, count):
     return [json.loads(consumer.stdout.readline()) for _ in range(count)]
 
 
-def publish(cluster, url, lines):
-    command = ("node", "publisher.js", cluster, "batch", url)
+def publish(cluster, url, lines, batch="batch", encoding="utf-8"):
+    command = ("node", "publisher.js", cluster, batch, url)
     return subprocess.run(
-        command, input=lines, cwd=EXAMPLES, env=ENVIRONMENT, capture_output=True, text=True, check=False
+        command, input=lines, cwd=EXAMPLES, env=ENVIRONMENT, capture_output=True, encoding=encoding, check=False
     )
 
 
@@ -77,7 +77,7 @@ def test_every_value_arrives_once_through_a_killed_leader_and_a_restarted_redis(
 
         log = [(entry.revision, entry.id, entry.value) for entry in cluster.log()]
         assert [(entry["revision"], entry["id"], entry["value"]) for entry in seen] == log
-        assert sorted(entry["value"] for entry in seen) == list(range(1, 6001))
+        assert [entry["value"] for entry in seen] == list(range(1, 6001))
         receipts.seek(0)
         assert sorted(receipts) == sorted(f"{entry['id']} {entry['revision']}\n" for entry in seen)
         with running("node", "consumer.js", "demo", "1235", url) as resumed:
@@ -90,7 +90,7 @@ def test_a_second_run_adds_nothing_and_final_refusals_end_the_programs(redis_ser
         first, second = (publish(nodes.name, redis_server.url, "1\n2\n3\n") for _ in range(2))
         assert (first.returncode, second.returncode) == (0, 0)
         assert sorted(first.stdout.splitlines()) == sorted(second.stdout.splitlines())
-        too_deep = publish(nodes.name, redis_server.url, "[" * 101 + "]" * 101)
+        too_deep = publish(nodes.name, redis_server.url, "[" * 101 + "]" * 101, "deep")
         assert too_deep.returncode == 1
         assert "nested more than 100 deep" in too_deep.stderr
         cluster = nodes.connect()
@@ -99,3 +99,69 @@ def test_a_second_run_adds_nothing_and_final_refusals_end_the_programs(redis_ser
         late = run("node", "consumer.js", nodes.name, "1", redis_server.url)
         assert (late.returncode, late.stdout) == (1, "")
         assert "the log begins at revision 3" in late.stderr
+        with running("node", "consumer.js", nodes.name, "0", redis_server.url) as oldest:
+            assert read_entries(oldest, 1)[0]["revision"] == 3
+
+
+def test_changed_input_is_refused_before_anything_is_appended_and_longer_input_is_resumed(redis_server):
+    """It starts Node.js four times."""
+    with LocalCluster(redis_server.url) as nodes:
+        url = redis_server.url
+        assert publish(nodes.name, url, '\ufeff"ann"\r\n\r\n "cy" \r\n').returncode == 0
+        changed = publish(nodes.name, url, '"ann"\n\n"bob"\n"cy"\n')
+        assert (changed.returncode, changed.stderr) == (1, "batch-3 has another value, at revision 2\n")
+        latin = publish(nodes.name, url, '"ann"\n\n"cy"\n"é"\n', encoding="latin-1")
+        assert (latin.returncode, latin.stderr[:7]) == (1, "line 4:")
+        assert publish(nodes.name, url, '"ann"\n\n"cy"\n"é"\n{"a":1,"ballot":2}\n').returncode == 0
+        assert [entry.value for entry in nodes.connect().log()] == ["ann", "cy", "é", {"a": 1, "ballot": 2}]
+
+
+def test_numbers_keep_every_digit(redis_server):
+    """It starts Node.js six times."""
+    value = '{"a": 7205759403792793611, "b": [0.10000000000000000001, 1e400], "c": "}\\"{"}'
+    with LocalCluster(redis_server.url) as nodes:
+
+        def propose(text):
+            return run("node", "propose.js", nodes.name, "payment", text, redis_server.url)
+
+        assert value in propose(value).stdout
+        assert [entry.json for entry in nodes.connect().log()] == [value.encode()]
+        assert propose(value.replace("1e400", "10.0E+399")).returncode == 0
+        for old, new in (("611", "612"), ("001", "002"), ("e400", "e401")):
+            assert "was used for another value" in propose(value.replace(old, new)).stderr
+        with running("node", "consumer.js", nodes.name, "1", redis_server.url) as consumer:
+            line = consumer.stdout.readline()
+        assert value in line
+        assert json.loads(line)["revision"] == 1
+
+
+@pytest.mark.processes
+def test_a_running_and_a_resumed_consumer_stop_at_a_new_cluster_with_the_same_name(redis_server, tmp_path):
+    """It starts two nodes, one after the other."""
+    url = redis_server.url
+    single = NODE.replace("n1,n2,n3", "n1")
+
+    def start_with(values, directory):
+        node = held.enter_context(running(sys.executable, "-c", single, "n1", tmp_path / directory, url))
+        with redpaxos.connect(url, cluster="demo", timeout=120) as cluster:
+            for value in values:
+                cluster.propose(value)
+        return node
+
+    with ExitStack() as held:
+        old = start_with(["old"], "old")
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        command = ("node", "consumer.js", "demo", "1", url)
+        consumer = held.enter_context(subprocess.Popen(command, cwd=EXAMPLES, env=ENVIRONMENT, text=True, **pipes))
+        held.callback(consumer.kill)
+        assert read_entries(consumer, 1)[0]["value"] == "old"
+        position = f"2@{consumer.stderr.readline().split()[-1]}"
+        with running("node", "consumer.js", "demo", position.replace("2@", "1@"), url) as same:
+            assert read_entries(same, 1)[0]["value"] == "old"
+        old.kill()
+        old.wait()
+        start_with(["new"] * 3, "new")
+        assert (consumer.wait(120), consumer.stdout.read()) == (1, "")
+        resumed = run("node", "consumer.js", "demo", position, url)
+        assert (resumed.returncode, resumed.stdout) == (1, "")
+        assert "the cluster was replaced" in resumed.stderr
