@@ -62,7 +62,8 @@ class Appender:
             revision = first_revision + len(entries)
             if command.id in refused_ids or (len(commands) > 1 and needs_own_slot(command)):
                 continue
-            if isinstance(command, Append) and (cause := self._refusal_cause(command, revision, first_id_revision)):
+            cause = self._refusal_cause(command, revision, first_id_revision) if isinstance(command, Append) else None
+            if isinstance(command, Append) and cause:
                 refusals.append(Refusal(command, cause, revision - 1))
                 refused_ids.add(command.id)
                 continue
