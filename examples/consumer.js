@@ -41,7 +41,7 @@ async function main(cluster, position = "", url = "redis://localhost:6379") {
   // The timer retries a lost read, and finds entries whose announcement was lost.
   function read() {
     [isReading, hasNews] = [true, false];
-    publisher.publish(channel("propose"), JSON.stringify({ read: next, reply })).catch(() => {});
+    publisher.publish(channel("propose"), JSON.stringify({ read: next, limit: 10000, reply })).catch(() => {});
     clearTimeout(timer);
     timer = setTimeout(read, POLL_MILLISECONDS);
   }

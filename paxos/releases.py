@@ -50,7 +50,7 @@ SLOT_IDS_RELEASE = 6
 """A store appends the ids of a slot as one row (actors/storage/schema.py)."""
 
 APPEND_RELEASE = 7
-"""The action Append, and in a published request `values`, `if_last_revision` and `after`."""
+"""The action Append, and in a published request `values`, `if_last_revision`, `after` and `limit`."""
 
 # ---- needed only for rolling upgrades --------------------------------------------------------------------------------
 

@@ -6,6 +6,8 @@ expires when it has been overdue for the whole patience. No method looks at more
 """
 
 from collections import OrderedDict, deque
+from itertools import count, repeat
+from operator import add
 
 from msgspec import Struct
 
@@ -64,6 +66,17 @@ class Backlog:
         self.by_id[command.id] = KeptProposal(command, reply, self._added_number, size_bytes)
         return True
 
+    def add_all(self, commands: tuple[LogCommand, ...], replies: tuple[str, ...]) -> bool:
+        """Keep proposals whose ids are distinct and not here yet. Keep none unless all have room."""
+        sizes = [_PROPOSAL_BYTES + size for size in map(add, map(action_size, commands), map(len, replies))]
+        if self._size_bytes + sum(sizes) > self._limit_bytes:
+            return False
+        self._size_bytes += sum(sizes)
+        kept = map(KeptProposal, commands, replies, count(self._added_number + 1), sizes)
+        self.by_id.update(zip([command.id for command in commands], kept, strict=True))
+        self._added_number += len(commands)
+        return True
+
     def add_duplicate(self, kept: KeptProposal, duplicate: Duplicate) -> bool:
         """Keep a proposal behind the one with its id. Return False if there is no room."""
         command, reply = duplicate
@@ -82,6 +95,12 @@ class Backlog:
             self._size_bytes -= kept.size_bytes
             self._removed_number = kept.number
         return kept
+
+    def remove_all(self, ids: list[str]) -> None:
+        """Remove the proposals with these ids, which were executed."""
+        if removed := list(filter(None, map(self.by_id.pop, ids, repeat(None)))):
+            self._size_bytes -= sum([kept.size_bytes for kept in removed])
+            self._removed_number = removed[-1].number
 
     def take(self) -> KeptProposal:
         """Remove and return the oldest proposal, to propose it."""

@@ -5,34 +5,52 @@ One without an id, or one that was refused, leaves no such trace, and a follower
 it led next.
 """
 
+import math
 from collections import OrderedDict
 from zlib import crc32
 
+from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.values import Append, LogCommand
 
 _LIMIT_COUNT = 10_000
 
 
 class EarlyDecisions:
-    """Counts the latest such decisions by checksum."""
+    """Counts such decisions by checksum, for a limited time: a node never gets the proposal of a client's command."""
 
-    def __init__(self) -> None:
-        self.counts: OrderedDict[int, int] = OrderedDict()
+    def __init__(self, time: CycleTime, kept_seconds: float) -> None:
+        self._time = time
+        self._kept_milliseconds = 1000 * kept_seconds
+        # Each count and when it expires, the oldest first.
+        self.counts: OrderedDict[int, tuple[int, float]] = OrderedDict()
+        # Until this time, a decision that found no room could still be waiting for its proposal.
+        self._incomplete_until = -math.inf
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether take() may miss a decision, because there were too many."""
+        return self._time.milliseconds < self._incomplete_until
 
     def add(self, checksum: int) -> None:
         """Count a decision, and forget the oldest if there are too many."""
-        self.counts[checksum] = self.counts.pop(checksum, 0) + 1
+        count, _ = self.counts.pop(checksum, (0, 0))
+        self.counts[checksum] = count + 1, self._time.milliseconds + self._kept_milliseconds
         if len(self.counts) > _LIMIT_COUNT:
+            _, (_, self._incomplete_until) = self.counts.popitem(last=False)
+
+    def expire(self) -> None:
+        """Forget the decisions whose proposals have not come in time."""
+        while self.counts and next(iter(self.counts.values()))[1] <= self._time.milliseconds:
             self.counts.popitem(last=False)
 
     def take(self, checksum: int) -> bool:
         """Return whether a decision waits for a proposal with this checksum, and count it as arrived."""
-        if checksum not in self.counts:
-            return False
-        self.counts[checksum] -= 1
-        if not self.counts[checksum]:
+        count, expiry = self.counts.get(checksum, (0, 0))
+        if count > 1:
+            self.counts[checksum] = count - 1, expiry
+        elif count:
             del self.counts[checksum]
-        return True
+        return count > 0
 
 
 def values_checksum(command: LogCommand) -> int:

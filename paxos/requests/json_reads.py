@@ -35,7 +35,10 @@ JsonReadMessage = JsonRead | EndConfirmed | Elected | Deposed | Expired
 
 NEXT_READ = "next published read"
 
-_PAGE_ENTRY_COUNT = 10_000
+# The size of a page without a `limit`. With one, a page may hold more bytes.
+_PAGE_ENTRY_COUNT = 1000
+_PAGE_BYTES = 64 * 1024
+_LIMITED_PAGE_BYTES = 1024 * 1024
 # The store is read in steps of this size.
 _SCAN_BYTES = 32 * 1024
 _WAITING_COUNT = 1000
@@ -48,7 +51,7 @@ _ENTRY_SECONDS = 1e-6
 _BYTE_SECONDS = 8e-9
 # A page ends with the slot that reaches this cost, which bounds how long a write waits behind it. Each read also waits
 # for the writes in flight, so with much smaller pages a consumer could not catch up with a busy publisher.
-_PAGE_SECONDS = 0.006
+_PAGE_SECONDS = 0.02
 # The pause after a page equals its cost. It is longer while the log grows, and longer again while many reads wait.
 _WRITE_PAUSE_FACTOR = 3
 _FLOOD_COUNT = 32
@@ -202,12 +205,12 @@ class JsonReadHandler:
             reason = f"revision {start} is trimmed: the log begins at revision {first_revision}"
             return _reply(read, _Refusal(start, reason, first_revision, read.id, cluster_id)), _READ_SECONDS
         end_revision = max(end_revision, first_revision)
-        entries, cost_seconds = self._read_entries(start, end_revision)
+        entries, cost_seconds = self._read_entries(start, end_revision, read.limit)
         texts = list(map(Raw, chosen_texts(LOG, entries)))
         page = _Page(read.first_revision, texts, first_revision, start + len(texts), end_revision, read.id, cluster_id)
         return _reply(read, page), cost_seconds
 
-    def _read_entries(self, start: int, end_revision: int) -> tuple[list[Entry], float]:
+    def _read_entries(self, start: int, end_revision: int, limit: int) -> tuple[list[Entry], float]:
         """Return a page of entries from `start` on, and its cost in seconds."""
         entries: list[Entry] = []
         cost_seconds = _READ_SECONDS
@@ -215,14 +218,16 @@ class JsonReadHandler:
         if first is None:
             return entries, cost_seconds
         size = 0
+        limit_count = limit or _PAGE_ENTRY_COUNT
+        limit_bytes = _LIMITED_PAGE_BYTES if limit else min(_PAGE_BYTES, self._settings.page_bytes)
         for slot in self._slots_from(first.slot):
             size += len(slot.value)
             cost_seconds += _SLOT_SECONDS + slot.command_count * _ENTRY_SECONDS + len(slot.value) * _BYTE_SECONDS
             if slot.command_count:
                 entries += [entry for entry in entries_of(slot, self._store_reader) if entry.revision >= start]
-            if cost_seconds >= _PAGE_SECONDS or size >= self._settings.page_bytes:
+            if cost_seconds >= _PAGE_SECONDS or size >= limit_bytes or len(entries) >= limit_count:
                 break
-        return entries[:_PAGE_ENTRY_COUNT], cost_seconds
+        return entries[:limit_count], cost_seconds
 
     def _slots_from(self, first_slot: int) -> Iterator[Learned]:
         """Yield the stored slots from this one on."""

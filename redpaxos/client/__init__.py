@@ -382,7 +382,7 @@ class Client(Described):
     @never_ends_silently
     def log(
         self,
-        from_revision: int = 1,
+        from_revision: int | None = 1,
         *,
         follow: bool = False,
         node: str = "",
@@ -397,6 +397,7 @@ class Client(Described):
         - With `follow`, it waits for further entries, until any thread calls `stop()` of the result. With
           `timeout=math.inf` it survives any outage.
         - With `node`, it reads from this node, which may lag behind. Only `needs_quorum` then asks a quorum.
+        - If `from_revision` is None, it starts at the oldest entry that is not trimmed.
 
         Raises TrimmedError if the log begins later, RejectedError if the revision is below 1, and NotDoneError if for
         `timeout` seconds no node answers, or the one that answers lacks a revision which this client knows of.
@@ -409,7 +410,7 @@ class Client(Described):
     @never_ends_silently
     def entries(
         self,
-        from_revision: int = 1,
+        from_revision: int | None = 1,
         *,
         follow: bool = False,
         node: str = "",

@@ -44,6 +44,9 @@ def test_the_fields_combine_and_values_keep_their_text(payload, command):
         ({"value": 1, "after": "a", "id": "a"}, "its own id"),
         ({"value": 1, "if_last_revision": 0, "decree": "d"}, "neither"),
         ({"read": 1, "reply": "me", "after": "a"}, "neither"),
+        ({"value": 1, "limit": 5}, "only with"),
+        ({"read": 1, "reply": "me", "limit": 0}, "1 to 10000 entries"),
+        ({"read": 1, "reply": "me", "limit": 10_001}, "1 to 10000 entries"),
     ],
 )
 def test_an_invalid_append_is_refused_with_its_reason(fields, reason):
@@ -52,12 +55,14 @@ def test_an_invalid_append_is_refused_with_its_reason(fields, reason):
 
 
 @pytest.mark.parametrize("release", [1, REPLY_RELEASE])
-@pytest.mark.parametrize("field", [b'"values": [1]', b'"if_last_revision": 0', b'"after": "a"', b'"after": null'])
+@pytest.mark.parametrize(
+    "field", [b'"values": [1]', b'"if_last_revision": 0', b'"after": "a"', b'"after": null', b'"limit": null']
+)
 def test_the_fields_are_refused_until_the_upgrade_is_finalized(field, release):
     with pytest.raises(MalformedError) as refused:
         parse_request(b'{"value": null, %b}' % field, release)
     assert str(refused.value).startswith("unknown:")
-    assert f"need release {APPEND_RELEASE}" in str(refused.value)
+    assert f" release {APPEND_RELEASE}," in str(refused.value)
 
 
 def test_a_read_may_start_at_the_oldest_entry():

@@ -390,3 +390,33 @@ def test_a_new_leader_does_not_both_propose_a_request_and_refuse_it_for_a_recove
     handler.handle("p1", published(request, {"id": "b", "value": 2}))
     assert proposed(handler.handle("p1", Executed(0, FIRST, (), has_refusals=True))) == []
     assert proposed(handler.handle("p1", conflict(request, 0))) == [Command("b", b"2")]
+
+
+def test_a_follower_keeps_the_retry_of_a_request_whose_predecessor_was_missing():
+    handler = handler_of(FOLLOWS)
+    request = published({"id": "b", "value": 1, "after": "a"})
+    handler.handle("p1", Refused((Refusal(request.commands[0], RefusalCause.MISSING_PREDECESSOR, 0),)))
+    handler.handle("p1", request)
+    assert proposed(handler.handle("p1", Elected(FIRST, 0))) == list(request.commands)
+
+
+def test_a_request_of_which_only_the_id_was_kept_does_not_get_the_refusal_of_another():
+    handler = handler_of(waiting_bytes=300)
+    handler.handle("p1", published({"id": "a", "value": "x" * 400}))
+    effects = handler.handle("p1", conflict({"id": "a", "value": 1, "if_last_revision": 0}, 5)) + sweeps(handler, 4)
+    assert {text["reason"] for _, text in messages(effects)} == {"unknown: overloaded, try later"}
+
+
+@pytest.mark.parametrize("count", [1, 12_000])
+def test_a_new_leader_does_not_append_a_value_again_whose_proposal_arrives_late(count):
+    node_context = context()
+    handler = CommandHandler(LOG, node_context, empty_store())
+    entries = tuple(Entry(number + 1, 0, RIVAL, "", b"%d" % number) for number in range(count))
+    for message in (FOLLOWS, Executed(0, RIVAL, entries), *LEADS):
+        handler.handle("p1", message)
+    late = published({"value": 0})
+    assert not handler.is_usual(late)
+    effects = handler.handle("p1", late)
+    assert (proposed(effects), messages(effects)[0][1]["reason"][:8]) == ([], "unknown:")
+    node_context.time.milliseconds += 3000
+    assert proposed(handler.handle("p1", published({"value": 7}))) == [Command("", b"7")]

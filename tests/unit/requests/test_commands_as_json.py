@@ -73,12 +73,13 @@ def test_a_leader_takes_every_proposal_without_an_id_for_a_new_one() -> None:
     assert handler.handle("p1", json_request(GREEN)).send_local == (Propose((GREEN,)),)
 
 
-def test_a_follower_remembers_only_the_latest_executions_without_a_proposal() -> None:
+def test_a_follower_that_cannot_remember_all_early_decisions_keeps_no_proposal_without_an_id() -> None:
     handler = following()
     handler.handle(
         "p1", Executed(0, FIRST, (GREEN_ENTRY, *(Entry(2, 0, FIRST, "", b"%d" % number) for number in range(10_000))))
     )
-    assert handler.handle("p1", json_request(GREEN)) == SWEEPING
+    assert handler.handle("p1", json_request(GREEN)) == NOTHING
+    assert handler.handle("p1", json_request(BLUE)) == SWEEPING
 
 
 def test_a_follower_releases_the_memory_of_executed_proposals() -> None:

@@ -55,9 +55,9 @@ class Leader:
         assert self.cycle(LeaderConfirmed(FIRST, self.round), "a1") == []
         return self.cycle(LeaderConfirmed(FIRST, self.round), "a2")
 
-    def read(self, revision: int, request_id: str = "") -> Any:
+    def read(self, revision: int, request_id: str = "", limit: int = 0) -> Any:
         """Return the answer to a read."""
-        assert self.cycle(TIMER) == self.cycle(JsonRead(revision, "me", request_id)) == []
+        assert self.cycle(TIMER) == self.cycle(JsonRead(revision, "me", request_id, limit)) == []
         (answer,) = self.confirm()
         assert self.queries.is_idle
         return answer
@@ -80,17 +80,23 @@ def test_a_page_skips_repeated_ids(start: int, values: list[str], next_revision:
 
 
 @pytest.mark.parametrize(
-    ("value_bytes", "slot_size", "page_sizes"),
-    [(1, 3000, [6000, 3000]), (1, 10_500, [10_000, 500] * 3), (300_000, 1, [1] * 3)],
+    ("value_bytes", "slot_size", "limit", "page_sizes"),
+    [
+        (1, 700, 0, [1000, 1000, 100]),
+        (300_000, 1, 0, [1] * 3),
+        (1, 3000, 8000, [8000, 1000]),
+        (1, 10_500, 10_000, [10_000, 10_000, 10_000, 1500]),
+        (600_000, 1, 10, [2, 1]),
+    ],
 )
-def test_pages_are_bounded_in_entries_and_bytes(value_bytes: int, slot_size: int, page_sizes: list[int]) -> None:
+def test_pages_are_bounded_in_entries_and_bytes(value_bytes, slot_size, limit, page_sizes) -> None:
     command = Command("", b'"%s"' % (b"x" * value_bytes))
     leader = Leader(*[batch(*[command] * slot_size)] * 3)
     start = 1
     for size in page_sizes:
-        page = leader.read(start)
+        page = leader.read(start, limit=limit)
         assert [entry["revision"] for entry in page["entries"]] == list(range(start, start + size))
-        assert started(leader.effects)[NEXT_READ].after_seconds > 0.002
+        assert started(leader.effects)[NEXT_READ].after_seconds > 0.001
         start = page["next_revision"]
     assert start == page["end_revision"]
 
