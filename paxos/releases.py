@@ -83,3 +83,6 @@ USAGE_RELEASE = 6
 
 REPLY_RELEASE = 6
 """A published request may have `reply`, `read`, and null for an absent field."""
+
+VOTES_BACKUP_RELEASE = 7
+"""A node adds votes to a backup without a quorum. Nothing is stored, so the node's own release counts."""

@@ -14,7 +14,7 @@ from enum import IntEnum
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot, Digest, NodeName, Priority, Revision, Slot
-from redpaxos.paxos.messages.backups import BackupMessage, LoadLog, ReadBackup, ReadDecrees
+from redpaxos.paxos.messages.backups import BackupMessage, ExecuteVotes, LoadLog, ReadBackup, ReadDecrees, ReadVotes
 from redpaxos.paxos.messages.decrees import DecreesMessage, ForgetDecrees, ListDecrees
 from redpaxos.paxos.messages.leadership import LeadershipMessage
 from redpaxos.paxos.messages.log import LogStart, Numbering, ReadSlots, SlotsPage, TrimLog
@@ -437,5 +437,5 @@ CLIENT_MESSAGES = frozenset(
         ListDecrees,
         ForgetDecrees,
     )
-) | {ReadBackup, ReadDecrees, LoadLog}
+) | {ReadBackup, ReadDecrees, ReadVotes, ExecuteVotes, LoadLog}
 """The messages that clients may send. Nodes take all others only from senders that own a store."""

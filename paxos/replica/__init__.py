@@ -14,6 +14,7 @@ upgrade            finalizes the upgrade to a later release
 purge              frees the room of trimmed entries
 compaction         lets go of the history, snapshot and log that still hold removed state
 truncation         deletes slots that the log no longer needs
+recovery           executes votes on a copy of the replica, for a backup without a quorum
 snapshot_transfer  copies the state of another replica to one without state
 
 Terms:

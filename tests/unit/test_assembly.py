@@ -54,7 +54,7 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.replica.replica import Replica, ReplicaMessage
 from redpaxos.paxos.replica.snapshots import SAVE
-from redpaxos.paxos.requests.backups import DecreeSource
+from redpaxos.paxos.requests.backups import DecreeSource, VoteSource
 from redpaxos.paxos.requests.decrees import DecreeLister
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
@@ -163,6 +163,7 @@ def test_only_the_logs_acceptor_has_an_election_responder() -> None:
         StateSource,
         DecreeLister,
         DecreeSource,
+        VoteSource,
     ]
     assert role_group.handle("p1", Heartbeat(FIRST, 0)).timers
     assert [type(role) for role in assemble_acceptor(context("a1"), DECREE, empty_store()).roles] == [Acceptor]

@@ -24,7 +24,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource
 from redpaxos.paxos.replica.truncation import Truncation
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
-from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource
+from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource, VoteSource
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decrees import DecreeHandler, DecreeLister
 from redpaxos.paxos.requests.json_reads import JsonReadHandler
@@ -139,6 +139,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         StateSource,
         DecreeLister,
         DecreeSource,
+        VoteSource,
     ]
     assert kinds(assemble_acceptor(context(), DECREE, empty_store())) == [Acceptor]
     assert kinds(assemble_learner(context(), LOG, empty_store())) == [

@@ -3,19 +3,16 @@
 Opening a store writes to it, so this reads copies. It takes no part in the cluster, so it does not ask whether a store
 may still vote.
 
-The log that has learned the most gives the state. But a write is acknowledged once a quorum has voted for it, and may
-then be in no log. Recovery continues as a new leader would, with the vote of the highest ballot in each further slot
-(Lamport, "Paxos Made Simple", section 2.2). It ends at the first slot without a vote: slots are executed in order, so a
-state with a gap never existed.
+The log that has learned the most gives the state, and the votes of all acceptors continue it
+(paxos/replica/recovery.py).
 """
 
-import heapq
 import shutil
 import tempfile
 from collections import deque
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, closing, suppress
-from itertools import combinations, groupby
+from itertools import combinations
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -27,12 +24,12 @@ from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.actors.storage.system import lock_file, require_disk_stores
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
 from redpaxos.admin.backup.progress import Progress, tracked
-from redpaxos.admin.backup.saving import State, save
+from redpaxos.admin.backup.saving import State, merged_decrees, save
 from redpaxos.admin.backup.scratch import scratch_in
 from redpaxos.admin.backup.stand_ins import StandIn
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import decode_batch, encode_batch
+from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.context import Machines, NodeContext
 from redpaxos.paxos.errors import PaxosError
 from redpaxos.paxos.groups import LOG, decree_group, decree_name
@@ -41,16 +38,16 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, LoadPiece
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.messages.backups import BackupPage, ReadBackup
-from redpaxos.paxos.messages.local import Chosen
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.releases import QUOTA_RELEASE
 from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.replica.recovery import execute_as_chosen, free_leftovers, highest_votes, unchecked_batch
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.storage.snapshot import Origin, Verdict, check_snapshot, origin_of
-from redpaxos.paxos.values import Batch, ClassChange, Command, LogCommand, MajorityDigest, Operations, Trim
+from redpaxos.paxos.values import Batch, ClassChange, Command, LogCommand, Operations, Trim
 
 _STORES = ("acceptor.sqlite3", "log.sqlite3")
 _PAGE_BYTES = 1024 * 1024
@@ -252,11 +249,7 @@ class _RecoveredState(State):
         return page
 
     def _decrees(self) -> Iterator[DecreeRecord]:
-        """Yield for each name that it is forgotten, or else a learned value, or else the vote of the highest ballot."""
-        stored = (_decrees_in(store) for copy in self._copies for store in (copy.log, copy.acceptor))
-        for _, found in groupby(heapq.merge(*stored, key=_name_of), _name_of):
-            decree, _ = max(found, key=_precedence)
-            yield decree
+        return merged_decrees(_decrees_in(store) for copy in self._copies for store in (copy.log, copy.acceptor))
 
 
 def _recover(copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, machines: Machines) -> State:
@@ -280,10 +273,7 @@ def _recover(copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, mac
     if lacking and replica.executor.release >= QUOTA_RELEASE:
         # Only now are the names known. Their machines may have filled the quota, so execute the log again.
         replica.executor = recovery.replay(log, snapshot, stand_ins=lacking)
-    # A running replica frees the memory of deleted keys bit by bit, and begins no backup until it has.
-    keys = replica.executor.key_value
-    assert keys is not None
-    keys.free_leftovers(keys.leftover_count())
+    free_leftovers(replica)
 
     no_voters = Quorum(frozenset(), prepare_count=0, accept_count=0)  # The handler asks no other node.
     handler = BackupHandler(NodeContext(newest.node, no_voters, machines=machines), log, replica)
@@ -321,7 +311,9 @@ class _Recovery:
             executor.restore(contents, stand_ins=stand_ins)
         while page := log.learned(LOG, slot, _PAGE_BYTES):
             for learned in page:
-                executor.execute(learned.slot, self._executable(learned.value), is_replay=True)
+                batch = unchecked_batch(learned.value)
+                self._note_machines(batch)
+                executor.execute(learned.slot, batch, is_replay=True)
             slot = page[-1].slot + 1
         return executor
 
@@ -330,14 +322,9 @@ class _Recovery:
         while found := self._value_of(replica.next_slot):
             if isinstance(found, Voted):
                 self.unconfirmed_slot_count += 1
-            # The replica is told that the value is chosen, and executes it. Its records go into the copy of the log,
-            # from which the backup reads the entries.
-            batch = self._executable(found.value)
-            chosen = Chosen(found.slot, found.ballot, encode_batch(batch.ballot, batch.actions, batch.timestamp))
-            # No node has sent this, so the source is empty.
-            # work() executes the slot if handle() has put that off, as it does for a large one.
-            effects = replica.handle("", chosen) + replica.work()
-            log.write(effects.persist, sync=False)
+            self._note_machines(decode_batch(found.value))
+            # The records go into the copy of the log, from which the backup reads the entries.
+            log.write(execute_as_chosen(replica, found).persist, sync=False)
             replica.flush()  # Tells the replica that the store has its records.
 
     def _value_of(self, slot: int) -> Learned | Voted | None:
@@ -347,14 +334,10 @@ class _Recovery:
                 return learned
         # The range is this one slot, and a page has at least one vote, whatever its limit.
         votes = (vote for copy in self._copies for vote in copy.acceptor.votes(LOG, slot, slot, limit_bytes=0))
-        return max(votes, key=lambda vote: vote.ballot, default=None)
+        return next(iter(highest_votes(votes, slot)), None)
 
-    def _executable(self, value: bytes) -> Batch:
-        """Note the machines that a batch uses, and return the batch without the majority's digest.
-
-        That digest covers the results of all machines, and this process may lack some of them.
-        """
-        batch = decode_batch(value)
+    def _note_machines(self, batch: Batch) -> None:
+        """Note the machines that a batch uses."""
         runs = [action for action in batch.actions if isinstance(action, Operations)]
         runs += [action.call for action in batch.actions if isinstance(action, ClassChange)]
         self._machines.update(run.machine for run in runs)
@@ -362,21 +345,6 @@ class _Recovery:
         for body in (body for run in runs if run.machine == LOADER for body in run.bodies):
             with suppress(msgspec.MsgspecError):
                 self._machines.add(msgspec.msgpack.decode(body, type=LoadPiece).machine)
-        return replace(
-            batch, actions=tuple(action for action in batch.actions if not isinstance(action, MajorityDigest))
-        )
-
-
-def _name_of(found: tuple[DecreeRecord, Ballot]) -> str:
-    decree, _ = found
-    return decree.name
-
-
-def _precedence(found: tuple[DecreeRecord, Ballot]) -> tuple[bool, bool, Ballot]:
-    """Rank what the stores have of one decree: forgotten above learned, and learned above votes, which go by ballot."""
-    decree, ballot = found
-    is_forgotten = decree.json is None
-    return is_forgotten, not decree.is_unconfirmed, ballot
 
 
 def _check_nothing_dropped(next_slot: int, snapshots: dict[_Copy, Verdict]) -> None:

@@ -1,10 +1,11 @@
 """Save what a cluster or its directories have, never over a file that has more, and say what the backup lacks."""
 
+import heapq
 import secrets
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
-from itertools import chain
+from itertools import chain, groupby
 from pathlib import Path
 from typing import BinaryIO
 
@@ -27,6 +28,7 @@ from redpaxos.admin.backup.file import (
 )
 from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.errors import NotDoneError, RejectedError
+from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.machines.loading import Image
 from redpaxos.paxos.messages.backups import BackupPage, ReadBackup, Section
 from redpaxos.paxos.storage.releases import RELEASE
@@ -48,6 +50,8 @@ class State(ABC):
     # As in the header.
     stopped_nodes: tuple[str, ...] = ()
     unconfirmed_slot_count = 0
+    voters: tuple[str, ...] = ()
+    votes_left_out: tuple[str, ...] = ()
 
     def __init__(self, node: str, cluster_id: str, *, has_quorum: bool) -> None:
         self.node = node
@@ -57,6 +61,7 @@ class State(ABC):
         # The first read makes the replica freeze its state under this number, and later reads name it again.
         # It is random, so that backups that run at the same time do not share one.
         self._backup_number = secrets.randbits(60)
+        self._has_votes = not has_quorum and self._execute_votes()
         moment = self._read(Section.MOMENT, 0).moment
         assert moment is not None
         self.moment = moment
@@ -116,10 +121,14 @@ class State(ABC):
             yield decree
 
     def _read(self, section: Section, position: int) -> BackupPage:
-        page = self._ask(ReadBackup(0, self._backup_number, section, position))
+        page = self._ask(ReadBackup(0, self._backup_number, section, position, self._has_votes))
         if page.problem:
             raise NotDoneError(f"node {self.node} cannot continue, because {page.problem}: try again")
         return page
+
+    def _execute_votes(self) -> bool:
+        """Have a copy of the replica execute the votes that it lacks, and return whether there is such a copy."""
+        return False
 
     @abstractmethod
     def _ask(self, request: ReadBackup) -> BackupPage:
@@ -128,6 +137,27 @@ class State(ABC):
     @abstractmethod
     def _decrees(self) -> Iterator[DecreeRecord]:
         """Yield the decrees by name, without counting them."""
+
+
+def merged_decrees(stores: Iterable[Iterable[tuple[DecreeRecord, Ballot]]]) -> Iterator[DecreeRecord]:
+    """Merge the sorted decrees of several stores.
+
+    Yield for each name that it is forgotten, or else a learned value, or else the vote of the highest ballot.
+    """
+    for _, found in groupby(heapq.merge(*stores, key=_name_of), _name_of):
+        decree, _ = max(found, key=_precedence)
+        yield decree
+
+
+def _name_of(found: tuple[DecreeRecord, Ballot]) -> str:
+    decree, _ = found
+    return decree.name
+
+
+def _precedence(found: tuple[DecreeRecord, Ballot]) -> tuple[bool, bool, Ballot]:
+    decree, ballot = found
+    is_forgotten = decree.json is None
+    return is_forgotten, not decree.is_unconfirmed, ballot
 
 
 def save(
@@ -165,6 +195,8 @@ def save(
         cluster_id=state.cluster_id,
         stopped_nodes=state.stopped_nodes,
         unconfirmed_slot_count=state.unconfirmed_slot_count,
+        voters=state.voters,
+        votes_left_out=state.votes_left_out,
     )
     if header.machines_left_out and not allow_missing_machines:
         raise RejectedError(
@@ -275,17 +307,23 @@ def _more_decrees(file: BinaryIO, summary: Summary) -> str:
 
 def shortcomings(header: Header, summary: Summary) -> Iterator[str]:
     """Yield a sentence for each thing that a backup lacks, or may lack."""
-    nodes = ", ".join(header.stopped_nodes) or header.node
+    nodes = ", ".join(header.stopped_nodes or sorted({header.node, *header.voters}))
     if not header.has_quorum:
         if header.stopped_nodes:
             newest = f", of which {header.node} had learned the most" if len(header.stopped_nodes) > 1 else ""
             source = f"the files of {nodes}{newest}, and no running quorum has confirmed it"
         else:
-            source = f"node {nodes} alone, without a quorum"
+            source = f"{'node' if nodes == header.node else 'nodes'} {nodes} alone, without a quorum"
         yield (
             f"this backup was taken from {source}. These may be missing, even if they were acknowledged: "
             f"writes to keys after revision {header.key_revision}, log entries after revision {header.log_revision}, "
             f"and decrees that were decided without {nodes}"
+        )
+    if header.votes_left_out:
+        yield (
+            f"the votes of {', '.join(header.votes_left_out)} are not in the backup, and may hold acknowledged writes. "
+            "That needs nodes of 0.7 or later that answer, and state machines that can restore their snapshots. "
+            "To save these writes, stop the nodes and back up their directories with --data-dir"
         )
     if header.unconfirmed_slot_count:
         yield (

@@ -1,12 +1,9 @@
-"""Take a backup of a running cluster, or of one node without a quorum. A restore verifies itself in the same way."""
+"""Take a backup of a running cluster, or of its survivors. A restore verifies itself in the same way."""
 
-import heapq
 import secrets
 import time
 from collections.abc import Iterator
 from functools import partial
-from itertools import groupby
-from operator import attrgetter
 from pathlib import Path
 from typing import BinaryIO
 
@@ -14,24 +11,33 @@ from msgspec.structs import replace
 
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
 from redpaxos.admin.backup.progress import Progress
-from redpaxos.admin.backup.saving import KEEP_ADVICE, State, has_content, save
+from redpaxos.admin.backup.saving import KEEP_ADVICE, State, has_content, merged_decrees, save
 from redpaxos.admin.report import Report, read_reports
 from redpaxos.client import Client, thread_of
 from redpaxos.client.forgetting import list_decrees
 from redpaxos.errors import ForgottenError, NotDoneError, RejectedError
-from redpaxos.paxos.ballot import END_SLOT
+from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.effects import ACCEPTORS
-from redpaxos.paxos.messages.backups import BackupPage, LoadLog, ReadBackup, ReadDecrees
+from redpaxos.paxos.messages.backups import (
+    BackupPage,
+    ExecuteVotes,
+    LoadLog,
+    ReadBackup,
+    ReadDecrees,
+    ReadVotes,
+    SavedVote,
+)
 from redpaxos.paxos.messages.log import ReadSlots, SlotsPage
-from redpaxos.paxos.releases import BACKUP_RELEASE
+from redpaxos.paxos.releases import BACKUP_RELEASE, VOTES_BACKUP_RELEASE
+from redpaxos.paxos.replica.recovery import highest_votes
 
 ATTEMPT_SECONDS = 1.0
 _STATUS_SECONDS = 2.0
 
+_Request = ReadBackup | ReadDecrees | ReadVotes | ExecuteVotes | LoadLog
 
-def ask(
-    client: Client, node: str, request: ReadBackup | ReadDecrees | LoadLog, timeout: float, target: str = ""
-) -> BackupPage:
+
+def ask(client: Client, node: str, request: _Request, timeout: float, target: str = "") -> BackupPage:
     """Send a request to a node, or to `target`, until the node answers. A random number replaces the request's own.
 
     Raises NotDoneError if the node does not answer within `timeout` seconds.
@@ -50,14 +56,18 @@ def ask(
 
 
 class Source(State):
-    """The state of the running node that has executed the most."""
+    """The state of the running node that has executed the most. Without a quorum, all survivors add their votes."""
 
     def __init__(self, client: Client, timeout: float, *, needs_quorum: bool = True) -> None:
         self._client = client
         self._timeout = timeout
-        report = self._choose_node()
-        # Without a quorum, the votes of the node's acceptor add decrees. One that is not admitted has cast none.
-        self._has_acceptor = "acceptor" in report.actors and not report.awaits_admission
+        report, reports = self._choose_node()
+        self._release = report.release
+        survivors = [other for other in reports if other.cluster_id == report.cluster_id]
+        survivors = [other for other in survivors if other.release >= BACKUP_RELEASE]
+        self._replicas = [other.node for other in survivors if other.has_state]
+        # An acceptor that is not admitted has cast no votes.
+        self._acceptors = [other for other in survivors if "acceptor" in other.actors and not other.awaits_admission]
         end_slot = self._confirmed_end(report.node)
         if end_slot is None and needs_quorum:
             advice = f"redpaxos status shows which nodes do not ({thread_of(client).where})"
@@ -71,20 +81,53 @@ class Source(State):
         return ask(self._client, self.node, request, self._timeout)
 
     def _decrees(self) -> Iterator[DecreeRecord]:
-        """Yield all decrees that a quorum knows of, or else those of this node."""
-        return self._decided() if self.has_quorum else self._surviving()
+        """Yield all decrees that a quorum knows of, or else those that the survivors have learned or voted for."""
+        if self.has_quorum:
+            return self._decided()
+        learned = [self._stored(node) for node in self._replicas]
+        return merged_decrees([*learned, *(self._stored(report.node, ACCEPTORS) for report in self._acceptors)])
 
-    def _choose_node(self) -> Report:
-        """Return the report of the node that has executed the most. Nodes with the cluster's id come first."""
+    def _execute_votes(self) -> bool:
+        """Send the node the survivors' highest votes in the slots that it has not learned, a page at a time."""
+        names = tuple(sorted(report.node for report in self._acceptors))
+        able = {report.node for report in self._acceptors if report.release >= VOTES_BACKUP_RELEASE}
+        self.votes_left_out = names
+        if self._release < VOTES_BACKUP_RELEASE:
+            return False
+        votes: list[SavedVote] = []
+        while True:
+            page = ask(self._client, self.node, ExecuteVotes(0, self._backup_number, tuple(votes)), self._timeout)
+            if page.problem:
+                return False
+            # If the node has learned slots meanwhile or has lost the copy, it names another slot to continue at.
+            votes = self._votes_from(page.position, able)
+            if not votes:
+                break
+        self.voters = tuple(name for name in names if name in able)
+        self.votes_left_out = tuple(name for name in names if name not in able)
+        self.unconfirmed_slot_count = page.unconfirmed_slot_count
+        return self.unconfirmed_slot_count > 0
+
+    def _votes_from(self, slot: int, acceptors: set[str]) -> list[SavedVote]:
+        """Return a page of the highest votes in consecutive slots from this one on."""
+        pages = [ask(self._client, node, ReadVotes(0, slot), self._timeout, ACCEPTORS).votes for node in acceptors]
+        # Behind the end of its page, an acceptor may have a higher vote than the others.
+        end_slot = min((page[-1].slot + 1 for page in pages if page), default=slot)
+        return highest_votes((vote for page in pages for vote in page if vote.slot < end_slot), slot)
+
+    def _choose_node(self) -> tuple[Report, list[Report]]:
+        """Return the report of the node that has executed the most, and all reports.
+
+        Nodes with the cluster's id come first.
+        """
         deadline = time.monotonic() + self._timeout
         while True:
             reports = read_reports(self._client.status(timeout=min(self._timeout, _STATUS_SECONDS)))
             replicas = [report for report in reports if report.has_state]
             # Release 1 cannot answer a request for a backup.
             if able := [report for report in replicas if report.release >= BACKUP_RELEASE]:
-                return max(
-                    able, key=lambda report: (report.cluster_id == self._client.cluster_id, report.slots, report.leads)
-                )
+                cluster_id = self._client.cluster_id
+                return max(able, key=lambda one: (one.cluster_id == cluster_id, one.slots, one.leads)), reports
             if replicas:
                 raise RejectedError("redpaxos 0.1 does not support backups: upgrade the nodes first")
             if time.monotonic() >= deadline:
@@ -104,7 +147,7 @@ class Source(State):
         The node has learned nearly all of them. So its sorted list is read alongside, which saves asking for each.
         """
         find = partial(self._client.decision, timeout=self._timeout)
-        learned = self._stored(self.node)
+        learned = (decree for decree, _ in self._stored(self.node))
         known = next(learned, None)
         # Release 1 is asked for, so that a backup does not have to wait for the cluster's turn to a later one.
         listed = list_decrees(thread_of(self._client), prefix="", find=find, timeout=self._timeout, release=1)
@@ -126,30 +169,20 @@ class Source(State):
             return DecreeRecord(name, id="", json=None)
         return DecreeRecord(name, decision.id, decision.json.decode())
 
-    def _surviving(self) -> Iterator[DecreeRecord]:
-        """Yield the decrees of this node alone, for a backup without a quorum.
-
-        For each name, yield that it is forgotten, or else the learned value, or else the vote, which may be chosen.
-        """
-        name = attrgetter("name")
-        both = heapq.merge(self._stored(self.node), self._stored(ACCEPTORS) if self._has_acceptor else (), key=name)
-        for _, found in groupby(both, name):
-            # False sorts first, so a forgotten decree wins over a learned one, and that over a vote.
-            yield min(found, key=lambda decree: (decree.json is not None, decree.is_unconfirmed))
-
-    def _stored(self, target: str) -> Iterator[DecreeRecord]:
-        """Yield the decrees of the node's learner or, with the target ACCEPTORS, of its acceptor."""
+    def _stored(self, node: str, target: str = "") -> Iterator[tuple[DecreeRecord, Ballot]]:
+        """Yield the decrees of a node's learner or, with the target ACCEPTORS, of its acceptor, with their ballots."""
         after: str | None = ""
         while after is not None:
-            page = ask(self._client, self.node, ReadDecrees(number=0, after=after), self._timeout, target)
+            page = ask(self._client, node, ReadDecrees(number=0, after=after), self._timeout, target)
             # A page names the decree after which the next one begins, and the last page names none.
             after = page.after or None
             for decree in page.decrees:
                 if decree.command is None:
-                    yield DecreeRecord(decree.name, id="", json=None)  # The decree is forgotten.
+                    yield DecreeRecord(decree.name, id="", json=None), decree.ballot  # The decree is forgotten.
                 else:
                     value = decree.command.value.decode()
-                    yield DecreeRecord(decree.name, decree.command.id, value, is_unconfirmed=target == ACCEPTORS)
+                    is_vote = target == ACCEPTORS
+                    yield DecreeRecord(decree.name, decree.command.id, value, is_unconfirmed=is_vote), decree.ballot
 
 
 def take_backup(

@@ -118,7 +118,9 @@ class AppendChecker:
     def check_committed(self, who: str, reply: str, entry: Entry, *, is_repeated: bool) -> None:
         """Check that an entry of the log answers the request with this reply name."""
         append = self._by_reply.get(reply)
-        if append is not None and (problem := self._wrong_entry(append, entry, is_repeated=is_repeated)):
+        if append is None:
+            return
+        if problem := self._wrong_entry(append, entry, is_repeated=is_repeated):
             self._fail("outcomes", f"{who} answers {render(append)} with {render(entry)}: {problem}")
 
     def _wrong_entry(self, append: Append, entry: Entry, *, is_repeated: bool) -> str:
@@ -153,7 +155,8 @@ class AppendChecker:
         is_final = not text.reason.startswith("unknown:")
         if text.id != append.id:
             return "it has another id"
-        if text.reason.startswith("conflict:") != (text.last_revision is not None):
+        has_last_revision = text.last_revision is not None
+        if text.reason.startswith("conflict:") != has_last_revision:
             return "a conflict has both its reason and the last revision"
         if text.last_revision is not None:
             return self._wrong_refusal(append, Refusal("conflict", text.last_revision))

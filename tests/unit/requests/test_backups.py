@@ -96,7 +96,7 @@ def test_decrees_come_in_pages():
         DecreeSource(context(), store).handle("c", ReadDecrees(7, after)).send[0].message for after in ("", "099")
     )
     assert (len(first.decrees), first.after) == (100, "099")
-    assert (last.decrees, last.after) == ((SavedDecree("100", BLUE), SavedDecree("gone", None)), "")
+    assert (last.decrees, last.after) == ((SavedDecree("100", BLUE, FIRST), SavedDecree("gone", None)), "")
 
 
 def test_a_page_of_decrees_ends_when_it_is_full():
@@ -104,7 +104,7 @@ def test_a_page_of_decrees_ends_when_it_is_full():
     store.write([Voted(f"decree:{name}", 0, FIRST, batch(BLUE)) for name in "ab"], sync=True)
     source = DecreeSource(context(settings=Settings(page_bytes=1)), store)
     page = source.handle("c", ReadDecrees(7, "")).send[0].message
-    assert (page.decrees, page.after) == ((SavedDecree("a", BLUE),), "a")
+    assert (page.decrees, page.after) == ((SavedDecree("a", BLUE, FIRST),), "a")
 
 
 def test_no_backup_begins_while_the_store_has_many_leftovers(monkeypatch):

@@ -1,0 +1,104 @@
+"""Executes slots that were voted for but not learned, for a backup without a quorum (redpaxos/admin/backup/).
+
+A write is acknowledged once a quorum has voted for it, and may then be in no surviving log. Recovery continues as a new
+leader would, with the vote of the highest ballot in each further slot (Lamport, "Paxos Made Simple", section 2.2). It
+ends at the first slot without a vote: slots are executed in order, so a state with a gap never existed.
+
+Such a vote may never be chosen, so it is executed only on a copy: of a stopped node's files, or of a running replica.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterable
+from operator import attrgetter
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from redpaxos.paxos.batch import decode_batch, encode_batch, entries_from
+from redpaxos.paxos.context import Machines
+from redpaxos.paxos.effects import Effects
+from redpaxos.paxos.errors import MachineError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.port import checked
+from redpaxos.paxos.messages.backups import SavedVote
+from redpaxos.paxos.messages.local import Chosen, Executed
+from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import Learned, Voted
+from redpaxos.paxos.values import Batch, Entry, MajorityDigest
+
+_VoteT = TypeVar("_VoteT", Voted, SavedVote)
+
+# What an entry takes in a page, besides its id and value.
+_ENTRY_BYTES = 64
+
+
+def highest_votes(votes: Iterable[_VoteT], first_slot: int) -> list[_VoteT]:
+    """Return the vote with the highest ballot in each slot from `first_slot` on, up to the first slot without one."""
+    highest = {vote.slot: vote for vote in sorted(votes, key=attrgetter("ballot"))}
+    found: list[_VoteT] = []
+    while vote := highest.get(first_slot + len(found)):
+        found.append(vote)
+    return found
+
+
+def unchecked_batch(value: bytes) -> Batch:
+    """Return a slot's batch without the majority's digest, for which a copy may lack machines or earlier digests."""
+    batch = decode_batch(value)
+    return replace(batch, actions=tuple(action for action in batch.actions if not isinstance(action, MajorityDigest)))
+
+
+def execute_as_chosen(replica: Replica, found: Learned | Voted | SavedVote) -> Effects:
+    """Execute a value in the next slot of a copy of a replica."""
+    batch = unchecked_batch(found.value)
+    chosen = Chosen(found.slot, found.ballot, encode_batch(batch.ballot, batch.actions, batch.timestamp))
+    # No node has sent this, so the source is empty. work() executes a large slot, which handle() defers.
+    return replica.handle("", chosen) + replica.work()
+
+
+def free_leftovers(replica: Replica) -> None:
+    """Free the memory of all deleted keys. A running replica does so in slices, and begins no backup until it has."""
+    for machine in replica.executor.leftover_machines:
+        machine.free_leftovers(machine.leftover_count())
+
+
+class ReplicaCopy:
+    """A copy of a running replica that executes votes. It reads the replica's store, and keeps the rest in memory."""
+
+    def __init__(self, original: Replica, store_reader: StoreReader, makers: Machines) -> None:
+        """Copy a replica whose slots are all in the store. Raises if a machine cannot be copied."""
+        self._store_reader = store_reader
+        # The store may get further slots and entries, which are not those of this copy.
+        self.first_slot = original.next_slot
+        self._first_revision = original.next_revision
+        self._entries: list[Entry] = []
+        machines = {name: checked(name, make()) for name, make in makers}
+        for name, machine in original.executor.machines.items():
+            if machines.get(name) is machine:
+                raise MachineError(f"the factory of state machine {name!r} returns the same object each time")
+        self.replica = Replica(LOG, store_reader)
+        self.replica.executor = Executor(machines)
+        self.replica.executor.restore(original.executor.snapshot(original.next_slot - 1))
+
+    def execute(self, votes: Iterable[SavedVote]) -> None:
+        """Execute those of the votes that continue the copy's log."""
+        for vote in highest_votes(votes, self.replica.next_slot):
+            for message in execute_as_chosen(self.replica, vote).send_local:
+                if isinstance(message, Executed):
+                    self._entries += message.entries
+        free_leftovers(self.replica)
+
+    def entries_from(self, revision: int, limit_bytes: int) -> list[Entry]:
+        """Return a page of the copy's entries."""
+        if revision < self._first_revision:
+            stored = entries_from(LOG, revision, limit_bytes, self._store_reader)
+            return [entry for entry in stored if entry.revision < self._first_revision]
+        page: list[Entry] = []
+        index = bisect_left(self._entries, revision, key=attrgetter("revision"))
+        while index < len(self._entries) and limit_bytes > 0:
+            entry = self._entries[index]
+            page.append(entry)
+            limit_bytes -= len(entry.id) + len(entry.value) + _ENTRY_BYTES
+            index += 1
+        return page

@@ -1,0 +1,88 @@
+"""A backup of running nodes without a quorum has what the offline backup of their directories has."""
+
+import io
+from contextlib import ExitStack, closing
+from unittest.mock import patch
+
+import pytest
+
+from redpaxos.actors.storage.sqlite import SqliteStorage
+from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, KeyRecord
+from redpaxos.admin.backup.saving import shortcomings
+from redpaxos.admin.backup.source import take_backup
+from redpaxos.client import Client
+from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
+from redpaxos.paxos.replica.recovery import ReplicaCopy
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.storage.records import Voted
+from redpaxos.paxos.values import Command, OpenSession, Operations
+from redpaxos.transport.open import open_transport
+from tests.cli.test_backup_directories import backup_of, data_in, learned, voted
+from tests.integration.cluster import eventually
+from tests.stores import admitted
+from tests.unit.node_context import BLUE, FIRST, GREEN, RED, RIVAL, batch
+
+pytestmark = [pytest.mark.server, pytest.mark.slow]
+
+MEMBERS = ("n1", "n2", "n3", "n4", "n5")
+PUT = batch(OpenSession("c", 1, 60_000), Operations(1, 0, 0, KEY_VALUE, (encode(Put("paid", b"yes")),)))
+
+
+@pytest.fixture
+def survivors(redis_server, tmp_path):
+    """Return a function that starts nodes on stores with the given records, and returns their backup."""
+
+    def back_up(**nodes):
+        with ExitStack() as stack:
+            for name, stores in nodes.items():
+                for store in ("acceptor", "log"):
+                    path = tmp_path / name / f"{store}.sqlite3"
+                    with closing(SqliteStorage.open(path, cluster="shop", node=name)) as storage:
+                        admitted(storage).write(stores.get(store, []), sync=True)
+                config = NodeConfig(name, "shop", MEMBERS, settings=Settings(page_bytes=256))
+                node = Node(config, open_transport(redis_server.unix_url), disk_stores(tmp_path / name, config))
+                node.start()
+                stack.callback(node.stop)
+            client = stack.enter_context(Client(open_transport(redis_server.unix_url), cluster="shop"))
+            eventually(lambda: len(client.status(timeout=0.3)) == 2 * len(nodes))
+            take_backup(client, "shop", stream := io.BytesIO(), timeout=1)
+        return BackupFile(stream)
+
+    return back_up
+
+
+def test_a_restarted_survivor_saves_the_keys_and_entries_that_it_voted_for(survivors, tmp_path):
+    many = [voted(slot, Command(f"id-{slot}", b"%d" % slot)) for slot in range(3, 200)]
+    votes = [voted(0, RED), Voted(LOG, 1, FIRST, PUT), voted(2, RED), *many, voted(201, BLUE)]
+    backup = survivors(n1={"log": [learned(0, RED)], "acceptor": votes})
+    assert [key.key for key in backup.records(KeyRecord)] == ["paid"]
+    assert (backup.header.log_revision, backup.header.unconfirmed_slot_count) == (198, 199)
+    assert data_in(backup) == data_in(backup_of(tmp_path / "n1"))
+    assert "--data-dir" not in "".join(shortcomings(backup.header, backup.summary))
+
+
+def test_two_survivors_of_five_give_their_highest_votes(survivors, tmp_path):
+    first = [voted(0, GREEN), voted(1, BLUE, RIVAL), voted(0, GREEN, group="decree:a")]
+    second = [voted(0, RED, RIVAL), voted(1, GREEN), voted(2, GREEN), voted(0, RED, RIVAL, "decree:a")]
+    backup = survivors(n1={"acceptor": first}, n2={"acceptor": [*second, voted(0, BLUE, group="decree:b")]})
+    assert [entry.id for entry in backup.records(EntryRecord)] == [RED.id, BLUE.id, GREEN.id]
+    assert [(decree.name, decree.id) for decree in backup.records(DecreeRecord)] == [("a", RED.id), ("b", BLUE.id)]
+    assert data_in(backup) == data_in(backup_of(tmp_path / "n1", tmp_path / "n2"))
+    assert "from nodes n1, n2 alone" in next(shortcomings(backup.header, backup.summary))
+
+
+@pytest.mark.parametrize(
+    "obstacle",
+    [
+        patch("redpaxos.admin.backup.source.VOTES_BACKUP_RELEASE", 1000),
+        patch.object(ReplicaCopy, "execute", side_effect=ValueError),
+    ],
+    ids=["earlier release", "failing machine"],
+)
+def test_a_survivor_that_cannot_add_its_votes_points_to_the_offline_backup(survivors, obstacle):
+    with obstacle:
+        backup = survivors(n1={"log": [learned(0, RED)], "acceptor": [voted(1, BLUE)]})
+    assert [entry.id for entry in backup.records(EntryRecord)] == [RED.id]
+    assert "--data-dir" in "".join(shortcomings(backup.header, backup.summary))
