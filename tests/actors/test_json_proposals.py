@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from redpaxos.actors.incoming.json_queue import JsonQueue
 from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.paxos.ballot import Ballot
@@ -113,3 +115,11 @@ def test_only_a_burst_tells_the_roles_that_messages_may_be_late() -> None:
         publish(stage, count)
         stage.drain()
         assert (time.burst_until > time.milliseconds) == is_burst
+
+
+@pytest.mark.parametrize(("term", "most_count"), [(TERM, 10), (None, 140)])
+def test_one_cycle_takes_only_a_few_long_lists_of_tiny_values(term, most_count) -> None:
+    queue = JsonQueue(64 * 1024 * 1024, lambda: None)
+    queue.put_many([b'{"values":[%b1]}' % (b"1," * 999)] * 500)
+    taken, _ = queue.take_proposals(term, 1000)
+    assert 0 < len(taken) <= most_count

@@ -182,3 +182,10 @@ def test_an_expired_id_is_new_even_if_the_replica_still_holds_its_entry():
     handler = CommandHandler(LOG, context(), store, appender)
     handler.handle("p1", Elected(FIRST, 0))
     assert publish(handler, BLUE).send_local == (Propose((BLUE,)),)
+
+
+def test_a_follower_keeps_its_proposals_when_others_are_executed():
+    handler = following()
+    publish(handler, BLUE)
+    execute(handler, RED)
+    assert handler.backlog_count == 1
