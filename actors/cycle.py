@@ -36,7 +36,7 @@ from redpaxos.actors.timers import Timers
 from redpaxos.actors.wiring import Wiring
 from redpaxos.channels.sequence_numbers import SequenceCounter
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send
-from redpaxos.paxos.errors import MalformedError, NoMajorityDigestError, StateDiffersError
+from redpaxos.paxos.errors import DamagedStateError, MalformedError, NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.groups import LOG, decree_group, is_decree
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.membership.peers import EnvelopeRejectedError, MembershipChangedError, Peers, StoreBehindError
@@ -211,7 +211,8 @@ class Cycle:
         storage = self._wiring.storage
         # If no digest has a majority and the log is truncated, no other copy of the state may exist.
         may_be_only_copy = isinstance(error, NoMajorityDigestError) and storage.truncated(LOG)
-        if not may_be_only_copy:
+        # A snapshot is verified while it is saved, so damage in memory has not reached it.
+        if not may_be_only_copy and not isinstance(error, DamagedStateError):
             storage.snapshot_file.set_aside()
         storage.close()
 

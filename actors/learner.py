@@ -15,6 +15,7 @@ from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.upgrades import first_quota_bytes
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.effects import EVERYONE, LEARNERS
+from redpaxos.paxos.errors import DamagedStateError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.messages.local import Expired, Stopping
@@ -55,7 +56,7 @@ class LearnerCycle(Cycle):
         try:
             # Without roles the actor has never begun. A restart in this process keeps the state in memory instead.
             if self._log.roles and not self._wiring.host.will_restart():
-                with contextlib.suppress(StorageError):
+                with contextlib.suppress(StorageError, DamagedStateError):
                     self._save_final_snapshot()
         finally:
             super().stop()  # Whatever was raised, the node waits for this actor's end.

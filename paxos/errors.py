@@ -3,7 +3,9 @@
 PaxosError
  +- InvariantViolation            a bug, or a store that lost data: the node must stop
  |   +- OldCopyError              this node's log store is an old copy
+ |   +- LogDiffersError           this node's log has other entries than the others'
  |   +- StateDiffersError         this node's replica differs from the others
+ |   |   +- DamagedStateError     its state in memory does not match its own checksums
  |   |   +- NoMajorityDigestError replicas differ, and none of them is known to be right
  |   +- ConflictingStoresError    members remember different stores of one of them
  +- MachineError                  a state machine raised what cannot be a command's result: the node must stop
@@ -37,8 +39,28 @@ class OldCopyError(InvariantViolation):
         super().__init__(f"{found}: its log store is stale. Do not reuse it; {REPLACE_ADVICE}")
 
 
+class LogDiffersError(InvariantViolation):
+    """This node's log has other revisions, ids or values than that of most other replicas."""
+
+    def __init__(self, slot: int) -> None:
+        super().__init__(
+            f"log differs: up to slot {slot}, this node has other revisions, ids or values than most replicas. "
+            f"Check its disk, and do not reuse its directory; {REPLACE_ADVICE}"
+        )
+
+
 class StateDiffersError(InvariantViolation):
     """The state of this node's replica differs from that of most other replicas."""
+
+
+class DamagedStateError(StateDiffersError):
+    """The state in this node's memory has changed without a command. The saved snapshot does not have the damage."""
+
+    def __init__(self, found: str) -> None:
+        super().__init__(
+            f"state is damaged in memory: {found}. A restart rebuilds it from disk; "
+            "if this happens again, test the host's memory"
+        )
 
 
 class NoMajorityDigestError(StateDiffersError):

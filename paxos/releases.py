@@ -52,6 +52,9 @@ SLOT_IDS_RELEASE = 6
 APPEND_RELEASE = 7
 """The action Append, and in a published request `values`, `if_last_revision`, `after` and `limit`."""
 
+CHECKSUM_RELEASE = 7
+"""Digests and snapshots include a running hash of the log's entries, and the checksums of all keys."""
+
 # ---- needed only for rolling upgrades --------------------------------------------------------------------------------
 
 BACKUP_RELEASE = 2

@@ -1,6 +1,7 @@
 """Replicated state machines.
 
 port        the interface that every machine implements
+checksums   finds damage to the keys and classes in memory
 raised      an exception of a machine, as the result of its command
 replicated  the methods of a plain class, how replicas run them before release 5, and its stand-in if it is missing
 fields      encodes the arguments and results of such a class, and its fields before release 5

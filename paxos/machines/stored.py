@@ -14,7 +14,7 @@ import zlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
-from itertools import chain, tee
+from itertools import chain
 from typing import Protocol, cast
 
 from msgspec.msgpack import decode, encode
@@ -30,6 +30,7 @@ from redpaxos.paxos.machines.changes import (
     decode_outcome,
     next_version,
 )
+from redpaxos.paxos.machines.checksums import verified_sizes
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.replicated import NoResult, ReplicatedClass
 from redpaxos.paxos.machines.runner import Blueprint, FieldError, Runner, RunnerJob
@@ -47,9 +48,8 @@ OLD_STATE_ADVICE = (
 OF_TABLES = b"\xc1"
 # So much of the latest edits is kept. A runner that is further behind gets all tables.
 _RECENT_BYTES = 4 * 1024 * 1024
-# About what a kept edit takes in memory, and an entry in a snapshot, besides its own bytes.
+# About what a kept edit takes in memory besides its own bytes.
 _EDIT_BYTES = 128
-_ENTRY_BYTES = 16
 # What an entry counts against the quota in addition to its own bytes. Replicas must agree on it.
 _OVERHEAD_BYTES = 256
 _NOT_HERE = encode(NoResult("a replica does not run the methods of this class"))
@@ -221,6 +221,14 @@ class StoredClass:
             return RunnerJob(self._version, None, missed[::-1], reads, calls)
         return RunnerJob(self._version, self._copy_of_tables(), [], reads, calls)
 
+    def verify(self) -> Iterator[int]:
+        """Return an iterator that verifies the present tables (paxos/machines/checksums.py)."""
+        return self._verify(self._copy_of_tables())
+
+    def _verify(self, tables: Tables) -> Iterator[int]:
+        entries = (key + value for table in tables.values() for key, value in table.items())
+        return verified_sizes(entries, self._checksum, "the fields of a replicated class")
+
     def _copy_of_tables(self) -> Tables:
         return {field: table.copy() for field, table in self._tables.items()}
 
@@ -267,9 +275,8 @@ class StoredClass:
             is_needed = self.has_old_state or self._release < CHANGES_RELEASE
             return self._old.snapshot() if is_needed else iter(())
         tables = self._copy_of_tables()
-        entries, measured = tee((field, *entry) for field, table in tables.items() for entry in table.items())
-        sizes = (_ENTRY_BYTES + len(field) + len(key) + len(value) for field, key, value in measured)
-        return chain([OF_TABLES + encode(self._version)], split_into_parts(entries, sizes))
+        entries = ((field, *entry) for field, table in tables.items() for entry in table.items())
+        return chain([OF_TABLES + encode(self._version)], split_into_parts(entries, self._verify(tables)))
 
     def restore(self, parts: Iterable[bytes]) -> None:
         """Load tables, or an old state."""

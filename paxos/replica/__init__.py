@@ -4,12 +4,13 @@ replica            executes each chosen slot in order, and each command id once
 appender           turns commands into entries, and checks their ids and conditions
 snapshots          saves the replica's state from time to time, and restores it after a restart
 executor           applies operations of sessions to the state machines
-digests            checksums of the results and the state, compared with the majority's
+digests            checksums of the log, the results and the state, compared with the majority's
 conversions        orders the changes of replicated classes against their old calls
 machine_use        knows which of the users' machines the log has called
 sessions           make sure that each operation is executed once
 session_leases     tell the leader which sessions are alive
-consistency_check  finds replicas whose state differs from the majority
+consistency_check  finds replicas whose state or log differs from the majority
+state_check        verifies the keys and classes in memory against their checksums, in the background
 upgrade            finalizes the upgrade to a later release
 purge              frees the room of trimmed entries
 compaction         lets go of the history, snapshot and log that still hold removed state
@@ -19,7 +20,7 @@ snapshot_transfer  copies the state of another replica to one without state
 
 Terms:
 
-- A *digest* is a checksum by which replicas compare their results and state.
+- A *digest* is a checksum by which replicas compare their log, results and state.
 - The *log's clock* counts the milliseconds for which any node has led.
 - A client *settles* a result by telling its session that it has received it.
 - A snapshot consists of numbered *parts*. Its *origin* names the store and the machines that it belongs to.

@@ -1,4 +1,4 @@
-"""Find replicas whose state differs from the majority.
+"""Find replicas whose state or log differs from the majority.
 
 From time to time the leader adds a digest request to a batch. Each replica that executes the batch sends the leader a
 digest of its state. The leader writes the majority's digest to the log, and a replica with a different digest stops. A
@@ -263,6 +263,7 @@ class ConsistencyCheck:
             return self._note_no_majority(confirmed) if others else NOTHING
         self._undecided_count = 0
         if reported.get(self._node, digest) != digest:
+            self._replica.executor.digests.check_log(MajorityDigest(self._slot, digest))
             raise StateDiffersError(
                 f"state differs: after slot {self._slot}, {count} of {len(replicas)} replicas agree, this one does not"
             )

@@ -4,6 +4,10 @@ A running digest covers all results. When a batch requests a digest, one of the 
 batch may say which digest most replicas had after that slot; a replica that had another one must stop. A replica that
 replays its log compares only the results, since another version of a machine may compute its digest in another way.
 
+Since CHECKSUM_RELEASE, a running hash covers the log too: the revisions and the chosen value of each slot with entries.
+A replay computes it from the stored slots, and compares it as well. It has bits of its own in a requested digest,
+because a log that differs needs another remedy than a state that does.
+
 Of an exception that is a command's result, the digest has only the type (paxos/machines/raised.py).
 """
 
@@ -11,18 +15,25 @@ import zlib
 from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 
-from redpaxos.paxos.errors import NoMajorityDigestError, StateDiffersError
+from redpaxos.paxos.batch import chosen_checksum
+from redpaxos.paxos.errors import LogDiffersError, NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.machines.port import Machine
 from redpaxos.paxos.machines.stored import OLD_STATE_ADVICE, StoredClass
 from redpaxos.paxos.messages.wire import Result, ResultKind
+from redpaxos.paxos.releases import CHECKSUM_RELEASE
 from redpaxos.paxos.replica.sessions import Sessions, raised_in
-from redpaxos.paxos.values import MajorityDigest
+from redpaxos.paxos.storage.records import Learned
+from redpaxos.paxos.values import Batch, MajorityDigest, Upgrade
 
 # The majority's digest is in one of the next batches, or never comes.
 _DIGEST_COUNT = 100
 
 # The lowest bits of a requested digest are of the state, the others of the results.
 _STATE_BITS = 30
+# A digest that covers the log has, from its highest bits down, those of the log, of the results, and of the state.
+_LOG_BITS = 20
+_RESULT_BITS = 20
+_SHORT_STATE_BITS = 22
 
 # Tells an exception in the digest from a result that is the name of its type.
 _RAISED_PREFIX = b"\xffraised\0"
@@ -38,6 +49,10 @@ class Digests:
         self._initial_digests = initial_digests
         # A checksum of all results so far, in order.
         self.of_results = 0
+        # The running hash of the log's entries; None before CHECKSUM_RELEASE.
+        self.of_log: int | None = None
+        # The slot of the upgrade that started that hash, or 0 if it came from a snapshot.
+        self._log_start_slot = 0
         # The digest after each of the latest slots that requested one, since the start.
         self._by_slot: OrderedDict[int, int] = OrderedDict()
         # The last slot in which a command raised, until the log confirms a digest of that slot or a later one.
@@ -54,6 +69,21 @@ class Digests:
             # One by one, since all results together may be large.
             self.of_results = zlib.crc32(b"".join((client.encode(), *compared)), self.of_results)
 
+    def add_slot(self, learned: Learned, batch: Batch) -> None:
+        """Add a slot's entries to the running hash of the log, before the slot is executed.
+
+        The hash starts with the revision at the upgrade, so earlier entries count only by their number.
+        """
+        if self.of_log is None:
+            if not any(type(action) is Upgrade and action.release >= CHECKSUM_RELEASE for action in batch.actions):
+                return
+            self.of_log = zlib.crc32(b"%d" % learned.first_revision)
+            self._log_start_slot = learned.slot
+        if learned.command_count:
+            checksum = chosen_checksum(learned.value, batch)
+            entries = b"%d %d %d;" % (learned.first_revision, learned.command_count, checksum)
+            self.of_log = zlib.crc32(entries, self.of_log)
+
     def after(self, slot: int) -> int:
         """Return the digest after a recent slot that requested one, or 0."""
         return self._by_slot.get(slot, 0)
@@ -63,14 +93,20 @@ class Digests:
         digests = [(name, machine.digest()) for name, machine in sorted(self._machines.items())]
         machines = [(name, digest) for name, digest in digests if digest != self._initial_digests[name]]
         state = f"{sessions.clock} {sessions.opened_count} {len(sessions)} {machines}"
-        state_digest = zlib.crc32(state.encode()) >> (32 - _STATE_BITS)
-        self._by_slot[slot] = (self.of_results << _STATE_BITS) | state_digest
+        of_state = zlib.crc32(state.encode())
+        if self.of_log is None:
+            self._by_slot[slot] = _append_bits(self.of_results, of_state, _STATE_BITS)
+        else:
+            of_history = _append_bits(self.of_log >> (32 - _LOG_BITS), self.of_results, _RESULT_BITS)
+            self._by_slot[slot] = _append_bits(of_history, of_state, _SHORT_STATE_BITS)
         if len(self._by_slot) > _DIGEST_COUNT:
             self._by_slot.popitem(last=False)
 
     def check(self, slot: int, majority: MajorityDigest, *, is_replay: bool) -> None:
         """Compare the majority's digest with the one that this replica had, and raise if they differ."""
-        ignored_bits = _STATE_BITS if is_replay else 0
+        self.check_log(majority)
+        state_bits = _SHORT_STATE_BITS if self._covers_log(majority.slot) else _STATE_BITS
+        ignored_bits = state_bits if is_replay else 0
         most = majority.digest >> ignored_bits
         # A replica that has no digest of that slot, as after a start from a later snapshot, has nothing to compare.
         mine = self._by_slot.get(majority.slot, majority.digest) >> ignored_bits
@@ -89,3 +125,18 @@ class Digests:
             self.raised_slot = None
         if majority.slot in self._by_slot and not is_replay:
             self.is_confirmed = True
+
+    def check_log(self, majority: MajorityDigest) -> None:
+        """Raise LogDiffersError if the majority's digest is of another log than the one that this replica had."""
+        differing_bits = self._by_slot.get(majority.slot, majority.digest) ^ majority.digest
+        if self._covers_log(majority.slot) and differing_bits >> (_RESULT_BITS + _SHORT_STATE_BITS):
+            raise LogDiffersError(majority.slot)
+
+    def _covers_log(self, slot: int) -> bool:
+        """Return whether the digest after this slot covers the log."""
+        return self.of_log is not None and slot >= self._log_start_slot
+
+
+def _append_bits(digest: int, checksum: int, bit_count: int) -> int:
+    """Return the digest followed by the highest bits of a CRC-32."""
+    return (digest << bit_count) | (checksum >> (32 - bit_count))

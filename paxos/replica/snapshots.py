@@ -128,10 +128,12 @@ class Snapshots:
         writer = self._snapshot_writer
         if writer is None:
             return NOTHING
+        # A writer that has raised would take its contents for complete, so it must not be asked again.
+        self._snapshot_writer = None
         part = writer.next_part()
         if not writer.is_done:
+            self._snapshot_writer = writer
             return Effects(save=(part,), timers=(StartTimer(SAVE, self._settings.snapshot_pause_seconds),))
-        self._snapshot_writer = None
         self.has_just_saved = True
         self.saved_slot = writer.slot
         self.saved_bytes = writer.saved_bytes
@@ -199,7 +201,9 @@ class Snapshots:
                         f"{self._group}: slot {slot} is missing in the store, which has slot {learned.slot}"
                     )
                 executor.note_size()
-                executor.execute(learned.slot, decode_batch(learned.value), is_replay=True)
+                batch = decode_batch(learned.value)
+                executor.digests.add_slot(learned, batch)
+                executor.execute(learned.slot, batch, is_replay=True)
                 slot = learned.slot + 1
                 self.count_executed(slot, learned.value)
 

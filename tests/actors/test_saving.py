@@ -6,7 +6,7 @@ from redpaxos.actors.learner import LearnerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
-from redpaxos.paxos.errors import NoMajorityDigestError, StateDiffersError
+from redpaxos.paxos.errors import DamagedStateError, LogDiffersError, NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.wire import Decided
 from redpaxos.paxos.replica.replica import Replica
@@ -101,6 +101,23 @@ def test_without_a_majority_digest_a_snapshot_stays_if_no_log_can_replace_it(tru
     stage.storage.snapshot_file.save(SnapshotPart(1, 0, b"what was saved", b"its digest"))
     stage.actor.fail(NoMajorityDigestError("two replicas, two digests"))
     assert (bool(list(stage.storage.snapshot_file.saved())), stage.storage.closed) == (is_kept, True)
+
+
+@pytest.mark.parametrize("error", [DamagedStateError("keys do not match their checksum"), LogDiffersError(1)])
+def test_a_snapshot_stays_if_only_the_memory_or_the_log_is_wrong(error: Exception) -> None:
+    stage = executed(Settings())
+    stage.storage.snapshot_file.save(SnapshotPart(1, 0, b"what was saved", b"its digest"))
+    stage.actor.fail(error)
+    assert list(stage.storage.snapshot_file.saved())
+
+
+def test_a_damaged_state_is_not_saved_at_a_stop() -> None:
+    stage = executed(Settings())
+    keys = stage.actor._log.role(Replica).executor.key_value  # noqa: SLF001 - this is the fault.
+    assert keys is not None
+    keys.lifetimes.checksum += 1
+    stage.actor.stop()
+    assert (list(stage.storage.snapshot_file.saved()), stage.storage.closed) == ([], True)
 
 
 def test_the_log_is_synced_before_a_snapshot_is_complete() -> None:

@@ -25,7 +25,13 @@ from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.database import Database
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.node import Node, NodeConfig, disk_stores, incarnation, retries, stores
-from redpaxos.paxos.errors import InvariantViolation, MachineError, StateDiffersError
+from redpaxos.paxos.errors import (
+    DamagedStateError,
+    InvariantViolation,
+    LogDiffersError,
+    MachineError,
+    StateDiffersError,
+)
 from redpaxos.paxos.membership.peers import CloneRunsError
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
@@ -234,6 +240,8 @@ def test_a_store_that_may_not_vote_raises_only_in_wait_and_is_not_tried_again(op
     [
         (MachineError("no memory"), True),
         (StateDiffersError("state differs"), True),
+        (DamagedStateError("keys do not match their checksum"), True),
+        (LogDiffersError(1), False),
         (CloneRunsError("n1"), False),
         (InvariantViolation("two values"), False),
         (redpaxos.RejectedError("is no member"), False),

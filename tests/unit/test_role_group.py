@@ -22,6 +22,7 @@ from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
 from redpaxos.paxos.replica.purge import Purge
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource
+from redpaxos.paxos.replica.state_check import StateCheck
 from redpaxos.paxos.replica.truncation import Truncation
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource, VoteSource
@@ -149,6 +150,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         QueryHandler,
         Demand,
         SnapshotSource,
+        StateCheck,
         Truncation,
         ClusterUpgrade,
         Purge,
@@ -169,6 +171,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         QueryHandler,
         Demand,
         SnapshotSource,
+        StateCheck,
         Truncation,
         ClusterUpgrade,
         Purge,

@@ -6,10 +6,13 @@ that at its own pace.
 """
 
 from collections import defaultdict, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from zlib import crc32
 
+from redpaxos.paxos.errors import DamagedStateError
+from redpaxos.paxos.machines.checksums import verified_sizes
 from redpaxos.paxos.machines.kv.keys import Runs, SortedKeys
-from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Found, Get, Item, Range
+from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Found, Get, Item, Range, encode
 
 KEY_OVERHEAD_BYTES = 256
 """About the memory that a key takes in addition to its name and value. Replicas must agree on it."""
@@ -30,11 +33,29 @@ class Items:
         self.keys = SortedKeys(self.by_key)
         # What all of `by_key` counts against the quota.
         self.used_bytes = sum(counted_bytes(item.key, item.value) for item in self.by_key.values())
+        # The sum of the checksums of all items that were ever written. Replicas agree on it, whatever their leftovers.
+        self.written_checksum = checksum_of(self.by_key.values())
+        # The same for the items that have left `by_key` since.
+        self.freed_checksum = 0
         # The keys of the leftovers, in lists that are not empty. Some of these keys may have been written again.
         self._leftovers: deque[list[str]] = deque()
         self.leftover_count = 0
         # How many keys of the first list are freed.
         self._freed_count = 0
+
+    @property
+    def checksum(self) -> int:
+        """The sum of the checksums that the items in `by_key` had when they were written."""
+        return self.written_checksum - self.freed_checksum
+
+    def count_written_from(self, written_checksum: int) -> None:
+        """Continue `written_checksum` from this number, without changing `checksum`."""
+        self.freed_checksum += written_checksum - self.written_checksum
+        self.written_checksum = written_checksum
+
+    def verify(self) -> Iterator[int]:
+        """Return an iterator that verifies the present items one by one, as verified_sizes() does."""
+        return verified_sizes(_encode_and_release(list(self.by_key), list(self.by_key.values())), self.checksum, "keys")
 
     def find(self, key: str) -> Item | None:
         """Return the key's item, or None if the key does not exist."""
@@ -67,7 +88,10 @@ class Items:
                 self._free(item.key)
             self.used_bytes += len(item.key) + len(item.value) + KEY_OVERHEAD_BYTES
         else:
-            self.used_bytes += len(item.value) - len(self.by_key[item.key].value)
+            previous = self.by_key[item.key]
+            self.used_bytes += len(item.value) - len(previous.value)
+            self.freed_checksum += crc32(encode(previous))
+        self.written_checksum += crc32(encode(item))
         self.by_key[item.key] = item
         if self._leftovers:
             self.free_leftovers(_PER_PUT_COUNT)
@@ -78,7 +102,9 @@ class Items:
         self._free(key)
 
     def _free(self, key: str) -> None:
-        self.used_bytes -= counted_bytes(key, self.by_key.pop(key).value)
+        item = self.by_key.pop(key)
+        self.used_bytes -= counted_bytes(key, item.value)
+        self.freed_checksum += crc32(encode(item))
 
     def discard(self, removed: Runs) -> None:
         """Make leftovers of the items whose keys have left `keys`."""
@@ -103,6 +129,21 @@ class Items:
         """Return all items, in the order in which their keys were created. This frees all leftovers first."""
         self.free_leftovers(self.leftover_count)
         return list(self.by_key.values())
+
+
+def checksum_of(items: Iterable[Item]) -> int:
+    """Return the sum of the checksums of these items."""
+    return sum(map(crc32, map(encode, items)))
+
+
+def _encode_and_release(keys: list[str], items: list[Item]) -> Iterator[bytes]:
+    """Yield the encoded items, and empty both lists meanwhile, since freeing them at once would be a pause."""
+    while items:
+        item = items.pop()
+        # After an overwrite, the index has a string of its own, which the item's checksum does not cover.
+        if keys.pop() != item.key:
+            raise DamagedStateError("a key does not match its entry in the index")
+        yield encode(item)
 
 
 def counted_bytes(key: str, value: bytes) -> int:

@@ -5,12 +5,15 @@ every replica. A *place* is a key behind a number, so that keys sort by that num
 """
 
 import math
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator
 from itertools import filterfalse, islice
+from zlib import crc32
 
 from msgspec import Struct
 
+from redpaxos.paxos.machines.checksums import verified_sizes
 from redpaxos.paxos.machines.kv.keys import SortedKeys
+from redpaxos.paxos.machines.kv.messages import encode
 
 # Replicas must agree on this: a tick starts so many times and ends so many, and one more of each for every write since
 # the last tick.
@@ -51,21 +54,29 @@ class Lifetimes:
         self.write_count = write_count
         # Whether the last tick did as much as it may. This only sets the leader's pace, and is in no snapshot.
         self.is_behind = False
+        # The sum of the checksums of all lifetimes.
+        self.checksum = 0
         for lifetime in lifetimes:
             self.add(lifetime)
 
     def add(self, lifetime: Lifetime) -> None:
         """Add the lifetime of a key that has none."""
         self.by_key[lifetime.key] = lifetime
+        self.checksum += crc32(encode(lifetime))
         order = self._running if lifetime.ends_at else self._waiting
         order.add(_place(lifetime.ends_at or lifetime.revision, lifetime.key))
 
     def remove(self, key: str) -> Lifetime:
         """Remove the lifetime of a key that has one, and return it."""
         lifetime = self.by_key.pop(key)
+        self.checksum -= crc32(encode(lifetime))
         order = self._running if lifetime.ends_at else self._waiting
         order.remove(_place(lifetime.ends_at or lifetime.revision, key))
         return lifetime
+
+    def verify(self) -> Iterator[int]:
+        """Return an iterator that verifies the present lifetimes one by one, as verified_sizes() does."""
+        return verified_sizes(map(encode, list(self.by_key.values())), self.checksum, "times to live")
 
     def remove_orphans(self, keys: Container[str]) -> bool:
         """Remove the first lifetimes whose keys are not among these. Return False if more may be left."""

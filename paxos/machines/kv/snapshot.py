@@ -1,16 +1,19 @@
 """The key-value store as of one moment: as a snapshot, or as the keys of a backup.
 
 A snapshot has the items and the history that the store keeps, in parts. A backup has only keys, and is loaded into a
-new store in steps.
+new store in steps. Both are verified while they are read, so neither is ever completed from a damaged state.
 """
 
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.machines.kv.items import Items, counted_bytes
+from redpaxos.paxos.machines.checksums import verified_sizes
+from redpaxos.paxos.machines.kv.items import Items, checksum_of, counted_bytes
 from redpaxos.paxos.machines.kv.lifetimes import Lifetime, Lifetimes
 from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Change, Item, Restoration, SavedKey, encode
 from redpaxos.paxos.storage.snapshot import split_into_parts
@@ -34,6 +37,8 @@ class StoreState(Struct):
     # How far a backup was loaded into this store, if one was.
     restoration: Restoration | None = None
     quota_bytes: int = 0
+    # As in Items; 0 before CHECKSUM_RELEASE.
+    written_checksum: int = 0
 
 
 class _Head(Struct, frozen=True, array_like=True):
@@ -46,6 +51,8 @@ class _Head(Struct, frozen=True, array_like=True):
     restoration: Restoration | None = None
     # This is left out while the cluster has no quota.
     quota_bytes: int = 0
+    # This is left out before CHECKSUM_RELEASE.
+    written_checksum: int = 0
 
 
 _head_decoder = msgspec.msgpack.Decoder(_Head)
@@ -54,17 +61,20 @@ _lifetimes_decoder = msgspec.msgpack.Decoder(list[Lifetime])
 _changes_decoder = msgspec.msgpack.Decoder(list[Change])
 
 
-def to_parts(state: StoreState) -> Iterator[bytes]:
-    """Return the snapshot in parts, each made when it is asked for."""
+def to_parts(state: StoreState, items_checksum: int, lifetimes_checksum: int) -> Iterator[bytes]:
+    """Return the snapshot in parts, each made when it is asked for. Raise DamagedStateError if a checksum is wrong."""
     head = (state.revision, state.history_start, len(state.items))
     more = (len(state.lifetimes), state.write_count, state.restoration)
-    if state.quota_bytes:
-        yield encode(_Head(*head, *more, state.quota_bytes))
+    # Without the later fields, the head is the one that nodes of earlier releases write.
+    if state.written_checksum:
+        yield encode(_Head(*head, *more, state.quota_bytes, state.written_checksum))
+    elif state.quota_bytes:
+        yield encode((*head, *more, state.quota_bytes))
     else:
-        # Without the later fields, the head is the one that nodes of earlier releases write.
         yield encode((*head, *more) if any(more) else head)
-    yield from split_into_parts(state.items, (len(item.key) + len(item.value) + _ITEM_BYTES for item in state.items))
-    yield from split_into_parts(state.lifetimes, (len(lifetime.key) + _ITEM_BYTES for lifetime in state.lifetimes))
+    yield from split_into_parts(state.items, verified_sizes(map(encode, state.items), items_checksum, "keys"))
+    lifetime_sizes = verified_sizes(map(encode, state.lifetimes), lifetimes_checksum, "times to live")
+    yield from split_into_parts(state.lifetimes, lifetime_sizes)
     yield from split_into_parts(
         map(as_change, state.changes),
         (len(change.key) + len(change.value or b"") + _ITEM_BYTES for change in state.changes),
@@ -96,19 +106,27 @@ def from_parts(parts: Iterable[bytes]) -> StoreState:
         head.write_count,
         head.restoration,
         head.quota_bytes,
+        head.written_checksum,
     )
 
 
-class FrozenKeys(Struct, frozen=True):
+class FrozenKeys:
     """The store at one revision and time of the log's clock. It shares the items, which are immutable."""
 
-    revision: int
-    clock: int
-    items: list[Item]
-    lifetimes: dict[str, Lifetime]
+    def __init__(self, revision: int, clock: int, items: Items, lifetimes: Lifetimes) -> None:
+        self.revision = revision
+        self.clock = clock
+        self.items = items.snapshot()
+        self.lifetimes = lifetimes.by_key.copy()
+        self._checks = (verified_sizes(map(encode, self.items), items.checksum, "keys"), lifetimes.verify())
+        # The items before this place have been added to the check.
+        self._checked_end = 0
 
     def page(self, position: int) -> tuple[tuple[SavedKey, ...], int]:
-        """Return keys from this place on, without ephemeral ones, and the place of the next page."""
+        """Return keys from this place on, without ephemeral ones, and the place of the next page.
+
+        Raise DamagedStateError in place of the last page if the keys do not match their checksums.
+        """
         keys: list[SavedKey] = []
         size = 0
         for item in self.items[position : position + PAGE_COUNT]:
@@ -119,7 +137,15 @@ class FrozenKeys(Struct, frozen=True):
                 left = self._milliseconds_left(item.key)
                 keys.append(SavedKey(item.key, item.value, item.revision, item.created, item.version, left))
                 size += len(item.key) + len(item.value)
+        self._verify_up_to(position)
         return tuple(keys), position
+
+    def _verify_up_to(self, end: int) -> None:
+        """Verify the items before this place and as many lifetimes; with the last item, all that is left."""
+        count = max(0, end - self._checked_end)
+        self._checked_end += count
+        for check in self._checks:
+            deque(check if end >= len(self.items) else islice(check, count), maxlen=0)
 
     def _milliseconds_left(self, key: str) -> int:
         """Return the time that the key has left: at least 1, or 0 if the key has no time to live."""
@@ -134,14 +160,17 @@ def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> N
     A large value comes in pieces. So for a key that is there already, the value is appended.
     """
     for key in keys:
-        if (item := items.by_key.get(key.key)) is not None:
-            items.by_key[key.key] = replace(item, value=item.value + key.value)
+        if (previous := items.by_key.get(key.key)) is not None:
+            items.by_key[key.key] = replace(previous, value=previous.value + key.value)
             items.used_bytes += len(key.value)
+            items.freed_checksum += checksum_of((previous,))
+            items.written_checksum += checksum_of((items.by_key[key.key],))
             continue
         items.keys.add(key.key)
         items.used_bytes += counted_bytes(key.key, key.value)
         # A key that exists has at least version 1, since 0 stands for a missing key.
         items.by_key[key.key] = Item(key.key, key.value, key.revision, key.created, max(1, key.version))
+        items.written_checksum += checksum_of((items.by_key[key.key],))
         if key.ttl_milliseconds:
             # With revision 0, any tick may start this time.
             lifetimes.add(Lifetime(key.key, revision=0, milliseconds=key.ttl_milliseconds))

@@ -14,7 +14,7 @@ import re
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, chain
 from math import ceil
 from typing import assert_never
 from zlib import crc32
@@ -24,7 +24,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.machines.kv.claims import FreeKeys, FreeWatch, SparingWatches
 from redpaxos.paxos.machines.kv.conditions import NO_WRITE, all_hold, problem_of
 from redpaxos.paxos.machines.kv.history import CHANGE_BYTES, History, Watch, Watches, change_bytes
-from redpaxos.paxos.machines.kv.items import KEY_OVERHEAD_BYTES, Items, SessionKeys, item_bytes
+from redpaxos.paxos.machines.kv.items import KEY_OVERHEAD_BYTES, Items, SessionKeys, checksum_of, item_bytes
 from redpaxos.paxos.machines.kv.keys import Runs
 from redpaxos.paxos.machines.kv.lifetimes import Lifetime, Lifetimes
 from redpaxos.paxos.machines.kv.messages import (
@@ -72,7 +72,7 @@ from redpaxos.paxos.machines.kv.snapshot import FrozenKeys, StoreState, from_par
 from redpaxos.paxos.machines.kv.traits import features_after, traits_of
 from redpaxos.paxos.machines.kv.usage import usage_page
 from redpaxos.paxos.machines.port import LARGE_BYTES, Waiter
-from redpaxos.paxos.releases import FIRST_RELEASE
+from redpaxos.paxos.releases import CHECKSUM_RELEASE, FIRST_RELEASE
 
 _HISTORY_COUNT = 100_000
 _HISTORY_BYTES = 64 * 1024 * 1024
@@ -82,6 +82,8 @@ _BRANCH_BYTES = 2 * 1024 * 1024
 # between two digests.
 _DIGESTED_COUNT = 4000
 _DIGESTED_BYTES = 4 * 1024 * 1024
+# A snapshot and a digest have only these bits of a sum of checksums, which grows without limit.
+_CHECKSUM_MASK = (1 << 62) - 1
 # These are encoded as a Change is, and cost far less to make.
 _change_fields = operator.attrgetter("revision", "key", "value")
 # Results must be the same on every replica and after every restart, so these texts never change.
@@ -115,6 +117,8 @@ class KeyValue:
         self._latest_revision = 0
         # The features that the cluster's release lacks.
         self._missing_features = features_after(FIRST_RELEASE)
+        # Whether digests and snapshots include the checksums of all keys.
+        self._shares_checksums = False
         self.lifetimes = Lifetimes()
         # Returns the log's clock at the slot that is executed. The executor of the log sets it.
         self.log_clock: Callable[[], int] = lambda: 0
@@ -131,6 +135,11 @@ class KeyValue:
     def turn_to(self, release: int) -> None:
         """Execute the commands of this release from now on."""
         self._missing_features = features_after(release)
+        if release >= CHECKSUM_RELEASE and not self._shares_checksums:
+            self._shares_checksums = True
+            # Replicas have counted from different snapshots so far. From here on they count from the present keys.
+            self._items.free_leftovers(self._items.leftover_count)
+            self._items.count_written_from(self._items.checksum)
 
     def execute(self, command: bytes) -> bytes:
         """Execute one command and return its KeyValueResult."""
@@ -198,7 +207,11 @@ class KeyValue:
 
     def freeze(self, clock: int) -> FrozenKeys:
         """Return the keys as they are now, for a backup."""
-        return FrozenKeys(self._revision, clock, self._items.snapshot(), self.lifetimes.by_key.copy())
+        return FrozenKeys(self._revision, clock, self._items, self.lifetimes)
+
+    def verify(self) -> Iterator[int]:
+        """Return an iterator that verifies the present keys and times to live (paxos/machines/checksums.py)."""
+        return chain(self._items.verify(), self.lifetimes.verify())
 
     def leftover_count(self) -> int:
         """Return how many items of removed keys are not freed yet."""
@@ -253,10 +266,10 @@ class KeyValue:
         return SparingWatches(self._history, self.waiter)
 
     def digest(self) -> int:
-        """Return a checksum of the latest changes and of the store's size, by which replicas compare their state.
+        """Return a checksum by which replicas compare their state.
 
-        Earlier digests covered the earlier changes. Lifetimes count by their number and their next end, if there are
-        any, and the quota if there is one.
+        It covers the latest changes and the store's size, the number of lifetimes and their next end if there are any,
+        and the quota if there is one. Since CHECKSUM_RELEASE it also covers every write and every lifetime.
         """
         latest = self._history.changes[-_DIGESTED_COUNT:]
         if self._history.kept_bytes > _DIGESTED_BYTES:
@@ -266,7 +279,13 @@ class KeyValue:
         ends = (len(self.lifetimes.by_key), self.lifetimes.due_at()) if self.lifetimes.by_key else ()
         quota = (self.quota.limit_bytes,) if self.quota.limit_bytes else ()
         changes = list(map(_change_fields, latest))
-        return crc32(encode((self._revision, self._history.start, len(self._items.keys), changes, *ends, *quota)))
+        written = self._written_checksum()
+        checksums = (written, self.lifetimes.checksum & _CHECKSUM_MASK) if written else ()
+        head = (self._revision, self._history.start, len(self._items.keys))
+        return crc32(encode((*head, changes, *ends, *quota, *checksums)))
+
+    def _written_checksum(self) -> int:
+        return self._items.written_checksum & _CHECKSUM_MASK if self._shares_checksums else 0
 
     def snapshot(self) -> Iterator[bytes]:
         """Return the whole store in parts.
@@ -282,8 +301,9 @@ class KeyValue:
             write_count=self.lifetimes.write_count,
             restoration=self.restoration,
             quota_bytes=self.quota.limit_bytes,
+            written_checksum=self._written_checksum(),
         )
-        return to_parts(state)
+        return to_parts(state, self._items.checksum, self.lifetimes.checksum)
 
     def restore(self, parts: Iterable[bytes]) -> None:
         """Load the store from the parts of a snapshot."""
@@ -292,6 +312,7 @@ class KeyValue:
         self._latest_revision = state.revision
         self._history.restore(state.history_start, state.changes)
         self._items = Items(state.items)
+        self._items.count_written_from(state.written_checksum)
         self.quota.items = self._items
         self.quota.set_limit(state.quota_bytes)
         self._free_keys = FreeKeys(self._items, self._history)
@@ -494,6 +515,8 @@ class KeyValue:
         kept_bytes = history.kept_bytes
         expiring = self.lifetimes.by_key
         growth_bytes = 0
+        written: list[Item] = []
+        replaced: list[Item] = []
         for put in puts:
             revision += 1
             key = put.key
@@ -510,7 +533,9 @@ class KeyValue:
                     self._session_keys.remove(previous)
                 growth_bytes += len(value) - len(previous.value)
                 item = Item(key, value, revision, previous.created, previous.version + 1)
+                replaced.append(previous)
             items[key] = item
+            written.append(item)
             # These lines do what History.note() does, without the call.
             changes.append(item)
             kept_bytes += len(key) + len(value) + CHANGE_BYTES
@@ -519,6 +544,8 @@ class KeyValue:
                 history.forget_oldest()
                 kept_bytes = history.kept_bytes
         self._items.used_bytes += growth_bytes
+        self._items.written_checksum += checksum_of(written)
+        self._items.freed_checksum += checksum_of(replaced)
         first = self._revision + 1
         self._revision = revision
         self._latest_revision = revision

@@ -268,7 +268,7 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
     Errors of Redis, a store or a state are left out, because the node's last line explains them.
     """
     from redpaxos.actors.storage.base import StorageError
-    from redpaxos.paxos.errors import ConflictingStoresError, OldCopyError, StateDiffersError
+    from redpaxos.paxos.errors import ConflictingStoresError, LogDiffersError, OldCopyError, StateDiffersError
     from redpaxos.paxos.membership.peers import PeerStoreMismatchError
     from redpaxos.transport.base import TransportError
 
@@ -279,6 +279,7 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
         | OldCopyError
         | ConflictingStoresError
         | StateDiffersError
+        | LogDiffersError
     )
     return not (record.exc_info and isinstance(record.exc_info[1], explained))
 

@@ -1,0 +1,60 @@
+"""Verifies all keys and replicated classes in this replica's memory against their checksums, in the background.
+
+A *pass* begins at a heartbeat. It takes a shallow copy of the state, and verifies that in slices while the replica goes
+on executing. It sends nothing. Damage stops the node (paxos/machines/checksums.py).
+"""
+
+from collections.abc import Iterator
+from typing import get_args
+
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, Effects, StartTimer
+from redpaxos.paxos.messages.local import HEARTBEAT, Expired
+from redpaxos.paxos.messages.wire import Heartbeat
+from redpaxos.paxos.replica.replica import Replica
+
+StateCheckMessage = Expired | Heartbeat
+
+CHECK_STATE = "check state"
+# The pause between two passes, in periods of the consistency check.
+_PAUSE_PERIODS = 10
+# A slice takes about a millisecond, so a pass takes about 2 % of the actor's time.
+_SLICE_BYTES = 1024 * 1024
+_NEXT_SLICE = Effects(timers=(StartTimer(CHECK_STATE, 0.05),))
+# An entry takes as long as this many further bytes.
+_ENTRY_BYTES = 400
+
+
+class StateCheck:
+    """Runs the passes of one replica, and notes in the replica when the last one ended."""
+
+    handles = get_args(StateCheckMessage)
+
+    def __init__(self, context: NodeContext, replica: Replica) -> None:
+        self._replica = replica
+        self._time = context.time
+        self._pause_milliseconds = _PAUSE_PERIODS * context.settings.audit_seconds * 1000
+        # The rest of the present pass; None between passes.
+        self._sizes: Iterator[int] | None = None
+
+    def handle(self, source: str, message: StateCheckMessage) -> Effects:
+        """Begin a pass at a heartbeat if one is due, or verify the next slice."""
+        timer = message.timer if isinstance(message, Expired) else HEARTBEAT
+        if self._sizes is not None:
+            return self._verify_slice(self._sizes) if timer == CHECK_STATE else NOTHING
+        checked_at = self._replica.state_checked_at_milliseconds
+        is_due = checked_at is None or self._time.milliseconds >= checked_at + self._pause_milliseconds
+        if timer != HEARTBEAT or not is_due:
+            return NOTHING
+        self._sizes = self._replica.executor.verify()
+        return self._verify_slice(self._sizes)
+
+    def _verify_slice(self, sizes: Iterator[int]) -> Effects:
+        left_bytes = _SLICE_BYTES
+        for size in sizes:
+            left_bytes -= size + _ENTRY_BYTES
+            if left_bytes <= 0:
+                return _NEXT_SLICE
+        self._sizes = None
+        self._replica.state_checked_at_milliseconds = self._time.milliseconds
+        return NOTHING
