@@ -55,6 +55,9 @@ APPEND_RELEASE = 7
 CHECKSUM_RELEASE = 7
 """Digests and snapshots include a running hash of the log's entries, and the checksums of all keys."""
 
+STORE_CHECK_RELEASE = 7
+"""A store keeps totals of its rows (actors/storage/totals.py), outlives damaged chosen values, and takes `Repaired`."""
+
 # ---- needed only for rolling upgrades --------------------------------------------------------------------------------
 
 BACKUP_RELEASE = 2

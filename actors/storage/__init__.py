@@ -9,6 +9,8 @@ What they are made of
     opening         checks a store before it is used
     database        writes records to SQLite, and reads rows
     schema          one table for each record type, and a checksum in every row
+    totals          the sum of each table's checksums, which shows a stale page
+    checks          checks rows when the store is opened, when they are read, and in the background
     id_index        the revision of each command id, in memory
     slot_cache      decoded slots, from which repeated proposals are answered
     journal         a preallocated file, where a synced write is small

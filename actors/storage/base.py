@@ -9,12 +9,13 @@ StorageError
 Every storage error stops the node. A failed write must not be retried, because a failed sync may have dropped the data.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
 from redpaxos.paxos.batch import in_pages
+from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned, Record, Voted
 from redpaxos.paxos.storage.snapshot import SnapshotPart, SnapshotReader
@@ -124,3 +125,15 @@ R = TypeVar("R", Learned, Voted)
 def first_page(records: Iterable[R], limit_bytes: int) -> list[R]:
     """Return the first records that fit the limit, and at least one if there is any. Read at most one more."""
     return list(next(in_pages(records, lambda record: len(record.value) + RECORD_BYTES, limit_bytes), ()))
+
+
+def until_damaged(records: Iterable[Learned]) -> Iterator[Learned]:
+    """Yield the records before the first damaged one. Raise DamagedValueError if there are none."""
+    is_first = True
+    try:
+        for record in records:
+            is_first = False
+            yield record
+    except DamagedValueError:
+        if is_first:
+            raise

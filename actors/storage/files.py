@@ -62,6 +62,11 @@ class HeldFiles:
             pass  # check_each() raises the error.
         self.check_each()
 
+    def size_bytes(self) -> int:
+        """Return the size of all files. Raise StoreDamagedError if one has lost its name."""
+        self.check()
+        return sum(path.stat().st_size for path in self._identities)
+
     def check_each(self) -> None:
         """Do the same by looking at each file."""
         now = time.time_ns()

@@ -92,8 +92,8 @@ def open_database(
             # The opening is a write too, and gets a number above all frames of the journal. Frames after a gap were
             # ignored, and must not come to count as later writes if a crash keeps the journal as it is.
             write_count = max(last, owner.write_count) + 1
-            database.check(before)
             records = [record for frame in frames for record in _decode(frame.payload)]
+            database.check(before, records)
             database.add_to_filter(records)
             reopened = owner._replace(boot_count=owner.boot_count + 1, write_count=write_count)
             database.commit(database.ids.apply(records), reopened, sync=True)
@@ -228,7 +228,7 @@ def _read_owner(connection: sqlite3.Connection, path: Path) -> Owner:
     rows = connection.execute("SELECT * FROM store").fetchall()
     if len(rows) != 1 or not schema.is_intact("store", rows[0]):
         raise damaged(path, f"{len(rows)} rows that name its owner, or one with a wrong checksum", "one row")
-    return Owner(*rows[0][:-1])  # The last column is the checksum.
+    return Owner(*rows[0][: len(Owner._fields)])
 
 
 def _check_owner(path: Path, owner: Owner, cluster: str, node: str) -> None:

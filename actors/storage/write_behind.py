@@ -34,6 +34,11 @@ class WriteBehind:
         """Start moving these records. After that, the database has all writes up to `number`."""
         self._under_way.append((self._thread.submit(self._move, records, number, sync), number if sync else 0))
 
+    @property
+    def is_busy(self) -> bool:
+        """Return whether finish() would have to wait."""
+        return bool(self._under_way) and not self._under_way[-1][0].done()
+
     def durable(self) -> int:
         """Return the number up to which the database has all writes on disk.
 

@@ -17,8 +17,8 @@ from collections.abc import Iterable
 
 from redpaxos.paxos.ballot import FORGOTTEN
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.releases import FIRST_RELEASE, ROLLBACK_DETECTION_RELEASE, TRIM_RELEASE
-from redpaxos.paxos.storage.records import Horizon, Marked, PeerStore, Promised, Purged, Record, Removed
+from redpaxos.paxos.releases import FIRST_RELEASE, ROLLBACK_DETECTION_RELEASE, STORE_CHECK_RELEASE, TRIM_RELEASE
+from redpaxos.paxos.storage.records import Horizon, Marked, PeerStore, Promised, Purged, Record, Removed, Repaired
 
 RELEASE = 7
 """The release of this code."""
@@ -66,6 +66,8 @@ def release_of_record(record: Record) -> int:
         return recorded_release((record.store,))
     if isinstance(record, Marked):
         return ROLLBACK_DETECTION_RELEASE
+    if isinstance(record, Repaired):
+        return STORE_CHECK_RELEASE
     trims = isinstance(record, Horizon | Purged | Removed)
     forgets = isinstance(record, Promised) and record.ballot == FORGOTTEN
     return TRIM_RELEASE if trims or forgets else FIRST_RELEASE

@@ -4,10 +4,16 @@ from typing import Any
 
 from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.releases import STORE_CHECK_RELEASE
+from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import KnownChosen, Learned, PeerStore, Promised, Record, RoundUsed, Voted
+from redpaxos.paxos.storage.releases import Releases
 
 PAGE = 1 << 40
 """A limit that no page reaches."""
+
+UPGRADE = Releases().turn_to(STORE_CHECK_RELEASE)
+"""The records after which a store has its sums on disk."""
 
 
 def ballot(number: int) -> Ballot:
@@ -59,3 +65,13 @@ def contents(store: Storage, groups: tuple[str, ...] = ("log", "decree/Grüße",
         answers += [store.learned_at_revision(group, revision) for revision in range(ids)]
         answers += [store.revision_of(group, f"id {number}") for number in range(ids)]
     return answers
+
+
+def check_all(store: Storage) -> list[Damage]:
+    """Run the background check to the end of a pass, and return what it reports."""
+    damaged: list[Damage] = []
+    while True:
+        step = store.check_next(500)
+        damaged += step.damaged
+        if step.is_complete:
+            return damaged

@@ -25,7 +25,7 @@ from redpaxos.paxos.storage.records import (
 )
 from redpaxos.paxos.storage.releases import RELEASE, Releases
 from tests.storage.kinds import ON_DISK
-from tests.storage.samples import PAGE, contents
+from tests.storage.samples import PAGE, check_all, contents
 
 # `make prove` gives all tests a seed, and hypothesis warns about those that always draw the same examples.
 pytestmark = [pytest.mark.timeout(300), pytest.mark.filterwarnings("ignore:The --hypothesis-seed")]
@@ -92,6 +92,10 @@ class Comparison(RuleBasedStateMachine):
     def reopen(self) -> None:
         self.store.close()
         self.store = self.open()
+
+    @rule(is_whole=st.booleans())
+    def check(self, is_whole: bool) -> None:
+        assert not (check_all(self.store) if is_whole else self.store.check_next(100).damaged)
 
     @rule()
     def kill(self) -> None:

@@ -1,0 +1,199 @@
+"""Check the rows of a database: when it is opened, when the log is read, and in the background.
+
+Opening reads everything but the *retained log*, the learned slots below the log's truncation, and compares it with the
+sums of actors/storage/totals.py. The retained log is checked when it is read: the tables `learned` and `revision` both
+have a row for each slot with entries, so a stale page of one shows in the other. The background check does both.
+
+A damaged copy of a chosen value is reported. Any other damage raises StoreDamagedError.
+"""
+
+import sqlite3
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from redpaxos.actors.storage import schema
+from redpaxos.actors.storage.base import RECORD_BYTES, StoreDamagedError
+from redpaxos.actors.storage.error_messages import damaged
+from redpaxos.actors.storage.schema import KEYS, Row
+from redpaxos.actors.storage.totals import TRUNCATED, Totals, term
+from redpaxos.paxos.ballot import END_SLOT
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.storage.damage import CheckStep, Damage
+
+# Three ranges, because SQLite would answer one condition by reading the whole table.
+_NOT_RETAINED = (f"group_name < '{LOG}'", f"group_name = '{LOG}' AND slot >= {TRUNCATED}", f"group_name > '{LOG}'")
+_HAS_REVISION = "SELECT 1 FROM revision WHERE group_name = ? AND first_revision = ? AND slot = ?"
+_LAST_REVISION = """SELECT * FROM revision WHERE group_name = ? AND first_revision < ?
+    ORDER BY first_revision DESC, slot DESC LIMIT 1"""
+_MAX_INTEGER = 2**63 - 1
+
+
+class Checks:
+    """The checks of one connection, and the position of its background check."""
+
+    def __init__(self, path: Path, connection: sqlite3.Connection, totals: Totals) -> None:
+        self._path = path
+        self._connection = connection
+        self._totals = totals
+        # The tables that the present pass has not finished, and the key of the last row that it has read in the first.
+        self._tables: list[str] = []
+        self._key: Row = ()
+
+    # ---- rows --------------------------------------------------------------------------------------------------------
+
+    def wrong_checksum(self, table: str) -> StoreDamagedError:
+        """Return the error for a damaged row that stops the store."""
+        return damaged(self._path, f"a row of {table} with a wrong checksum", "the row that was written")
+
+    def damage_in(self, table: str, row: Row, chosen_through: int = 0) -> Damage:
+        """Return which chosen value a damaged row has. Raise StoreDamagedError if it has something else.
+
+        Slots below `chosen_through` are chosen, even if the database does not say so yet.
+        """
+        group, slot = row[:2]
+        if type(group) is str and type(slot) is int:
+            if table == "learned":
+                return Damage("learned", group, slot)
+            known = self._read_one("known_chosen", schema.READ_KNOWN_CHOSEN, group)
+            if table == "voted" and slot < max(chosen_through, known[1] if known else 0):
+                return Damage("vote", group, slot)
+        raise self.wrong_checksum(table)
+
+    def _read_one(self, table: str, statement: str, *keys: str | int) -> Row | None:
+        row: Row | None = self._connection.execute(statement, keys).fetchone()
+        if row is not None and not schema.is_intact(table, row):
+            raise self.wrong_checksum(table)
+        return row
+
+    # ---- opening -----------------------------------------------------------------------------------------------------
+
+    def check_structure(self, *, is_complete: bool) -> None:
+        """Check all pages, or only the list of free ones. If that is stale, SQLite overwrites pages that are in use."""
+        statement = f"PRAGMA quick_check({1 if is_complete else 'sqlite_master'})"
+        problems = [str(row[0]) for row in self._connection.execute(statement)]
+        if problems != ["ok"]:
+            raise damaged(self._path, problems[0].splitlines()[-1], "a valid SQLite database")
+
+    def scan(self, table: str, sums: dict[str, int], *, is_complete: bool) -> Iterator[Row]:
+        """Yield a table's rows unchecked, with or without the retained log. At the end, put their sum into `sums`."""
+        total = 0
+        for condition in _NOT_RETAINED if table == "learned" and not is_complete else ("1",):
+            for row in self._connection.execute(f"SELECT *, {term(table)} FROM {table} WHERE {condition}"):
+                total += self._term_of(table, row)
+                yield row[:-1]
+        sums[table] = total
+
+    def require_sums(self, found: Mapping[str, int], stored: Mapping[str, int]) -> None:
+        """Raise StoreDamagedError unless the owner's row has the sums that were found."""
+        for table, total in found.items():
+            if stored.get(table) != total:
+                raise self._stale(table)
+
+    def _term_of(self, table: str, row: Row) -> int:
+        if type(row[-1]) is not int:
+            raise self.wrong_checksum(table)
+        return row[-1]
+
+    def _stale(self, table: str) -> StoreDamagedError:
+        return damaged(self._path, f"other rows in {table} than were written", "no lost write")
+
+    # ---- the log -----------------------------------------------------------------------------------------------------
+
+    def require_revision(self, row: Row) -> None:
+        """Raise StoreDamagedError if `revision` lacks this intact row of `learned`."""
+        group, slot, _, _, first_revision, command_count, _, _ = row
+        has_place = command_count and slot
+        if has_place and not self._connection.execute(_HAS_REVISION, (group, first_revision, slot)).fetchone():
+            raise self._stale("revision")
+
+    def require_last_before(self, slot: int, revision: int) -> None:
+        """Raise StoreDamagedError if the log's next slot has entries up to this revision, which `revision` lacks."""
+        row = self._connection.execute(schema.READ_LEARNED + " LIMIT 1", (LOG, slot + 1)).fetchone()
+        if row is not None and schema.is_intact("learned", row) and row[5] and row[4] <= revision:
+            raise self._stale("revision")
+
+    def require_no_entries(self, first_slot: int, end_slot: int = END_SLOT, end_revision: int = _MAX_INTEGER) -> None:
+        """Raise StoreDamagedError if `revision` has one of these slots of the log, which `learned` lacks."""
+        place = self._read_one("revision", _LAST_REVISION, LOG, end_revision)
+        if place is not None and first_slot <= place[2] < end_slot:
+            raise damaged(self._path, f"revision {place[1]} of {LOG} without its slot", f"slot {place[2]}")
+
+    def require_next(self, row: Row, first_slot: int, revision: int | None) -> None:
+        """Raise StoreDamagedError unless this row of the log can be the first from `first_slot` on.
+
+        `revision` is where the row before it ended, if that is known. Truncation and retention leave gaps too.
+        """
+        _, slot, _, _, first_revision, _, _, _ = row
+        if type(slot) is not int or slot < first_slot:
+            raise self._stale("learned")
+        if slot > first_slot and first_revision != revision:
+            self.require_no_entries(first_slot, slot, first_revision)
+
+    def log_from(self, first_slot: int) -> Iterator[tuple[Row, bool]]:
+        """Yield the log's learned rows from this slot on, each with whether it is intact. None is skipped."""
+        revision = None
+        for row in self._connection.execute(schema.READ_LEARNED, (LOG, first_slot)):
+            self.require_next(row, first_slot, revision)
+            is_intact = schema.is_intact("learned", row)
+            yield row, is_intact
+            first_slot = row[1] + 1
+            revision = row[4] + row[5] if is_intact else None
+        self.require_no_entries(first_slot)
+
+    def check_log_end(self) -> None:
+        """Raise StoreDamagedError if the log's last slot with entries is missing."""
+        row = self._connection.execute(schema.READ_LEARNED_LAST, (LOG,)).fetchone()
+        if row is not None and type(row[1]) is not int:
+            raise self.wrong_checksum("learned")
+        self.require_no_entries(0 if row is None else row[1] + 1)
+
+    # ---- in the background -------------------------------------------------------------------------------------------
+
+    def check_next(self, release: int, limit_bytes: int) -> CheckStep:
+        """Check the next rows, and at least one if there is any."""
+        self._tables = self._tables or schema.summed_tables(release)
+        found: list[Damage] = []
+        checked_bytes = 0
+        limit_bytes = max(1, limit_bytes)
+        while self._tables and checked_bytes < limit_bytes:
+            table = self._tables[0]
+            checked_bytes += self._check_rows(table, limit_bytes - checked_bytes, found)
+            if checked_bytes < limit_bytes:
+                self._end_table(table)
+        return CheckStep(tuple(found), checked_bytes, is_complete=not self._tables)
+
+    def _check_rows(self, table: str, limit_bytes: int, found: list[Damage]) -> int:
+        """Check rows up to the limit or the table's end. Add their damage to `found`, and return their size."""
+        keys = ", ".join(KEYS[table])
+        key_count = len(KEYS[table])
+        condition = f"({keys}) > ({', '.join('?' * key_count)})" if self._key else "1"
+        statement = f"SELECT *, {term(table)} FROM {table} WHERE {condition} ORDER BY {keys}"
+        checked_bytes = 0
+        added = 0
+        revision = None
+        for row_and_term in self._connection.execute(statement, self._key):
+            row = row_and_term[:-1]
+            is_intact = schema.is_intact(table, row)
+            if not is_intact:
+                found.append(self.damage_in(table, row))
+            if row[:key_count] <= self._key:
+                raise self._stale(table)
+            if table == "learned" and row[0] == LOG:
+                self.require_next(row, self._key[1] + 1 if self._key[:1] == (LOG,) else 0, revision)
+                revision = row[4] + row[5] if is_intact else None
+            self._key = row[:key_count]
+            added += self._term_of(table, row_and_term)
+            checked_bytes += RECORD_BYTES + sum([len(column) for column in row if type(column) is bytes])
+            if checked_bytes >= limit_bytes:
+                break
+        if checked_bytes:
+            self._totals.note_passed(table, self._key, added)
+        return checked_bytes
+
+    def _end_table(self, table: str) -> None:
+        if not self._totals.end_pass(table):
+            raise self._stale(table)
+        if table == "learned":
+            self.check_log_end()
+        del self._tables[0]
+        self._key = ()

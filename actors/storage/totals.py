@@ -1,0 +1,103 @@
+"""Keep the sum of each table's row checksums, by which a store notices a page that the disk has not written.
+
+Such a stale page has rows with valid checksums, but not the rows that the sum was made of. Since release 7 each
+transaction stores the sums in the owner's row, and the guard shows if that row is stale itself.
+
+Temporary triggers keep the sums, so no statement can forget to, and a rollback restores them. They are kept for older
+formats too, so the upgrade need not read any row. The triggers also keep the sum of the rows that the background check
+has passed, which can therefore compare a table that changes between its steps.
+
+The learned slots of the retained log are in no sum, so that opening need not read them (actors/storage/checks.py).
+"""
+
+import sqlite3
+from collections.abc import Iterable, Mapping
+
+from redpaxos.actors.storage.schema import KEYS, Row
+from redpaxos.paxos.groups import LOG
+
+TRUNCATED = f"coalesce((SELECT slot FROM truncated WHERE group_name = '{LOG}'), 0)"
+"""The SQL expression for the end of the retained log."""
+
+# The sum also vouches for these columns of a damaged row, so that the store knows which slot it is, and where the log
+# ends. Damage to them or to the checksum cannot be told from a lost write.
+_VOUCHED = {"voted": ("slot",), "learned": ("slot", "first_revision", "command_count")}
+# A prime, which keeps the sums from overflowing.
+_MODULUS = 2**31 - 1
+# The key of the last row that the background check has passed, or NULL.
+_POSITION = ("key_1", "key_2", "key_3")
+
+
+def term(table: str, row: str = "") -> str:
+    """Return the SQL expression for what a row adds to its table's sum. `row` is a prefix such as "NEW."."""
+    value = " + ".join((f"{row}checksum", *(f"{row}{column} % {_MODULUS}" for column in _VOUCHED.get(table, ()))))
+    if table != "learned":
+        return f"({value})"
+    return f"(CASE WHEN {row}group_name = '{LOG}' AND {row}slot < {TRUNCATED} THEN 0 ELSE {value} END)"
+
+
+def _is_passed(table: str, row: str = "") -> str:
+    """Return the SQL condition that the background check has passed a row."""
+    keys = KEYS[table]
+    return f"({', '.join(row + key for key in keys)}) <= ({', '.join(_POSITION[: len(keys)])})"
+
+
+def _change(table: str, sign: str, row: str) -> str:
+    value = term(table, row)
+    passed = f"CASE WHEN {_is_passed(table, row)} THEN {value} ELSE 0 END"
+    return f"UPDATE totals SET total = total {sign} {value}, passed = passed {sign} {passed} WHERE name = '{table}';"
+
+
+def parse(text: str) -> dict[str, int]:
+    """Return the numbers in a text such as "voted=17 peer=0". Leave out what damage has made something else."""
+    pairs = (pair.partition("=") for pair in text.split())
+    return {name: int(number) for name, _, number in pairs if number.removeprefix("-").isdecimal()}
+
+
+class Totals:
+    """The sums of one connection."""
+
+    def __init__(self, connection: sqlite3.Connection) -> None:
+        self._connection = connection
+
+    def start(self, tables: Iterable[str], sums: Mapping[str, int]) -> None:
+        """Keep the sums of these tables from now on. A table without a sum is empty."""
+        execute = self._connection.execute
+        # Without this, a row that is replaced would not count as deleted.
+        execute("PRAGMA recursive_triggers = ON")
+        columns = ", ".join(("name PRIMARY KEY", "total", "passed", *_POSITION))
+        execute(f"CREATE TEMP TABLE IF NOT EXISTS totals ({columns}) WITHOUT ROWID")
+        for table in tables:
+            execute("INSERT INTO totals (name, total, passed) VALUES (?, ?, 0)", (table, sums.get(table, 0)))
+            added = _change(table, "+", "NEW.")
+            removed = _change(table, "-", "OLD.")
+            for event, body in (("INSERT", added), ("DELETE", removed), ("UPDATE", removed + added)):
+                execute(f"CREATE TEMP TRIGGER {table}_{event} AFTER {event} ON main.{table} BEGIN {body} END")
+
+    def text(self) -> str:
+        """Return the sums, for parse()."""
+        return str(self._connection.execute("SELECT group_concat(name || '=' || total, ' ') FROM totals").fetchone()[0])
+
+    def retain(self, end_slot: int) -> None:
+        """Take the log's slots below this one out of the sum, just before the log is truncated there."""
+        rows = (
+            f"SELECT coalesce(sum({term('learned')}), 0) FROM learned"
+            f" WHERE group_name = '{LOG}' AND slot >= {TRUNCATED} AND slot < ?1"
+        )
+        self._connection.execute(
+            f"UPDATE totals SET total = total - ({rows}), passed = passed - ({rows} AND {_is_passed('learned')})"
+            " WHERE name = 'learned'",
+            (end_slot,),
+        )
+
+    def note_passed(self, table: str, key: Row, added: int) -> None:
+        """Note that the background check has passed the rows up to this key, which add so much to the sum."""
+        position = ", ".join(f"{column} = ?" for column in _POSITION[: len(key)])
+        statement = f"UPDATE totals SET {position}, passed = passed + ? WHERE name = ?"
+        self._connection.execute(statement, (*key, added, table))
+
+    def end_pass(self, table: str) -> bool:
+        """Return whether the rows that the background check has passed make up the table's sum, and forget them."""
+        (is_equal,) = self._connection.execute("SELECT total = passed FROM totals WHERE name = ?", (table,)).fetchone()
+        self._connection.execute("UPDATE totals SET passed = 0, key_1 = NULL WHERE name = ?", (table,))
+        return bool(is_equal)
