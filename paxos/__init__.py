@@ -24,6 +24,7 @@ Words that all folders use
     groups         the log, and one group for each decree
     values         commands and operations, the batch in a slot, the entries of the log
     batch          encodes many commands as the value of one slot
+    tombstones     what is left of a trimmed slot
     members        which nodes vote, and how one of them is replaced
     effects        what a role wants written, sent and timed: its only output
     errors         the exceptions of this package

@@ -58,6 +58,9 @@ CHECKSUM_RELEASE = 7
 STORE_CHECK_RELEASE = 7
 """A store keeps totals of its rows (actors/storage/totals.py), outlives damaged chosen values, and takes `Repaired`."""
 
+TOMBSTONE_RELEASE = 7
+"""A store keeps digests only for trimmed entries with an id, and compacts or removes their slots (tombstones.py)."""
+
 # ---- needed only for rolling upgrades --------------------------------------------------------------------------------
 
 BACKUP_RELEASE = 2
@@ -92,3 +95,6 @@ REPLY_RELEASE = 6
 
 VOTES_BACKUP_RELEASE = 7
 """A node adds votes to a backup without a quorum. Nothing is stored, so the node's own release counts."""
+
+LONE_TRUNCATION_RELEASE = 7
+"""A cluster of one member truncates its log, and an acceptor without a replica drops votes."""

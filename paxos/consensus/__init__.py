@@ -14,6 +14,7 @@ The log: many slots under one leader, as in section 3 of the paper
     partners              the quorum that gets a proposal while no other is in flight
     decision_broadcaster  tells the other learners what was chosen at this node's ballot
     catch_up              a learner that asks for the slots which it has missed
+    lone_acceptor         drops the votes of an acceptor that has no replica on its node
     upgrades              what the cluster's release and id mean for a leader
 
 A decree: one slot, and no leader

@@ -13,10 +13,10 @@ from typing import assert_never, get_args
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import numbering_of
+from redpaxos.paxos.batch import learned_page, numbering_of
 from redpaxos.paxos.consensus.learner import Learner, VotingMessage
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, StartTimer, sending, sending_local
+from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, Forget, LocalMessage, SlotsSkipped, Trimmed
 from redpaxos.paxos.messages.replicas import SnapshotPage
@@ -32,8 +32,9 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
 )
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.records import Truncated
+from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.storage.truncated_slots import assign_slots, find_truncated_slots
+from redpaxos.paxos.tombstones import is_compacted
 
 LearnerMessage = (
     VotingMessage | VotesPage | AskChosen | ChosenPage | Heartbeat | ProbeReply | SnapshotPage | Expired | Forget
@@ -63,6 +64,8 @@ class CatchingUpLearner(Learner):
         self._numbered_end = store_reader.horizon(group).end_slot if group == LOG else 0
         # Nodes that know more than this one, the latest first. They are asked one by one, so a dead one costs one wait.
         self._nodes_ahead: list[str] = []
+        # An acceptor has dropped its votes below this slot, and its node may have no learner to ask.
+        self._dropped_end = 0
         # How many questions were asked so far. It decides who is asked next.
         self._asked_count = 0
         # The value of `next_slot` when the running catch-up timer was started; -1 while none runs.
@@ -88,6 +91,9 @@ class CatchingUpLearner(Learner):
             case AskChosen():
                 return self._answer(source, message)
             case Heartbeat() | ProbeReply():
+                # No pre-vote has the number 0 (Acceptor._refer_to_learner).
+                if isinstance(message, ProbeReply) and message.number == 0:
+                    self._dropped_end = max(self._dropped_end, message.chosen_through)
                 return self._note_chosen_end(source, message.chosen_through)
             case SnapshotPage():
                 # A node that fetches a snapshot also needs the log up to its slot. Without a leader, only this says so.
@@ -165,13 +171,17 @@ class CatchingUpLearner(Learner):
         return question + self._wait_if_behind()
 
     def _ask_next(self) -> Effects:
-        """Ask the next of the nodes that know more. After the last of them, ask the acceptors."""
+        """Ask the next of the nodes that know more. After the last of them, ask the acceptors.
+
+        If an acceptor has dropped the votes, all learners are asked too.
+        """
         self._is_fetching = False
         place = self._asked_count % (len(self._nodes_ahead) + 1)
         self._asked_count += 1
         if place < len(self._nodes_ahead):
             return self._ask_for_page(self._nodes_ahead[place])
-        return self._ask_acceptors()
+        everyone = self._ask_for_page(LEARNERS) if self.next_slot < self._dropped_end else NOTHING
+        return self._ask_acceptors() + everyone
 
     def _ask_for_page(self, node: str) -> Effects:
         return sending(node, AskChosen(self.next_slot, wants_numberings=self.next_slot < self._numbered_end))
@@ -184,7 +194,7 @@ class CatchingUpLearner(Learner):
     def _answer(self, asker: str, request: AskChosen) -> Effects:
         """Send another learner one page of chosen values from this node's store."""
         store = self._store_reader
-        learned = store.learned(self.group, request.first_slot, self._settings.page_bytes)
+        learned = learned_page(self.group, request.first_slot, self._settings.page_bytes, store)
         values = tuple((record.ballot, record.value) for record in learned)
         truncated_slots = find_truncated_slots(learned, self.group, request.first_slot, store)
         page = ChosenPage(request.first_slot, values, self.next_slot, truncated_slots)
@@ -248,17 +258,23 @@ class CatchingUpLearner(Learner):
         records: tuple[Truncated, ...] = ()
         # The page may also end in a gap, which its end shows as if a slot without a value followed.
         for slot, ballot_and_value in [*slots, (end_slot, None)]:
+            # A compacted slot has its ids and nothing else, so for the state it is a gap.
+            has_only_ids = ballot_and_value is not None and is_compacted(ballot_and_value[1])
+            if not self._skips_truncated and (slot > self.next_slot or (slot == self.next_slot and has_only_ids)):
+                # The replica has state, and needs a snapshot before this learner may pass the gap.
+                reports.append(SlotsSkipped(slot, page.horizon if slot == end_slot else _numbered_through(slot, page)))
+                break
             if slot > self.next_slot:
                 reports.append(SlotsSkipped(slot, page.horizon))
-                if not self._skips_truncated:
-                    # The replica has state, and needs a snapshot before this learner may pass the gap.
-                    break
                 # The store counts truncated slots as learned, so the learner also passes the gap after a restart.
                 records = (Truncated(self.group, slot),)
                 self._skip_to(slot)
             if slot == self.next_slot and ballot_and_value is not None:
                 reports.append(Chosen(slot, *ballot_and_value, numberings.get(slot)))
                 self._advance()
+                if has_only_ids:
+                    reports.append(SlotsSkipped(slot + 1, page.horizon))
+                    records = (Truncated(self.group, slot + 1),)
         return Effects(persist=records, send_local=tuple(reports))
 
     def _skip_to(self, end_slot: int) -> None:
@@ -296,3 +312,11 @@ class CatchingUpLearner(Learner):
         self._page_source = source
         self._end_at_pause = source_end
         return Effects(timers=(StartTimer(NEXT_PAGE, self._settings.page_pause_seconds),))
+
+
+def _numbered_through(slot: int, page: ChosenPage) -> Horizon | None:
+    """Return the page's horizon, raised so that this slot is learned without state and with its numbering.
+
+    The gap before the slot may have had revisions.
+    """
+    return page.horizon and page.horizon.raised(Horizon(LOG, end_slot=slot + 1))

@@ -19,7 +19,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import commands_in, entries_at, needs_own_slot, trimmed_value
+from redpaxos.paxos.batch import NO_DIGEST, commands_in, entries_at, needs_own_slot, trimmed_value, trimmed_values
 from redpaxos.paxos.messages.local import Refusal, RefusalCause
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand
@@ -91,7 +91,8 @@ class Appender:
         # A horizon is written with all slots before it, so the stored horizon never covers an unwritten entry.
         entries = self.unwritten.get(command.id)
         if entries and entries[0].revision >= store_reader.learned_end(self._group)[1]:
-            return entries
+            # A replica that is behind may have executed the slot in its purged form.
+            return entries if all(map(_value_of, entries)) else _recognized(entries, command)
         revision = store_reader.revision_of(self._group, command.id)
         if not revision:
             return ()
@@ -99,12 +100,7 @@ class Appender:
         if revision < horizon.first_id_revision:
             return ()
         entries = entries_at(self._group, revision, store_reader)
-        if revision >= horizon.first_revision or len(entries) != len(command.values):
-            return entries
-        return tuple(
-            replace(entry, value=value) if entry.value == trimmed_value(value) else entry
-            for entry, value in zip(entries, command.values, strict=True)
-        )
+        return entries if revision >= horizon.first_revision else _recognized(entries, command)
 
     def remember(self, entries: tuple[Entry, ...]) -> None:
         """Note the ids of a slot's entries that another replica has numbered."""
@@ -132,6 +128,16 @@ class Appender:
         """Return the revision of the entry with this id, or 0 if there is none."""
         entries = self.unwritten.get(command_id)
         return entries[0].revision if entries else self.store_reader.revision_of(self._group, command_id) or 0
+
+
+def _recognized(entries: tuple[Entry, ...], command: LogCommand) -> tuple[Entry, ...]:
+    """Return trimmed entries with the command's values where the digests match, and with digests elsewhere."""
+    values = [entry.value or NO_DIGEST for entry in entries]
+    if len(entries) == len(command.values):
+        is_same = trimmed_values(values) == trimmed_values(command.values)
+        pairs = zip(values, command.values, strict=True)
+        values = [own if is_same or stored == trimmed_value(own) else stored for stored, own in pairs]
+    return tuple(replace(entry, value=value) for entry, value in zip(entries, values, strict=True))
 
 
 def _entries_of(command: LogCommand, revision: int, slot: int, batch: Batch) -> tuple[Entry, ...]:

@@ -3,9 +3,9 @@
 A slot that gave entries stays, since users read the values that were proposed. Any other slot is deleted once enough
 nodes have its effects in a snapshot on disk: this one, and as many others as may lose their disks. Some of the log is
 kept behind the snapshot, for nodes that were away for a moment; a node that was away for longer copies a snapshot
-(paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for these slots. Chandra,
-Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5. docs/internals/protocol.md#snapshots-and-truncation says why
-nothing is lost.
+(paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for these slots, and an acceptor
+without a replica follows the leader. Chandra, Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5.
+docs/internals/protocol.md#snapshots-and-truncation says why nothing is lost.
 
 Another version of a replicated class would give its old calls other results. So they are deleted right after the
 conversion, also in a quiet cluster: each node saves a snapshot, and tells the others until it may truncate. A new
@@ -21,6 +21,7 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer, sending
 from redpaxos.paxos.messages.local import Begin, Executed, Expired
 from redpaxos.paxos.messages.replicas import SnapshotSaved
+from redpaxos.paxos.releases import LONE_TRUNCATION_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Truncated
@@ -109,8 +110,8 @@ class Truncation:
         self._last_sent = SnapshotSaved(0, 0)
         truncated_slot = self._truncated_slot
         effects = saving + self._truncate()
-        # A cluster's only learner never truncates. So after a compaction, a node that has its snapshot stops telling
-        # the others at the longest pause, until the next slot.
+        # A cluster with too few replicas never truncates. So after a compaction, a node that has its snapshot stops
+        # telling the others at the longest pause, until the next slot.
         has_done_its_part = self._snapshots.saved_slot >= end_slot and self._pause_seconds == _LONGEST_PAUSE_SECONDS
         has_old_calls = self._truncated_slot < self._replica.executor.conversions.old_calls_end
         if self._truncated_slot >= end_slot or (has_done_its_part and not has_old_calls):
@@ -129,6 +130,9 @@ class Truncation:
         saved = sorted(self._saved_slots.values(), reverse=True)
         # Enough other nodes have a snapshot of every slot below this one.
         shared = saved[self._needed_snapshots - 1] if len(saved) >= self._needed_snapshots else 0
+        # A cluster of one member survives no lost disk anyway, so a node relies on its own snapshot.
+        if len(self._members) == 1 and self._replica.executor.release >= LONE_TRUNCATION_RELEASE:
+            shared = self._snapshots.durable_slot
         limit_slot = min(self._snapshots.durable_slot, shared)
         # A node that missed less than a snapshot's size catches up faster from the log.
         limit_bytes = self._snapshots.executed_bytes - max(self._kept_bytes, self._snapshots.saved_bytes)

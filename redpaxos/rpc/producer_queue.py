@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from redpaxos.decisions import Decision
 from redpaxos.errors import CLOSED, ConflictError, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
-from redpaxos.paxos.batch import trimmed_value
+from redpaxos.paxos.batch import NO_DIGEST, trimmed_value, trimmed_values
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry
 from redpaxos.rpc.commands import is_same_json, to_decision
@@ -49,6 +49,7 @@ class ProducerQueue:
         self._committed_count = 0
         self._offered_count = 0  # How many values, from the first on, share the error if this step fails.
         self._entries: deque[Entry] = deque()  # The entries of the last batch that are not matched with a value yet.
+        self._matched: list[bytes] = []  # The values of that batch that were matched, and the one that is next.
         self._task: Reply[None] | None = None
         self._is_abandoned = False
 
@@ -83,6 +84,7 @@ class ProducerQueue:
         try:
             while self.values:
                 if not self._entries:
+                    self._matched.clear()
                     self._entries.extend(await self._append_batch())
                 self._match_entries()
                 self._report_progress()
@@ -128,14 +130,24 @@ class ProducerQueue:
             texts.append(value.text)
         return tuple(texts)
 
+    def _is_trimmed_form(self, stored: bytes) -> bool:
+        """Return whether this may be what a trim has left of the next value.
+
+        The values between the first and the last of a trimmed batch have no digest. The last digest covers them.
+        """
+        if stored == trimmed_value(self._matched[-1]):
+            return True
+        return stored == (NO_DIGEST if self._entries else trimmed_values(self._matched)[-1])
+
     def _match_entries(self) -> None:
         """Give the first values their entries. Raises IdUsedError if an earlier producer had another value there."""
         self._offered_count = 1
         while self._entries and self.values:
             entry = self._entries.popleft()
             text, future = self.values[0]
+            self._matched.append(text)
             if not is_same_json(text, entry.value):
-                if entry.value != trimmed_value(text):
+                if not self._is_trimmed_form(entry.value):
                     problem = f"producer id {self._id!r} was already used with a different value"
                     place = f"number {self._committed_count + 1}, at revision {entry.revision}"
                     raise IdUsedError(f"{problem} {place}: nothing more was appended", to_decision(entry, mine=False))

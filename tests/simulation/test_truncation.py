@@ -11,7 +11,7 @@ from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import SNAPSHOT_LOST
 from tests.planted.catalogue.all import BY_NAME
 from tests.planted.planting import planted
-from tests.simulation.truncated_logs import truncated
+from tests.simulation.truncated_logs import LAYOUTS, trimmed, truncated
 
 
 @pytest.mark.slow
@@ -24,6 +24,14 @@ def test_replicas_agree_after_truncation_and_lost_snapshots() -> None:
         fired += result.fired
     assert fired["log truncated"] > 50
     assert min(fired["state lacked"], fired[SNAPSHOT_LOST]) > 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_every_layout_truncates_and_trims_without_losing_anything(layout: str) -> None:
+    results = [run(plan=trimmed(LAYOUTS.index(layout) + number * len(LAYOUTS))) for number in range(3)]
+    assert [result.report() for result in results if result.violation is not None] == []
+    assert sum(result.fired["log truncated"] for result in results) > 0
 
 
 @pytest.mark.prove

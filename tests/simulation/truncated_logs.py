@@ -11,11 +11,24 @@ from random import Random
 from msgspec.structs import replace
 
 from redpaxos.simulation.runs.simulation import run
-from redpaxos.simulation.scenarios.plan import Plan
+from redpaxos.simulation.scenarios.plan import NodePlan, Plan
 from redpaxos.simulation.scenarios.swarm import draw_any
-from redpaxos.simulation.scenarios.targeted.forgetting import truncating
+from redpaxos.simulation.scenarios.targeted.appends import appending
+from redpaxos.simulation.scenarios.targeted.forgetting import forgetting, truncating
 from tests.parts import Ended
 from tests.simulation.seeds import try_seeds
+
+_ROLES = {"n": ("acceptor", "proposer", "learner"), "a": ("acceptor",), "p": ("proposer",), "l": ("learner",)}
+LAYOUTS = ("n1", "a1 p1", "a1 a2 a3 p1 l1", "a1 a2 a3 p1 p2 l1", "a1 n1 n2", "n1 n2 n3")
+
+
+def trimmed(seed: int) -> Plan:
+    """Return the plan of a seed in which one of the layouts truncates and trims a log of all kinds of append."""
+    chance = Random(f"trimmed {seed}")
+    plan = draw_any(chance, seed)
+    layout = tuple(NodePlan(name, _ROLES[name[0]]) for name in LAYOUTS[seed % len(LAYOUTS)].split())
+    plan = truncating(replace(plan, limits=without_short_horizon(plan), clients=()), chance, layout)
+    return appending(forgetting(plan, chance), chance)
 
 
 def truncated(seed: int) -> Plan:
@@ -35,7 +48,7 @@ def without_short_horizon(plan: Plan) -> tuple[tuple[str, str, int], ...]:
 
 def try_some(first: int, end: int) -> Ended:
     """Run the seeds from `first` up to `end`."""
-    results = [run(plan=truncated(seed)) for seed in range(first, end)]
+    results = [run(plan=draw(seed)) for seed in range(first, end) for draw in (truncated, trimmed)]
     found = [result.report() for result in results if result.violation is not None]
     given = sum(result.fired["state lacked"] for result in results)
     return Ended(

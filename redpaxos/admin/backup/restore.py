@@ -289,6 +289,9 @@ def _verify_log(cluster: Source, backup: BackupFile, progress: Progress | None) 
         if entry is not None and entry.revision < cluster.summary.first_revision:
             # The new cluster has trimmed this entry, and keeps only a digest of its value.
             entry = replace(entry, json=trimmed_value(entry.json.encode()).decode())
+            if not entry.id:
+                # Without an id it may keep nothing but its revision.
+                entry = replace(entry, json=found.json, count=found.count)
         if found != entry:
             raise _differs(f"revision {found.revision} of the log")
     if cluster.moment.end_revision != backup.header.log_revision + 1:

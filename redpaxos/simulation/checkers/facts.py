@@ -13,10 +13,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import decode_batch, trimmed_value
+from redpaxos.paxos.batch import NO_DIGEST, commands_in, decode_batch, trimmed_value, trimmed_values
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.storage.records import Voted
+from redpaxos.paxos.tombstones import is_compacted
 from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand, Trim
 from redpaxos.simulation.checkers.reference_replica import ExecutedOperation, ReferenceReplica
 from redpaxos.simulation.world.trace import render
@@ -104,7 +105,29 @@ class Group:
             return True
         # `first_revision` is 1 until the first trim, and only an executed slot can have been trimmed.
         may_be_trimmed = number < self.chosen_through and self.first_revision != 1
-        return may_be_trimmed and self._is_trimmed_form(number, decode_batch(value))
+        is_right_form = self._is_compacted_form if is_compacted(value) else self._is_trimmed_form
+        return may_be_trimmed and is_right_form(number, decode_batch(value))
+
+    def trimmed_forms(self, entry: Entry) -> set[bytes]:
+        """Return what may stand for a trimmed entry's value in the answer to its id, or to the id of its list."""
+        start = next(revision for revision in range(entry.revision, 0, -1) if revision in self.appended)
+        together = trimmed_values(self.appended[start].values)[entry.revision - start]
+        return {trimmed_value(entry.value), together or NO_DIGEST}
+
+    def _is_compacted_form(self, number: int, found: Batch) -> bool:
+        """Return whether a batch has a slot's entries, all trimmed, with the ids and digests of their commands."""
+        execution = self.executions[number]
+        revision = execution.first_revision
+        with_ids: list[tuple[str, int]] = []
+        for command in commands_in(found):
+            if command.id:
+                with_ids.append((command.id, revision))
+                right = self.appended.get(revision)
+                if right is None or (command.count, command.values) != (right.count, trimmed_values(right.values)):
+                    return False
+            revision += len(command.values)
+        same = Execution(execution.first_revision, revision - execution.first_revision, tuple(with_ids))
+        return same == execution and revision <= self.first_revision
 
     def _is_trimmed_form(self, number: int, found: Batch) -> bool:
         """Return whether a batch is the chosen batch of a slot after trimming, which appends one action to it."""
@@ -201,11 +224,15 @@ def _is_same_or_trimmed(chosen: object, found: object) -> bool:
     """Return whether an action is the chosen one, or the chosen command with digests for some of its values."""
     if found == chosen:
         return True
-    if isinstance(chosen, Append) and isinstance(found, Append):
-        has_same_shape = len(found.values) == len(chosen.values) and replace(found, values=chosen.values) == chosen
-        pairs = zip(chosen.values, found.values, strict=False)
-        return has_same_shape and all(value in (whole, trimmed_value(whole)) for whole, value in pairs)
-    return isinstance(chosen, Command) and found == Command(chosen.id, trimmed_value(chosen.value))
+    if not isinstance(chosen, LogCommand) or type(found) is not type(chosen):
+        return False
+    whole = as_append(chosen)
+    purged = as_append(found)
+    if len(purged.values) != len(whole.values) or replace(purged, values=whole.values) != whole:
+        return False
+    # A command that gave no entry, or has no id, keeps no digest. The answers to ids are checked for theirs.
+    forms = zip(purged.values, whole.values, trimmed_values(whole.values), strict=True)
+    return all(value in (original, trimmed_value(original), together, b"") for value, original, together in forms)
 
 
 def shown(value: bytes) -> str:

@@ -7,7 +7,6 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.groups import FOUNDING, LOG
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
@@ -141,8 +140,8 @@ class RequestChecker:
         right = known[entry.revision - 1] if 0 < entry.revision <= len(known) else None
         is_trimmed = entry.revision < self._group(group).first_revision
         may_be_trimmed = answers_id and is_trimmed and right != entry
-        if may_be_trimmed and right is not None:
-            right = replace(right, value=trimmed_value(right.value))
+        if may_be_trimmed and right is not None and entry.value in self._group(group).trimmed_forms(right):
+            right = replace(right, value=entry.value)
         if right != entry:
             told = f"{who} tells {render(entry)} at revision {entry.revision} of {group}"
             self._fail("outcomes", f"{told}, expected {render(right)}")

@@ -5,6 +5,9 @@ from tests.planted.planting import Mistake
 _TRUNCATION = "tests/unit/replica/test_truncation.py::"
 _TRANSFER = "tests/unit/replica/test_snapshot_transfer.py::"
 _ACCEPTOR = "tests/unit/consensus/test_acceptor.py::"
+_LONE = "tests/unit/consensus/test_lone_acceptor.py::"
+_PURGE = "tests/unit/replica/test_purge.py::"
+_BEHIND = _PURGE + "test_a_replica_that_is_behind_does_not_execute_what_is_left_and_gets_the_same_revisions"
 _KNOWN = "truncation: what is gone was chosen, and somebody has what it did"
 
 MISTAKES = (
@@ -39,6 +42,38 @@ MISTAKES = (
         "self._snapshots.durable_slot",
         _KNOWN,
         _TRUNCATION + "test_only_slots_in_another_nodes_snapshot_are_truncated",
+    ),
+    Mistake(
+        "an acceptor without a replica drops its votes on any node's word",
+        "LoneAcceptor.handle",
+        "source != self._acceptor.promised.node",
+        "False",
+        _KNOWN,
+        _LONE + "test_votes_stay_on_a_learners_word_before_the_upgrade_and_beside_a_replica",
+    ),
+    Mistake(
+        "a replica executes a compacted slot",
+        "CatchingUpLearner._learn_from",
+        "is_compacted(ballot_and_value[1])",
+        "False",
+        _KNOWN,
+        _BEHIND,
+    ),
+    Mistake(
+        "a replica counts revisions itself behind removed slots",
+        "_numbered_through",
+        "slot + 1",
+        "slot",
+        "a revision is given once",
+        _BEHIND,
+    ),
+    Mistake(
+        "the last slot with entries is removed",
+        "Purge._compact_slots",
+        "min(horizon.first_revision, last_revision)",
+        "horizon.first_revision",
+        "a revision is given once",
+        _PURGE + "test_trimmed_slots_without_ids_are_removed_except_the_last_which_has_the_next_revision",
     ),
     Mistake(
         "proposed values are truncated",

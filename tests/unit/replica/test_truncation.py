@@ -169,3 +169,11 @@ def test_slots_before_a_compaction_are_truncated_at_once_and_a_lone_learner_fall
     node.report("a2", 12)
     assert node.execute(saves=False)[0].timers == (StartTimer(OBSOLETE, 0.1),)
     assert node.truncation.handle("a1", Expired(OBSOLETE)) == truncates(12, 12)
+
+
+def test_the_only_member_relies_on_its_own_snapshot_once_the_upgrade_is_finalized() -> None:
+    node = Node(members=1)
+    node.state.executor.release = 6
+    assert node.execute(2) == [NOTHING, reports(1, 0)]
+    node.state.executor.release = 7
+    assert node.execute() == [truncates(2, 2)]

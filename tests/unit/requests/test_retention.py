@@ -54,6 +54,8 @@ class Node:
     def hear(self, message, source="p1"):
         """Return all messages that follow from this one, after the purge."""
         effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
+        while self.replica.backlog:
+            effects += end_cycle(self.store, self.roles, self.roles.work())
         said = [send.message for send in effects.send]
         for accept in [one for one in said if isinstance(one, Accept)]:
             for acceptor in ("a1", "a2"):
@@ -218,4 +220,29 @@ def test_an_entry_that_is_not_in_the_store_yet_counts_as_young():
     leader.context.time.milliseconds += 2 * DAY
     retention = leader.roles.role(Retention)
     assert leader.replica.next_revision == 2
-    assert not any(retention.handle("p1", Expired(HEARTBEAT)).send_local for _ in range(10))
+    proposed = [message for _ in range(10) for message in retention.handle("p1", Expired(HEARTBEAT)).send_local]
+    assert proposed == [Propose((Trim(1, 1),))], "it only records the clock"
+
+
+@pytest.mark.parametrize("setting", ["kept_entry_days", "kept_id_days"])
+def test_a_quiet_log_ages_across_restarts(setting):
+    leader, ballot = leading("a", **{setting: 1}), FIRST
+    if setting == "kept_id_days":
+        leader.hear(TrimLog(7, 2, False), "c")
+    for has_aged in (False, False, True):
+        leader.wait()
+        leader.wait(0.4)
+        horizon = leader.replica.horizon
+        assert (horizon.first_id_revision if setting == "kept_id_days" else horizon.first_revision) == 1 + has_aged
+        leader.restart()
+        leader.hear(StartCampaign(ballot))
+        ballot = ballot.above("p1")
+        for acceptor in ("a1", "a2"):
+            leader.hear(Promise(ballot, leader.replica.next_slot, END_SLOT, ()), acceptor)
+
+
+def test_a_quiet_log_in_which_nothing_ages_gets_no_slots():
+    leader = leading("a")
+    end_slot = leader.replica.next_slot
+    leader.wait(5)
+    assert leader.replica.next_slot == end_slot

@@ -29,10 +29,13 @@ def with_truncation(plan: Plan) -> Plan:
     return truncating(plan, chance) if chance.random() < _RUN_SHARE and not is_special else plan
 
 
-def truncating(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with nodes that have all roles and keep almost no log behind their snapshots."""
-    names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 3, 5)) + 1))
-    nodes = tuple(NodePlan(name, priority=chance.choice((1, 1, 2))) for name in names)
+def truncating(plan: Plan, chance: Random, layout: tuple[NodePlan, ...] = ()) -> Plan:
+    """Return the plan with nodes that keep almost no log behind their snapshots. By default they have all roles."""
+    drawn_names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 3, 5)) + 1))
+    nodes = layout or tuple(NodePlan(name, priority=chance.choice((1, 1, 2))) for name in drawn_names)
+    names = tuple(node.name for node in nodes)
+    members = tuple(node.name for node in nodes if "acceptor" in node.roles)
+    replicas = tuple(node.name for node in nodes if node.roles != ("acceptor",))
     chaos_seconds = chance.uniform(1.5, 4.0)
     settings = replace(plan.settings, snapshot_bytes=chance.choice((1, 300)), kept_log_bytes=chance.choice((1, 200)))
     clients = [
@@ -44,22 +47,23 @@ def truncating(plan: Plan, chance: Random) -> Plan:
     if chance.random() < 0.3:
         # After a crash of all nodes, none knows how far the logs of the others are.
         faults.append(Fault(chance.uniform(0.5, chaos_seconds), "crash", names, seconds=chance.choice((0.0, 0.1))))
-    core = tuple(sorted(chance.sample(names, majority(names).accept_count)))
-    if chance.random() < 0.5:
+    core = names if layout else tuple(sorted(chance.sample(names, majority(names).accept_count)))
+    # With one member, a node's own snapshot may be the only one.
+    if chance.random() < 0.5 and len(members) > 1:
         # A lost snapshot does as much harm as a lost disk, so all nodes must be there in the calm.
         core = names
         faults.append(
             Fault(
                 chance.uniform(0.5, chaos_seconds),
                 SNAPSHOT_LOST,
-                (chance.choice(names),),
+                (chance.choice(replicas),),
                 seconds=chance.choice((0.0, 0.5)),
             )
         )
     return replace(
         plan,
         nodes=nodes,
-        members=names,
+        members=members,
         settings=settings,
         # With small pieces, even a small snapshot is sent in several messages.
         limits=(

@@ -1,0 +1,29 @@
+"""Drop the votes of an acceptor that has no replica on its node, as far as the leader has truncated its own log.
+
+The leader truncates a slot only when it and as many other nodes as may lose their disks have a synced snapshot of it
+(paxos/replica/truncation.py). Other nodes' reports do not count: two learners that came for a visit may have truncated
+on each other's word. docs/internals/protocol.md#snapshots-and-truncation has the argument.
+"""
+
+from redpaxos.paxos.consensus.acceptor import Acceptor
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, Effects
+from redpaxos.paxos.messages.replicas import SnapshotSaved
+from redpaxos.paxos.releases import LONE_TRUNCATION_RELEASE
+
+
+class LoneAcceptor:
+    """Truncates the votes of the log's acceptor on a node that only accepts."""
+
+    handles = (SnapshotSaved,)
+
+    def __init__(self, context: NodeContext, acceptor: Acceptor) -> None:
+        self._releases = context.releases
+        self._acceptor = acceptor
+
+    def handle(self, source: str, message: SnapshotSaved) -> Effects:
+        """Follow the truncation of the proposer whose ballot is promised."""
+        # An older learner would ask only this node for the truncated slots.
+        if self._releases.cluster < LONE_TRUNCATION_RELEASE or source != self._acceptor.promised.node:
+            return NOTHING
+        return self._acceptor.votes.truncate(message.truncated_end)

@@ -1,0 +1,93 @@
+"""The compacted form of a slot whose entries are all trimmed: one tombstone for each entry that has an id.
+
+A *tombstone* is what deduplication needs: the id, its place in the slot, and digests that tell a retry from another
+value. The slot's other entries are only counted, and its other actions are gone. So a compacted slot cannot be
+executed, and exists only where a snapshot has its effects (paxos/replica/purge.py). Since release 7.
+
+The value is a MessagePack string of bytes, which no batch is. It decodes to a batch that has the same entries.
+"""
+
+from collections.abc import Iterator
+
+import msgspec
+from msgspec import Struct
+
+from redpaxos.paxos.ballot import Ballot, Revision, Slot
+from redpaxos.paxos.values import MAX_VALUE_COUNT, Action, Append, Batch, Command, Trim
+
+DROPPED = b""
+"""Stands in a stored slot for a value of which not even a digest is kept. No JSON is empty."""
+
+# The first byte of a string of bytes in MessagePack, for each size of its length.
+_BYTES_MARKERS = (b"\xc4", b"\xc5", b"\xc6")
+
+
+class Tombstone(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+    """A trimmed entry with an id, and the other entries of its list."""
+
+    # How many entries without an id lie between the previous tombstone and this one.
+    skipped_count: Slot
+    id: str
+    digest: int
+    # As in `Entry`.
+    count: Slot = 0
+    # One digest for all values of a list but the first.
+    tail_digest: int = 0
+
+
+class CompactedSlot(Struct, frozen=True, array_like=True, gc=False):
+    """What is left of a slot. `ballot` and `timestamp` are those of its batch."""
+
+    ballot: Ballot
+    timestamp: Slot
+    chosen_checksum: Slot
+    end_revision: Revision
+    tombstones: list[Tombstone]
+    # How many entries without an id follow the last tombstone.
+    skipped_count: Slot
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decoder = msgspec.msgpack.Decoder(CompactedSlot)
+
+
+def encode_compacted(slot: CompactedSlot) -> bytes:
+    """Return the value that a store keeps for a compacted slot."""
+    return _encode(_encode(slot))
+
+
+def is_compacted(value: bytes) -> bool:
+    """Return whether this value of a slot is compacted, and so cannot be executed."""
+    return value.startswith(_BYTES_MARKERS)
+
+
+def expand(content: bytes) -> Batch:
+    """Return the content of a compacted value as a purged batch, in which every command gave entries."""
+    slot = _decoder.decode(content)
+    actions: list[Action] = []
+    for tombstone in slot.tombstones:
+        actions += _without_ids(tombstone.skipped_count)
+        first = digest_text(tombstone.digest)
+        if not tombstone.count:
+            actions.append(Command(tombstone.id, first))
+            continue
+        last = (digest_text(tombstone.tail_digest),) if tombstone.count > 1 else ()
+        actions.append(Append(tombstone.id, (first, *(DROPPED,) * (tombstone.count - 2), *last), is_batch=True))
+    actions += _without_ids(slot.skipped_count)
+    actions.append(Trim(slot.end_revision, first_id_revision=1, chosen_checksum=slot.chosen_checksum))
+    return Batch(slot.ballot, tuple(actions), slot.timestamp)
+
+
+def _without_ids(count: int) -> Iterator[Append]:
+    for begin in range(0, count, MAX_VALUE_COUNT):
+        yield Append("", (DROPPED,) * min(MAX_VALUE_COUNT, count - begin))
+
+
+def digest_text(digest: int) -> bytes:
+    """Return the JSON that stands for a trimmed value with this digest."""
+    return b'{"trimmed":"%016x"}' % digest
+
+
+def digest_in(text: bytes) -> int:
+    """Return the digest in a result of digest_text()."""
+    return int(text[-18:-2], 16)

@@ -1,0 +1,41 @@
+"""An acceptor without a replica drops the votes that the leader has truncated, and learners find the slots anyway."""
+
+import pytest
+
+from redpaxos.paxos.assembly import assemble_acceptor
+from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
+from redpaxos.paxos.effects import LEARNERS, Send
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Expired
+from redpaxos.paxos.messages.replicas import SnapshotSaved
+from redpaxos.paxos.messages.wire import Accept, AskChosen, Prepare
+from tests.unit.node_context import BLUE, FIRST, RIVAL, batch, context, empty_store, end_cycle
+
+
+def acceptor_after_report(source: str, release: int = 7, *, has_replica: bool = False):
+    """Return an acceptor that has voted in three slots and heard of a truncation of two, and its slots with votes."""
+    node, store = context("a1"), empty_store("a1")
+    node.releases.turn_to(release)
+    roles = assemble_acceptor(node, LOG, store, has_replica=has_replica)
+    for slot in range(3):
+        end_cycle(store, roles, roles.handle("p1", Accept(FIRST, slot, batch(BLUE), slot)))
+    end_cycle(store, roles, roles.handle(source, SnapshotSaved(3, 2)))
+    return roles, [vote.slot for vote in store.votes(LOG, 0, 9, 1000)]
+
+
+def test_it_drops_the_votes_that_the_leader_has_truncated():
+    assert acceptor_after_report("p1")[1] == [2]
+
+
+@pytest.mark.parametrize(("source", "release", "has_replica"), [("l1", 7, False), ("p1", 6, False), ("p1", 7, True)])
+def test_votes_stay_on_a_learners_word_before_the_upgrade_and_beside_a_replica(source, release, has_replica):
+    assert acceptor_after_report(source, release, has_replica=has_replica)[1] == [0, 1, 2]
+
+
+def test_a_proposer_that_is_refused_for_dropped_votes_asks_all_learners():
+    roles, _ = acceptor_after_report("p1")
+    (referral,) = roles.handle("p2", Prepare(RIVAL, 0)).send
+    learner = CatchingUpLearner(LOG, context("p2"), empty_store("p2"))
+    learner.handle("a1", referral.message)
+    asked = [send for _ in range(2) for send in learner.handle("p2", Expired(CATCH_UP)).send]
+    assert Send(LEARNERS, AskChosen(0)) in asked

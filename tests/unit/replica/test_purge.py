@@ -1,0 +1,185 @@
+"""A trimmed slot keeps only what deduplication needs, and replicas that are behind still come to the same log."""
+
+import zlib
+
+import pytest
+
+from redpaxos.paxos.batch import (
+    NO_DIGEST,
+    PAGE_ENTRY_COUNT,
+    chosen_checksum,
+    chosen_slot,
+    decode_batch,
+    encode_batch,
+    entries_from,
+    trimmed_value,
+    trimmed_values,
+)
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Expired, Propose
+from redpaxos.paxos.messages.log import ReadSlots, TrimLog
+from redpaxos.paxos.messages.wire import AskChosen, Decided, Outcome, Submit
+from redpaxos.paxos.replica.purge import PURGE, Purge
+from redpaxos.paxos.storage.records import Truncated
+from redpaxos.paxos.tombstones import is_compacted
+from redpaxos.paxos.values import Append, Command, Trim, Upgrade
+from tests.unit.node_context import FIRST
+from tests.unit.requests.test_retention import Node, command, leading
+
+PLAIN = Command("", b'"secret"')
+VALUES = tuple(b'"secret %d"' % number for number in range(1000))
+MANY = Append("", VALUES)
+
+
+def log_of(*slots, **settings):
+    """Return a leader whose slots from 2 on have these actions."""
+    leader = leading(**settings)
+    for actions in [(Upgrade(7),), *slots]:
+        leader.hear(Propose(actions))
+    return leader
+
+
+def trim(leader, before=None, *, truncates=True):
+    if truncates:
+        leader.store.write([Truncated(LOG, leader.replica.next_slot)], sync=True)
+    leader.hear(TrimLog(7, before or leader.replica.next_revision, False), "c")
+
+
+def rows(node):
+    return {slot.slot: slot for slot in node.store.learned(LOG, 0, 1 << 20) if slot.command_count}
+
+
+def answer(leader, append):
+    (outcome,) = (one for one in leader.hear(Submit((append,), 1, 1), "c") if isinstance(one, Outcome))
+    return outcome.entries
+
+
+def test_trimmed_slots_without_ids_are_removed_except_the_last_which_has_the_next_revision():
+    leader = log_of((PLAIN,), (command("a"),), (MANY,), (PLAIN,))
+    trim(leader)
+    assert list(rows(leader)) == [3, 5]
+    assert b"secret" not in leader.stored()
+    leader.restart()
+    assert leader.replica.next_revision == 1004
+
+
+def test_entries_without_ids_take_no_space_beside_ids_or_in_a_batch():
+    leader = log_of((MANY, command("a"), Append("b", VALUES, is_batch=True), MANY), (PLAIN,))
+    chosen = rows(leader)[2].value
+    trim(leader)
+    value = rows(leader)[2].value
+    assert len(value) < 80
+    assert chosen_checksum(value, decode_batch(value)) == zlib.crc32(chosen)
+    assert [entry.revision for entry in answer(leader, command("a"))] == [1001]
+
+
+@pytest.mark.parametrize("truncates", [False, True])
+@pytest.mark.parametrize("count", [1, 2, 3, 5])
+def test_a_retry_of_a_trimmed_batch_is_told_from_any_other_batch(count, truncates):
+    values = VALUES[:count]
+    leader = log_of((PLAIN, Append("a", values, is_batch=True)), (PLAIN,))
+    trim(leader, 3, truncates=False)
+    trim(leader, truncates=truncates)
+    assert is_compacted(rows(leader)[2].value) == truncates
+    entries = answer(leader, Append("a", values, is_batch=True))
+    assert [(entry.revision, entry.value) for entry in entries] == list(enumerate(values, 2))
+    assert entries[0].count == count
+    others = [(*values[:place], b"0", *values[place + 1 :]) for place in range(count)]
+    for other in [*others, (*values, b"0")]:
+        found = tuple(entry.value for entry in answer(leader, Append("a", other, is_batch=True)))
+        assert (len(found), found == other, all(found)) == (count, False, True)
+
+
+def test_digests_from_a_backup_are_trimmed_to_themselves():
+    kept = trimmed_values(VALUES)
+    assert trimmed_values(tuple(map(trimmed_value, kept))) == kept
+
+
+def test_the_values_of_a_refused_append_go_with_the_next_trim_and_its_slot_is_no_decision():
+    leader = log_of((command("a"),), (Append("b", VALUES[:2], if_last_revision=9),))
+    trim(leader, truncates=False)
+    assert b"secret" not in leader.stored()
+    (page,) = leader.hear(AskChosen(3), "a1")
+    assert [numbering.is_trimmed for numbering in page.numberings] == [True, False]
+    purged = chosen_slot(leader.store.learned(LOG, 3, 0)[0], leader.store)
+    assert [action.value for action in decode_batch(purged.value).actions] == [NO_DIGEST, NO_DIGEST]
+
+
+def test_before_the_upgrade_every_trimmed_entry_keeps_its_digest():
+    leader = leading()
+    for _ in range(2):
+        leader.hear(Propose((PLAIN,)))
+    trim(leader)
+    assert leader.stored().count(trimmed_value(PLAIN.value)) == 2
+
+
+def test_compaction_goes_on_after_a_restart_without_reading_the_tombstones_again(monkeypatch):
+    leader = log_of(*((command(str(number)),) for number in range(200)), page_bytes=1000)
+    trim(leader, 151)
+    leader.hear(Propose((Trim(201, 1),)))
+    assert [slot for slot, row in rows(leader).items() if not is_compacted(row.value)] == [201]
+    fresh, read, learned = Purge(leader.context, leader.store, leader.replica), [], leader.store.learned
+    monkeypatch.setattr(leader.store, "learned", lambda *asked: read.append(asked) or learned(*asked))
+    assert not fresh.handle("p1", Expired(PURGE)).persist
+    assert len(read) < 15
+
+
+def test_tombstones_go_when_their_ids_expire():
+    leader = log_of((command("a"),), (command("b"), command("c")), (command("d"),), (PLAIN,))
+    leader.store.write([Truncated(LOG, 6)], sync=True)
+    leader.hear(Propose((Trim(6, 3),)))
+    assert {slot: is_compacted(row.value) for slot, row in rows(leader).items()} == {3: False, 4: True, 5: False}
+    assert b"secret" not in leader.stored()
+    leader.hear(Propose((Trim(6, 5),)))
+    assert [leader.store.revision_of(LOG, name) for name in "abcd"] == [None] * 4
+
+
+def test_removed_entries_do_not_hold_back_the_first_id():
+    leader = log_of((PLAIN,), (PLAIN,), (command("a"),), (PLAIN,), (PLAIN,))
+    trim(leader)
+    leader.wait()
+    assert leader.replica.horizon.first_id_revision == 3
+
+
+@pytest.mark.parametrize("first", [PLAIN, command("z")], ids=["removed", "compacted"])
+def test_a_replica_that_is_behind_does_not_execute_what_is_left_and_gets_the_same_revisions(first):
+    leader, late = log_of(page_bytes=1), Node()
+    for _ in range(2):
+        late.learn_from(leader)
+    for actions in [(first,), (PLAIN, command("a"), PLAIN), (MANY,), (command("b"),)]:
+        leader.hear(Propose(actions))
+    chosen = {slot: row.value for slot, row in rows(leader).items()}
+    trim(leader, 1005)
+    late.learn_from(leader)
+    assert late.replica.next_slot == 2
+    assert not late.replica.resume_with(late.store)
+    late.restart()
+    assert late.replica.is_without_state
+    next_slot = late.replica.next_slot
+    late.hear(Decided(FIRST, next_slot, chosen[next_slot]))
+    assert late.replica.next_slot == next_slot, "only a page says which revisions the gap had"
+    while late.replica.next_slot < 4:
+        late.learn_from(leader)
+    assert late.store.truncated(LOG) == 4, "no snapshot from before a compacted slot may be used"
+    for _ in range(2):
+        late.learn_from(leader)
+    late.hear(Decided(FIRST, 7, encode_batch(FIRST, (command("a"), command("c")))))
+    assert late.read(1005) == [(1005, "b"), (1006, "c")]
+    assert [late.store.revision_of(LOG, name) for name in "abc"] == [3, 1005, 1006]
+
+
+def test_a_backup_reads_consecutive_revisions_across_removed_slots():
+    leader = log_of((PLAIN,), (command("a"),), *[(MANY,)] * 11, (command("b"),))
+    trim(leader, 11_003)
+    entries = []
+    while page := entries_from(LOG, len(entries) + 1, 1 << 20, leader.store):
+        assert len(page) <= PAGE_ENTRY_COUNT
+        entries += page
+    assert [entry.revision for entry in entries] == list(range(1, 11_004))
+    assert [(entry.revision, entry.id) for entry in entries if entry.id] == [(2, "a"), (11_003, "b")]
+
+
+def test_a_page_of_tiny_entries_ends_at_a_count():
+    leader = log_of(*[(Append("", (b"1",) * 1000),)] * 11)
+    assert len(leader.read(1)) == PAGE_ENTRY_COUNT
+    assert len(leader.hear(ReadSlots(1, 2), "c")[0].slots) == len(leader.hear(AskChosen(2), "a1")[0].values) == 10
