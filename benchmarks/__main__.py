@@ -447,6 +447,32 @@ def second_server(*, rounds: int) -> None:
     print_run(run, console)
 
 
+@main.command()
+@click.option("--entries", default=2_000_000, show_default=True, type=click.IntRange(1), help="For each layout.")
+@click.option(
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/retention.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where the nodes' disks are.  [default: a temporary directory]",
+)
+def retention(*, entries: int, json_path: Path | None, data_dir: Path | None) -> None:
+    """Publish values without ids under retention, in each layout: does a node's disk grow in the second half?"""
+    from benchmarks.retention import GOAL_RATIO, retention_table, run_retention
+
+    console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
+    with console.status("starting") as status:
+        outcome = run_retention(entries, status.update, data_dir)
+    console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
+    click.echo(f"\n{retention_table(outcome)}")
+    write_json(outcome, json_path or _RESULTS / "retention.json")
+    sys.exit(any(node.ratio > GOAL_RATIO for node in outcome.nodes))
+
+
 def make_console() -> Console:
     """Wide enough for the tables also where it is no terminal."""
     return Console(width=None if sys.stdout.isatty() else 140)

@@ -2,8 +2,11 @@
 
 from functools import partial
 
-from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
+import pytest
+
+from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.batch import trimmed_value, trimmed_values
 from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, SubmitAppend
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import Entry
@@ -111,3 +114,13 @@ def test_a_cluster_that_is_not_finalized_rejects_the_whole_batch(monkeypatch):
     sender.names("n1", "n1")
     sender.wait(TIMEOUT)
     assert sender.errors() == [RejectedError, RejectedError]
+
+
+@pytest.mark.parametrize(("middle", "last_error"), [(b"2", type(None)), (b"0", IdUsedError)])
+def test_a_resumed_producer_compares_its_values_with_a_trimmed_batch_of_another_length(middle, last_error):
+    sender = Sender()
+    sender.send(b"1")
+    sender.send(middle, b"3")
+    (first,) = sender.batches()
+    sender.commit(first, *map(trimmed_value, trimmed_values((b"1", b"2", b"3"))))
+    assert sender.errors() == [type(None), type(None), last_error]

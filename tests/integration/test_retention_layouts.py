@@ -1,0 +1,42 @@
+"""With real nodes in separate processes, dropped votes and compacted slots lose nothing that is still needed."""
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cluster import Cluster, eventually
+from tests.servers import RedisServer
+
+ACCEPTORS = ("a1", "a2", "a3")
+
+
+def vote_count(cluster: Cluster, node: str) -> int:
+    with closing(sqlite3.connect(cluster.data_directory(node) / "acceptor.sqlite3")) as database:
+        return database.execute("SELECT count(*) FROM voted WHERE group_name = 'log'").fetchone()[0]
+
+
+@pytest.mark.slow
+@pytest.mark.server
+def test_a_new_proposer_takes_over_from_a_learner_after_the_acceptors_have_dropped_their_votes(tmp_path: Path) -> None:
+    with RedisServer() as server, Cluster(server, tmp_path, ACCEPTORS) as cluster, cluster.client() as client:
+        cluster.configure(kept_entry_count=5, kept_log_bytes=1000, snapshot_bytes=1000, election_timeout_seconds=1.0)
+        cluster.start(roles="acceptor")
+        cluster.start("p1", roles="proposer")
+        cluster.start("l1", roles="learner")
+        cluster.settle(client)
+        client.kv.put("key", b"value")
+        first = client.propose("first", id="first")
+        for number in range(200):
+            last = client.propose(number)
+        eventually(lambda: client.first_revision() > 190)
+        for node in ACCEPTORS:
+            cluster.terminate(node)
+        assert max(vote_count(cluster, node) for node in ACCEPTORS) < 150
+        cluster.kill("p1")
+        cluster.start(roles="acceptor")
+        cluster.start("p2", roles="proposer")
+        assert client.propose("next", timeout=40).revision == last.revision + 1
+        assert client.propose("first", id="first").revision == first.revision
+        assert client.kv.get("key") == b"value"
