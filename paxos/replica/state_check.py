@@ -19,7 +19,7 @@ CHECK_STATE = "check state"
 # The pause between two passes, in periods of the consistency check.
 _PAUSE_PERIODS = 10
 # A slice takes about a millisecond, so a pass takes about 2 % of the actor's time.
-_SLICE_BYTES = 1024 * 1024
+_SLICE_BYTES = 512 * 1024
 _NEXT_SLICE = Effects(timers=(StartTimer(CHECK_STATE, 0.05),))
 # An entry takes as long as this many further bytes.
 _ENTRY_BYTES = 400
