@@ -2,7 +2,9 @@
 
 From time to time the leader adds a digest request to a batch. Each replica that executes the batch sends the leader a
 digest of its state. The leader writes the majority's digest to the log, and a replica with a different digest stops. A
-leader that differs stops at once. If several checks in a row find no majority, the leader stops as well.
+leader whose state differs stops at once. One whose log differs stops at the majority's digest, like any replica: a
+restart does not repair a log, and must stop at that slot again instead of leading. If several checks in a row find no
+majority, the leader stops as well.
 
 A quiet cluster has no batch to which the leader could add the request. So if a user's machine was called, and then not
 for one period, the leader proposes a check by itself. It repeats that check only if replicas differ without a majority.
@@ -263,7 +265,10 @@ class ConsistencyCheck:
             return self._note_no_majority(confirmed) if others else NOTHING
         self._undecided_count = 0
         if reported.get(self._node, digest) != digest:
-            self._replica.executor.digests.check_log(MajorityDigest(self._slot, digest))
+            majority = MajorityDigest(self._slot, digest)
+            if self._replica.executor.digests.is_of_other_log(majority):
+                self._urgency.is_urgent = False
+                return sending_local(Propose((majority,)))
             raise StateDiffersError(
                 f"state differs: after slot {self._slot}, {count} of {len(replicas)} replicas agree, this one does not"
             )

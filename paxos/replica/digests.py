@@ -104,7 +104,8 @@ class Digests:
 
     def check(self, slot: int, majority: MajorityDigest, *, is_replay: bool) -> None:
         """Compare the majority's digest with the one that this replica had, and raise if they differ."""
-        self.check_log(majority)
+        if self.is_of_other_log(majority):
+            raise LogDiffersError(majority.slot)
         state_bits = _SHORT_STATE_BITS if self._covers_log(majority.slot) else _STATE_BITS
         ignored_bits = state_bits if is_replay else 0
         most = majority.digest >> ignored_bits
@@ -126,11 +127,10 @@ class Digests:
         if majority.slot in self._by_slot and not is_replay:
             self.is_confirmed = True
 
-    def check_log(self, majority: MajorityDigest) -> None:
-        """Raise LogDiffersError if the majority's digest is of another log than the one that this replica had."""
+    def is_of_other_log(self, majority: MajorityDigest) -> bool:
+        """Return whether the majority's digest is of another log than the one that this replica had."""
         differing_bits = self._by_slot.get(majority.slot, majority.digest) ^ majority.digest
-        if self._covers_log(majority.slot) and differing_bits >> (_RESULT_BITS + _SHORT_STATE_BITS):
-            raise LogDiffersError(majority.slot)
+        return self._covers_log(majority.slot) and differing_bits >> (_RESULT_BITS + _SHORT_STATE_BITS) != 0
 
     def _covers_log(self, slot: int) -> bool:
         """Return whether the digest after this slot covers the log."""

@@ -34,8 +34,8 @@ MISTAKES = (
     Mistake(
         "a log that differs is taken for a state that does",
         "Digests.check",
-        "self.check_log(majority)",
-        "pass",
+        "self.is_of_other_log(majority)",
+        "False",
         "a node whose log differs is not restarted with a new snapshot",
         LOG_DIFFERS + "[revision]",
     ),

@@ -8,7 +8,7 @@ from redpaxos.paxos.errors import LogDiffersError, NoMajorityDigestError, StateD
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.messages.local import Chosen, Elected, Expired, Trimmed
+from redpaxos.paxos.messages.local import Chosen, Elected, Expired, Propose, Trimmed
 from redpaxos.paxos.messages.replicas import StateDigest
 from redpaxos.paxos.releases import CHECKSUM_RELEASE
 from redpaxos.paxos.replica.consistency_check import CONSISTENCY_CHECK, ConsistencyCheck
@@ -113,7 +113,7 @@ def test_a_digest_from_before_the_upgrade_is_compared_as_it_was_made():
         node.execute(replace(majority, digest=majority.digest ^ (1 << 60)))
 
 
-def test_a_leader_whose_log_differs_stops_with_that_reason():
+def test_a_leader_whose_log_differs_writes_the_digest_that_stops_it_to_the_log():
     majority = Node(UPGRADE, BLUE).digest()
     node = Node(UPGRADE, RED)
     check = ConsistencyCheck(context(), node.replica)
@@ -121,8 +121,9 @@ def test_a_leader_whose_log_differs_stops_with_that_reason():
     check.handle("p1", node.execute(DigestRequest()).send_local[-1])
     for other in ("p2", "p3"):
         check.handle(other, StateDigest(majority.slot, majority.digest))
+    assert check.handle("p1", Expired(CONSISTENCY_CHECK)).send_local == (Propose((majority,)),)
     with pytest.raises(LogDiffersError):
-        check.handle("p1", Expired(CONSISTENCY_CHECK))
+        node.execute(majority)
 
 
 def test_a_state_that_differs_is_not_taken_for_a_log_that_does():
