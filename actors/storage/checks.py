@@ -151,7 +151,10 @@ class Checks:
 
     def check_next(self, release: int, limit_bytes: int) -> CheckStep:
         """Check the next rows, and at least one if there is any."""
-        self._tables = self._tables or schema.summed_tables(release)
+        if not self._tables:
+            self._tables = schema.summed_tables(release)
+            # Pages in SQLite's cache would hide what has happened to the file.
+            self._connection.execute("PRAGMA shrink_memory")
         found: list[Damage] = []
         checked_bytes = 0
         limit_bytes = max(1, limit_bytes)

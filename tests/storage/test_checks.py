@@ -83,6 +83,21 @@ def test_a_damaged_learned_slot_is_reported_and_never_served_until_it_is_repaire
     assert disk.restart().learned(LOG, 0, PAGE) == list(map(bare, SLOTS))
 
 
+def test_a_damaged_slot_can_be_removed_without_knowing_its_revisions(disk: Disk) -> None:
+    disk.restart(flip=Damage("learned", LOG, 2)).write([Removed(LOG, 2, 0, 0, ())], sync=True)
+    store = disk.restart()
+    assert store.learned_at_revision(LOG, 3) == bare(SLOTS[1])
+    assert check_all(store) == []
+
+
+@on_disk
+def test_a_bit_that_flips_in_the_file_of_an_open_store_is_found(disk: Disk) -> None:
+    store = disk.restart()
+    assert check_all(store) == []
+    disk.path.write_bytes(disk.path.read_bytes().replace(b"value 2", b"value 3"))
+    assert check_all(store) == [Damage("learned", LOG, 2)]
+
+
 def test_a_repair_changes_no_intact_or_missing_slot(disk: Disk) -> None:
     disk.store.write([Repaired(LOG, slot, ballot(1), b"other", 1 + slot, 1) for slot in (3, 10)], sync=True)
     assert disk.restart().learned(LOG, 0, PAGE) == list(map(bare, SLOTS))
