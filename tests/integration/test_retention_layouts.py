@@ -39,4 +39,4 @@ def test_a_new_proposer_takes_over_from_a_learner_after_the_acceptors_have_dropp
         cluster.start("p2", roles="proposer")
         assert client.propose("next", timeout=40).revision == last.revision + 1
         assert client.propose("first", id="first").revision == first.revision
-        assert client.kv.get("key") == b"value"
+        assert client.kv.get("key").value == b"value"
