@@ -7,8 +7,8 @@ on each other's word. docs/internals/protocol.md#snapshots-and-truncation has th
 
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import NOTHING, Effects
-from redpaxos.paxos.messages.replicas import SnapshotSaved
+from redpaxos.paxos.effects import NOTHING, Effects, sending
+from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
 from redpaxos.paxos.releases import LONE_TRUNCATION_RELEASE
 
 
@@ -19,11 +19,15 @@ class LoneAcceptor:
 
     def __init__(self, context: NodeContext, acceptor: Acceptor) -> None:
         self._releases = context.releases
+        self._members = context.quorum.members
         self._acceptor = acceptor
 
     def handle(self, source: str, message: SnapshotSaved) -> Effects:
-        """Follow the truncation of the proposer whose ballot is promised."""
+        """Follow the truncation of the proposer whose ballot is promised. Tell members not to wait for this node."""
         # An older learner would ask only this node for the truncated slots.
-        if self._releases.cluster < LONE_TRUNCATION_RELEASE or source != self._acceptor.promised.node:
+        if self._releases.cluster < LONE_TRUNCATION_RELEASE:
             return NOTHING
-        return self._acceptor.votes.truncate(message.truncated_end)
+        answer = sending(source, NoReplica()) if source in self._members else NOTHING
+        if source != self._acceptor.promised.node:
+            return answer
+        return answer + self._acceptor.votes.truncate(message.truncated_end)

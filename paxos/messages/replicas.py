@@ -15,6 +15,10 @@ class SnapshotSaved(Struct, frozen=True, array_like=True, tag=55, gc=False):
     truncated_end: Slot
 
 
+class NoReplica(Struct, frozen=True, array_like=True, tag=120, gc=False):
+    """An acceptor answers a `SnapshotSaved`: its node has no replica, and so will have no snapshot. Since release 7."""
+
+
 class AskSnapshot(Struct, frozen=True, array_like=True, tag=56, gc=False):
     """A replica asks another one for part `number` of its snapshot of `slot`, from byte `begin` on.
 
@@ -41,7 +45,7 @@ class SnapshotPage(Struct, frozen=True, array_like=True, tag=57, gc=False):
     digest: bytes = b""
 
 
-SnapshotMessage = SnapshotSaved | AskSnapshot | SnapshotPage
+SnapshotMessage = SnapshotSaved | NoReplica | AskSnapshot | SnapshotPage
 """Every message about snapshots."""
 
 

@@ -20,13 +20,13 @@ from typing import get_args
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer, sending
 from redpaxos.paxos.messages.local import Begin, Executed, Expired
-from redpaxos.paxos.messages.replicas import SnapshotSaved
+from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
 from redpaxos.paxos.releases import LONE_TRUNCATION_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Truncated
 
-TruncationMessage = Begin | Executed | SnapshotSaved | Expired
+TruncationMessage = Begin | Executed | SnapshotSaved | NoReplica | Expired
 
 OBSOLETE = "truncate obsolete slots"
 # The pauses between two tries double, because too few nodes may be up for a long time.
@@ -51,8 +51,9 @@ class Truncation:
         # The pause of the timer for obsolete slots; 0 while it does not run.
         self._pause_seconds = 0.0
         quorum = context.quorum
-        # If this node is a member, only snapshots of members count: other nodes may leave at any time.
         self._members = quorum.members
+        # The members that have said that they only accept.
+        self._without_replica: set[str] = set()
         # The number of other nodes that must have a snapshot of a slot before it is deleted: as many as may be lost
         # while the larger kind of quorum remains, and at least one.
         self._needed_snapshots = max(1, len(quorum.members) - max(quorum.prepare_count, quorum.accept_count))
@@ -77,6 +78,9 @@ class Truncation:
         """Note the snapshots of other nodes, and truncate the log when the replica has a new position."""
         if isinstance(message, SnapshotSaved):
             return self._note_saved(source, message)
+        if isinstance(message, NoReplica):
+            self._without_replica.add(source)
+            return NOTHING
         if isinstance(message, Expired):
             return self._truncate_obsolete() if message.timer == OBSOLETE else NOTHING
         effects = NOTHING
@@ -91,9 +95,8 @@ class Truncation:
 
     def _note_saved(self, source: str, message: SnapshotSaved) -> Effects:
         """Note another node's snapshot. Answer a node that has obsolete slots, if this one has stopped telling."""
-        # A member relies only on members, since other nodes may leave at any time.
-        counts = source in self._members or self._node not in self._members
-        if counts and source != self._node:
+        self._without_replica.discard(source)
+        if source != self._node:
             self._saved_slots[source] = message.saved_slot
         # The sender still has obsolete slots, and waits to hear of snapshots. This node has truncated them, so its
         # timer has stopped, and it would not tell of its snapshot again.
@@ -125,14 +128,21 @@ class Truncation:
         self._pause_seconds = pause_seconds
         return Effects(timers=(StartTimer(OBSOLETE, pause_seconds),))
 
-    def _truncate(self) -> Effects:
-        """Truncate the log as far as possible, and tell the other nodes about this node's snapshot."""
-        saved = sorted(self._saved_slots.values(), reverse=True)
-        # Enough other nodes have a snapshot of every slot below this one.
-        shared = saved[self._needed_snapshots - 1] if len(saved) >= self._needed_snapshots else 0
+    def _shared_slot(self) -> int:
+        """Return the slot below which enough other nodes have a snapshot of everything."""
         # A cluster of one member survives no lost disk anyway, so a node relies on its own snapshot.
         if len(self._members) == 1 and self._replica.executor.release >= LONE_TRUNCATION_RELEASE:
-            shared = self._snapshots.durable_slot
+            return self._snapshots.durable_slot
+        # Other nodes may leave at any time, so a member relies only on members, if enough of them have a replica.
+        replica_count = len(self._members - self._without_replica)
+        lacks_replicas = bool(self._without_replica) and replica_count <= self._needed_snapshots
+        counts_all = self._node not in self._members or lacks_replicas
+        saved = sorted(slot for node, slot in self._saved_slots.items() if counts_all or node in self._members)
+        return saved[-self._needed_snapshots] if len(saved) >= self._needed_snapshots else 0
+
+    def _truncate(self) -> Effects:
+        """Truncate the log as far as possible, and tell the other nodes about this node's snapshot."""
+        shared = self._shared_slot()
         limit_slot = min(self._snapshots.durable_slot, shared)
         # A node that missed less than a snapshot's size catches up faster from the log.
         limit_bytes = self._snapshots.executed_bytes - max(self._kept_bytes, self._snapshots.saved_bytes)

@@ -1,11 +1,16 @@
 """With real nodes in separate processes, dropped votes and compacted slots lose nothing that is still needed."""
 
+import io
 import sqlite3
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from redpaxos.admin.backup.file import BackupFile
+from redpaxos.admin.backup.restore import restore_backup
+from redpaxos.admin.backup.source import take_backup
+from redpaxos.errors import IdUsedError
 from tests.integration.cluster import Cluster, eventually
 from tests.servers import RedisServer
 
@@ -40,3 +45,30 @@ def test_a_new_proposer_takes_over_from_a_learner_after_the_acceptors_have_dropp
         assert client.propose("next", timeout=40).revision == last.revision + 1
         assert client.propose("first", id="first").revision == first.revision
         assert client.kv.get("key").value == b"value"
+
+
+@pytest.mark.slow
+@pytest.mark.server
+def test_a_backup_of_a_compacted_log_keeps_revisions_and_ids(tmp_path: Path) -> None:
+    with RedisServer() as server, Cluster(server, tmp_path / "old", ("n1",)) as cluster, cluster.client() as client:
+        cluster.configure(kept_entry_count=5, kept_log_bytes=1000, snapshot_bytes=1000)
+        cluster.start()
+        cluster.settle(client)
+        batch = client.propose_many(range(5), id="batch")
+        for number in range(100):
+            end = client.end_revision(needs_quorum=True)
+            server.cli("PUBLISH", "redpaxos:test:propose", f'{{"values":[{number},1,2]}}')
+            eventually(lambda end=end: client.end_revision() > end)
+        last = client.propose("last")
+        eventually(lambda: client.first_revision() > last.revision - 10)
+        eventually(lambda: len(list(client.slots())) < 80)
+        take_backup(client, "test", saved := io.BytesIO())
+    with RedisServer() as server, Cluster(server, tmp_path / "new", ("n1",)) as cluster, cluster.client() as client:
+        cluster.start()
+        cluster.leader(client)
+        restore_backup(client, BackupFile(saved))
+        again = client.propose_many(range(5), id="batch")
+        assert [(entry.revision, entry.value) for entry in again] == [(entry.revision, entry.value) for entry in batch]
+        with pytest.raises(IdUsedError):
+            client.propose_many([0, 1, 9, 3, 4], id="batch")
+        assert client.propose("next").revision == last.revision + 1

@@ -19,7 +19,7 @@ from tests.parts import Ended
 from tests.simulation.seeds import try_seeds
 
 _ROLES = {"n": ("acceptor", "proposer", "learner"), "a": ("acceptor",), "p": ("proposer",), "l": ("learner",)}
-LAYOUTS = ("n1", "a1 p1", "a1 a2 a3 p1 l1", "a1 a2 a3 p1 p2 l1", "a1 n1 n2", "n1 n2 n3")
+LAYOUTS = ("n1", "a1 p1", "a1 a2 a3 p1 l1", "a1 a2 a3 p1 p2 l1", "a1 n1 n2", "a1 a2 n1 l1", "n1 n2 n3")
 
 
 def trimmed(seed: int) -> Plan:

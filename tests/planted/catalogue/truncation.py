@@ -52,6 +52,14 @@ MISTAKES = (
         _LONE + "test_votes_stay_on_a_learners_word_before_the_upgrade_and_beside_a_replica",
     ),
     Mistake(
+        "a member relies on a visiting learner though another member has a replica",
+        "Truncation._shared_slot",
+        "replica_count <= self._needed_snapshots",
+        "True",
+        _KNOWN,
+        _TRUNCATION + "test_a_member_relies_on_other_nodes_only_while_too_few_members_have_a_replica",
+    ),
+    Mistake(
         "a replica executes a compacted slot",
         "CatchingUpLearner._learn_from",
         "is_compacted(ballot_and_value[1])",

@@ -7,7 +7,7 @@ from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
 from redpaxos.paxos.effects import LEARNERS, Send
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Expired
-from redpaxos.paxos.messages.replicas import SnapshotSaved
+from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
 from redpaxos.paxos.messages.wire import Accept, AskChosen, Prepare
 from tests.unit.node_context import BLUE, FIRST, RIVAL, batch, context, empty_store, end_cycle
 
@@ -39,3 +39,8 @@ def test_a_proposer_that_is_refused_for_dropped_votes_asks_all_learners():
     learner.handle("a1", referral.message)
     asked = [send for _ in range(2) for send in learner.handle("p2", Expired(CATCH_UP)).send]
     assert Send(LEARNERS, AskChosen(0)) in asked
+
+
+def test_it_tells_members_that_it_will_have_no_snapshot():
+    roles, _ = acceptor_after_report("p1")
+    assert roles.handle("a2", SnapshotSaved(3, 0)).send == (Send("a2", NoReplica()),)

@@ -6,7 +6,7 @@ from typing import cast
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Executed, Expired
-from redpaxos.paxos.messages.replicas import SnapshotSaved
+from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.truncation import OBSOLETE, Truncation
 from redpaxos.paxos.settings import Settings
@@ -177,3 +177,14 @@ def test_the_only_member_relies_on_its_own_snapshot_once_the_upgrade_is_finalize
     assert node.execute(2) == [NOTHING, reports(1, 0)]
     node.state.executor.release = 7
     assert node.execute() == [truncates(2, 2)]
+
+
+def test_a_member_relies_on_other_nodes_only_while_too_few_members_have_a_replica() -> None:
+    node = Node()
+    node.report("l1", 9)
+    node.truncation.handle("a2", NoReplica())
+    assert node.execute(2) == [NOTHING, reports(1, 0)]
+    node.truncation.handle("a3", NoReplica())
+    assert node.execute() == [truncates(2, 2)]
+    node.report("a3", 2)
+    assert node.execute() == [reports(3, 2)]
