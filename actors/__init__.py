@@ -8,6 +8,7 @@ proposer        the cycle of a proposer, which also learns and serves the JSON c
 json_intake     passes the requests of the JSON channel to a proposer's roles
 frame_checks    decides whether the roles may have a frame
 rollback_driver  carries out the effects of the rollback detector
+scrub_driver    runs the background check and the repair of the store
 wiring          what a node gives to an actor
 active_groups   the roles of each group, as long as they are needed
 membership      records the members in a node's stores before it starts

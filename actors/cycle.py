@@ -31,6 +31,7 @@ from redpaxos.actors.metering.meter import REQUESTS
 from redpaxos.actors.node_events import NODE_EVENTS, NodeEvents
 from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.actors.rollback_driver import ROLLBACK_GROUP, RollbackDriver
+from redpaxos.actors.scrub_driver import SCRUB_TIMERS, ScrubDriver
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.timers import Timers
 from redpaxos.actors.wiring import Wiring
@@ -42,15 +43,17 @@ from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.membership.peers import EnvelopeRejectedError, MembershipChangedError, Peers, StoreBehindError
 from redpaxos.paxos.messages.codec import FLAGS, SHORT_FLAGS, Envelope
 from redpaxos.paxos.messages.decrees import DecreesForgotten, ForgetDecrees
-from redpaxos.paxos.messages.local import Begin, Expired, Forget, Message
+from redpaxos.paxos.messages.local import Begin, DamageFound, Expired, Forget, Message
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
+from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, RepairMessage, VoteCopy
 from redpaxos.paxos.messages.repeats import PERIODIC
 from redpaxos.paxos.messages.rollback_detection import StoreBehind
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskReport, Report
 from redpaxos.paxos.releases import TRIM_RELEASE
 from redpaxos.paxos.role_group import STEADY, RoleGroup
 from redpaxos.paxos.rollback_detection.detector import RollbackDetector
+from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.records import Record
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.storage.snapshot import SnapshotPart
@@ -60,7 +63,7 @@ from redpaxos.transport.base import Deliver, TransportClosedError
 _CYCLE_MESSAGE_COUNT = 512
 _VOTES = frozenset((Accepted, LeaderConfirmed))
 
-_ActorMessage = AskReport | StoreMismatch | ForgetDecrees
+_ActorMessage = AskReport | StoreMismatch | ForgetDecrees | RepairMessage
 """What is for the actor itself, and not for the roles of one group."""
 
 
@@ -98,7 +101,8 @@ class Cycle:
         )
         actor_name = f"{self._node} {self.kind}"
         self._rejections = Rejections(actor_name, wiring.host.warn)
-        self._node_events = NodeEvents(actor_name, wiring, self._rejections)
+        self._scrub_driver = ScrubDriver(wiring, self.store, self._collect, self.note_repaired)
+        self._node_events = NodeEvents(actor_name, wiring, self._rejections, self._scrub_driver.note)
         self._outbox = Outbox(
             wiring, self.store, sequence_counter, self._peers, self._rejections, detector=self._detector
         )
@@ -238,6 +242,9 @@ class Cycle:
     def keep_for_restart(self) -> None:
         """Keep the state that the next incarnation in this process can use. Called only after an orderly stop."""
 
+    def note_repaired(self) -> None:
+        """Do what has waited for the repair of the store's damaged rows."""
+
     def resign_on_failure(self) -> None:
         """Resign if this node leads. The actor has failed, so this may send only what needs no write."""
 
@@ -245,6 +252,7 @@ class Cycle:
         """Make the roles of the log, and let them begin."""
         self._log = self.make_role_group(LOG)
         self._dispatch(LOG, self._node, Begin())
+        self._scrub_driver.begin()
         # The actor sends itself a message, whose arrival shows that it may publish. Before release 4, a
         # clone also notices this process by that message.
         self._post(LOG, Send(self._node, AskReport()))
@@ -267,6 +275,8 @@ class Cycle:
                         continue
                     if item.group == ROLLBACK_GROUP:
                         self._rollback_driver.apply(self._detector.expired(item.timer))
+                    elif item.timer in SCRUB_TIMERS:
+                        self._scrub_driver.expired(item.timer)
                     else:
                         self._dispatch(item.group, self._node, Expired(item.timer))
                 case LocalDelivery():
@@ -367,6 +377,8 @@ class Cycle:
                     self._rejections.warn_once("refused", source, warning)
             case ForgetDecrees():
                 self._forget(source, message)
+            case AskCopy() | LearnedCopy() | VoteCopy():
+                self._scrub_driver.receive(source, message)
             case _:
                 assert_never(message)
 
@@ -386,18 +398,24 @@ class Cycle:
         if not is_decree(group):
             self._rejections.refuse("group", source, f"there is no group {group!r}")
             return
-        if group in self._fast_path_records:
+        is_fast_path_done = group in self._fast_path_records
+        if is_fast_path_done:
             # The fast path has taken an earlier message of this cycle, and the new roles have to read its records.
             # The end of the cycle writes them again, with a sync where one is needed.
             self._wiring.storage.write(self._fast_path_records.pop(group), sync=False)
-        else:
-            effects = self._answer_decree(group, source, message)
-            if effects is not None:
-                if effects.persist:
-                    self._fast_path_records[group] = effects.persist
-                self._collect(group, effects)
-                return
-        self._decrees.add(group, self.make_role_group(group), self.stored_records(group))
+        try:
+            effects = None if is_fast_path_done else self._answer_decree(group, source, message)
+            if effects is None:
+                self._decrees.add(group, self.make_role_group(group), self.stored_records(group))
+        except DamagedValueError as error:
+            # No role has seen the message, so it counts as lost.
+            self._scrub_driver.note(DamageFound(error.damage))
+            return
+        if effects is not None:
+            if effects.persist:
+                self._fast_path_records[group] = effects.persist
+            self._collect(group, effects)
+            return
         self._dispatch(group, source, message)
 
     # ---- effects -----------------------------------------------------------------------------------------------------
@@ -487,5 +505,6 @@ class Cycle:
             "duplicates": self._frame_checks.duplicate_filter.duplicate_count,
             "gaps": self._frame_checks.duplicate_filter.gap_count,
             "dropped": self._wiring.mailbox.dropped_count,
+            **self._scrub_driver.report(),
             **self._wiring.host.vitals(),
         }

@@ -24,9 +24,13 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.requests.classes import ClassHandler
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.scrub.damaged_replay import DamagedReplay
+from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 
 _FINAL_SNAPSHOT_MILLISECONDS = 300
+# A report has the revisions of the last multiple of each of these, so that nodes at different slots have one in common.
+_SLOT_STRIDES = (16, 256, 4096)
 
 
 class LearnerCycle(Cycle):
@@ -78,6 +82,11 @@ class LearnerCycle(Cycle):
         if replica is not None:
             self._wiring.host.keep_replica(replica)
 
+    def note_repaired(self) -> None:
+        """Restart the node if a damaged row has kept its replica from replaying the log."""
+        if any(isinstance(role, DamagedReplay) for role in self._log.roles):
+            self._node_events.restart_after_cycle()
+
     def report(self) -> dict[str, Any]:
         """Return how far the log is learned and executed, together with what every actor reports."""
         learner = self._log.role(CatchingUpLearner)
@@ -87,6 +96,9 @@ class LearnerCycle(Cycle):
             "known_end": learner.known_end,
             "revision": replica.next_revision - 1,
             "first_revision": replica.horizon.first_revision,
+            "slot_revisions": self._slot_revisions(replica),
+            "log_bytes": self._wiring.storage.size_bytes(),
+            **self._key_check_report(replica),
             **self._node_events.report(),
             "sessions": len(replica.executor.sessions),
             "snapshot": replica.snapshots.saved_slot,
@@ -95,6 +107,23 @@ class LearnerCycle(Cycle):
             "is_half_restored": replica.executor.key_value is not None and replica.executor.key_value.is_restoring,
             **self._quota_report(replica),
         }
+
+    def _slot_revisions(self, replica: Replica) -> list[tuple[int, int]]:
+        """Return the next slot and a few earlier ones, each with the revision at which it begins."""
+        if replica.is_without_state:
+            return []
+        revisions = {replica.next_slot: replica.next_revision}
+        for slot in {replica.next_slot // stride * stride for stride in _SLOT_STRIDES} - {0}:
+            # The background check reports a damaged row.
+            with contextlib.suppress(DamagedValueError):
+                for learned in self._wiring.storage.learned(LOG, slot, limit_bytes=0):
+                    revisions[learned.slot] = learned.first_revision
+        return sorted(revisions.items())
+
+    def _key_check_report(self, replica: Replica) -> dict[str, int]:
+        """Return the age of the last complete check of all keys; nothing before the first."""
+        checked_at = replica.state_checked_at_milliseconds
+        return {} if checked_at is None else {"key_check_age_seconds": (self._wiring.clock() - checked_at) // 1000}
 
     def _quota_report(self, replica: Replica) -> dict[str, int]:
         """Return the size of the state and its quota; nothing while the replica has no state."""

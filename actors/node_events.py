@@ -1,7 +1,7 @@
 """Collect what an actor's roles report about the whole node: which node leads, and whether this one has to stop."""
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from redpaxos.actors.class_threads import ClassThreads
@@ -35,16 +35,20 @@ _TRANSITIONS: dict[type, str] = {
 }
 # A report has so many of the latest changes of leader.
 _CHANGE_COUNT = 10
+_DamageEvent = local.DamageFound | local.DamageRepaired
 NODE_EVENTS = frozenset(
     (*_TRANSITIONS, local.ReadyToStop, local.ConflictingVotes, local.MembersDecided, local.IdDrawn, local.RunJob)
-)
+) | {local.DamageFound, local.DamageRepaired}
 """The types of the local messages that concern the node."""
 
 
 class NodeEvents:
     """The node events of one actor."""
 
-    def __init__(self, actor_name: str, wiring: Wiring, rejections: Rejections) -> None:
+    def __init__(
+        self, actor_name: str, wiring: Wiring, rejections: Rejections, note_damage: Callable[[_DamageEvent], None]
+    ) -> None:
+        self._note_damage = note_damage
         self._actor_name = actor_name
         self._wiring = wiring
         self._rejections = rejections
@@ -68,6 +72,8 @@ class NodeEvents:
         for message in messages:
             if isinstance(message, local.RunJob):
                 self.class_threads.run(message)
+            elif isinstance(message, _DamageEvent):
+                self._note_damage(message)
             elif isinstance(message, local.ReadyToStop):
                 self._has_retired = True
             elif isinstance(message, local.MembersDecided):
@@ -85,6 +91,11 @@ class NodeEvents:
                 self._note_leadership(message)
                 if isinstance(message, _RESTART_CAUSES):
                     self._will_restart = True
+
+    def restart_after_cycle(self) -> None:
+        """Have the node restart when this cycle's records are written."""
+        self.has_news = True
+        self._will_restart = True
 
     def notify_node(self) -> None:
         """Tell the node about the events, after everything before them was written and sent."""

@@ -111,6 +111,7 @@ def peers(
     hosts   a delay on every link, or on all but the leader's, and values of 64 KiB; needs root
     loads   many loads beside four peers; draws speed.svg
     locks   more about locks
+    scrub   writes with and without the background check of the stores
     cpu     one caller, with the CPU time of each process; half a minute
     """
     older = _older_checkout(before) if before else None

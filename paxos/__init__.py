@@ -14,6 +14,7 @@ Folders
     requests/      what clients ask a node
     membership/    how a new store or a new member gets the right to vote
     rollback_detection/  keeps stale and cloned stores from voting
+    scrub/         checks a store in the background, and repairs damaged rows
     messages/      the messages between nodes, and between the roles of one actor
     storage/       the records that roles persist, and how roles read them back
     machines/      replicated state machines: the port, and the key-value store

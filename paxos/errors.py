@@ -7,6 +7,7 @@ PaxosError
  |   +- StateDiffersError         this node's replica differs from the others
  |   |   +- DamagedStateError     its state in memory does not match its own checksums
  |   |   +- NoMajorityDigestError replicas differ, and none of them is known to be right
+ |   +- UnrepairableError         a row is damaged, and no other store has a copy
  |   +- ConflictingStoresError    members remember different stores of one of them
  +- MachineError                  a state machine raised what cannot be a command's result: the node must stop
  +- RestoreFailedError            a state machine differs from the snapshot that it was restored from
@@ -65,6 +66,10 @@ class DamagedStateError(StateDiffersError):
 
 class NoMajorityDigestError(StateDiffersError):
     """The states of the replicas differ, and no digest has a majority."""
+
+
+class UnrepairableError(InvariantViolation):
+    """A row of this node is damaged, and no other store has an intact copy."""
 
 
 class ConflictingStoresError(InvariantViolation):

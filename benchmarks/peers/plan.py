@@ -5,7 +5,20 @@ from collections.abc import Sequence
 from msgspec import Struct, structs
 
 from benchmarks.measuring import Job
-from benchmarks.peers.roster import BEFORE, ETCD, NEAR, OURS, PYSYNCOBJ, REDIS, REDLOCK, SIGNED, TO_ALL, ZOOKEEPER
+from benchmarks.peers.roster import (
+    BEFORE,
+    ETCD,
+    NEAR,
+    NO_SCRUB,
+    OURS,
+    PYSYNCOBJ,
+    REDIS,
+    REDLOCK,
+    SCRUBBING,
+    SIGNED,
+    TO_ALL,
+    ZOOKEEPER,
+)
 from benchmarks.rounds import Case
 
 
@@ -107,6 +120,11 @@ _LOCKS = [
     _beside("free lock, `confirm_release=False`", _job("lock", 1, "unconfirmed"), REDLOCK),
     _beside("100 processes on 100 locks", _job("lock", 100, "processes"), REDLOCK),
 ]
+# The stores grow from round to round, and are checked 360 times as often as by default.
+_SCRUBBED = [
+    _beside(f"background check: {count:,} puts outstanding", _job("put", count), NO_SCRUB, ours=SCRUBBING)
+    for count in (1, 1000)
+]
 
 PLANS = {
     "main": Plan(
@@ -122,5 +140,6 @@ PLANS = {
     "hosts": Plan([*_LINKS, Stage(_LARGE)], 5, 1.0),
     "loads": Plan([Stage(_LOADS)], 3, 0.8),
     "locks": Plan([Stage(_LOCKS)], 3, 1.5),
+    "scrub": Plan([Stage(_SCRUBBED)], 20, 1.5),
     "cpu": Plan([Stage(_lone(BEFORE))], 3, 0.7),
 }

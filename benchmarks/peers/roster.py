@@ -18,6 +18,7 @@ from benchmarks.systems.zookeeper import JAR, ZooKeeperCluster
 
 OURS, SIGNED, BEFORE = "redpaxos", "redpaxos, signed", "the older checkout"
 TO_ALL = "redpaxos, quorum_first = false"
+SCRUBBING, NO_SCRUB = "redpaxos, scrub_seconds = 60", "redpaxos, scrub_seconds = 0"
 NEAR = "redpaxos, leader beside Redis"
 ETCD, ZOOKEEPER, REDIS, REDLOCK = "etcd", "ZooKeeper", "one Redis", "Redlock"
 PYSYNCOBJ = ("PySyncObj, at once", "PySyncObj, batches")
@@ -56,6 +57,8 @@ class Entry(Struct, frozen=True):
 ROSTER = {
     OURS: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, route=at.route)),
     TO_ALL: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, settings={"quorum_first": False})),
+    SCRUBBING: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, settings={"scrub_seconds": 60})),
+    NO_SCRUB: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, settings={"scrub_seconds": 0})),
     NEAR: Entry(lambda at: RedpaxosCluster(at.directory, client_count=1, route=at.route, is_leader_near=True)),
     SIGNED: Entry(
         lambda at: RedpaxosCluster(at.directory, client_count=1, secret=b"the same on every node and client")

@@ -22,6 +22,15 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations: {summary: "Writes are rejected because a restore has not finished. If it was interrupted, run `redpaxos restore` again."}
+      - alert: RedpaxosStoreDamaged
+        expr: redpaxos_damaged_rows > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} has damaged rows that it has not been able to repair. Start any stopped nodes, and check its disk."}
+      - alert: RedpaxosStoreRepaired
+        expr: increase(redpaxos_repaired_rows_total[1h]) > 0 or (redpaxos_repaired_rows_total > 0 unless redpaxos_repaired_rows_total offset 1h)
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has repaired damaged rows from other nodes. Check its disk, and replace it if this recurs."}
       - alert: RedpaxosQuotaNear
         expr: max by (job) (redpaxos_state_bytes / (redpaxos_quota_bytes > 0)) >= 0.8
         for: 5m
@@ -57,7 +66,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} cannot reach Redis at {{ $labels.server }}."}
       - alert: RedpaxosEarlyWarning
-        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing"} == 1
+        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|store_damaged"} == 1
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports the warning {{ $labels.kind }}. See its log for the remedy."}

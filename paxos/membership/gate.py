@@ -54,8 +54,10 @@ class GuardedRoleGroup(RoleGroup):
     Where the store abstains, it handles none.
     """
 
-    def __init__(self, node: str, group: str, roles: tuple[Role, ...], admission: VotingGate) -> None:
-        super().__init__(node, roles)
+    def __init__(
+        self, node: str, group: str, roles: tuple[Role, ...], admission: VotingGate, readers: tuple[type, ...] = ()
+    ) -> None:
+        super().__init__(node, roles, readers)
         self._admission = admission
         # Only a refresh changes this, and the actor makes its role groups again after a refresh has written.
         self._abstains = admission.keeps_out_of(group)

@@ -20,6 +20,7 @@ from redpaxos.paxos.messages.leadership import LeadershipMessage
 from redpaxos.paxos.messages.log import LogStart, Numbering, ReadSlots, SlotsPage, TrimLog
 from redpaxos.paxos.messages.membership import StoreMessage
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
+from redpaxos.paxos.messages.repair import RepairMessage
 from redpaxos.paxos.messages.replicas import CheckMessage, SnapshotMessage
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.storage.records import Horizon
@@ -406,7 +407,7 @@ _Sessions = Call | Results | CallDeclined
 _Reads = Read | Answer | ConfirmLeader | LeaderConfirmed | ReadIndex | ReadIndexReply
 _Requests = _Proposals | _Log | DecreesMessage | BackupMessage | _Sessions | _Reads
 _Transfers = TransferLeadership | LeadershipTransferred | LeadershipMessage
-_Stores = StoreMessage | RollbackMessage
+_Stores = StoreMessage | RollbackMessage | RepairMessage
 
 WireMessage = (
     _Phases

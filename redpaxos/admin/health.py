@@ -8,6 +8,7 @@ admission, and then found the cluster. The first members have the membership num
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
+from itertools import permutations, product
 from statistics import median
 from typing import NamedTuple
 
@@ -15,7 +16,7 @@ from redpaxos.admin.quota import usage_in
 from redpaxos.admin.report import RawReport, Report, read_reports
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 from redpaxos.paxos.errors import AFRESH_ADVICE
-from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE
+from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, STORE_CHECK_RELEASE
 
 TROUBLE_KINDS = (
     "disk_low",
@@ -27,6 +28,8 @@ TROUBLE_KINDS = (
     "quota_near",
     "quota_full",
     "redis_connect_failing",
+    "store_damaged",
+    "scrub_overdue",
 )
 HALF_RESTORED = (
     "a restore is not finished, so writes are rejected and reads are incomplete: wait, or run redpaxos restore again"
@@ -87,7 +90,8 @@ class Health:
         self._has_majority = self._spare_count >= 0
         self.quorum = self._has_majority and not self._different_members()
         can_choose = self.quorum and bool(self.leader)
-        is_hindered = self.is_half_restored or bool(self._other_clusters())
+        self.log_conflict = _log_conflict(reports)
+        is_hindered = self.is_half_restored or bool(self._other_clusters() or self.log_conflict)
         self.well = can_choose and not is_hindered
         self._usage = usage_in(reports)
         self.full_warning = self._usage.full_warning if self._usage else ""
@@ -107,7 +111,8 @@ class Health:
             _other_versions(self.reports),
             self.last_reserve(),
         )
-        return self._other_clusters() or self._different_members() or "; ".join(filter(None, notes))
+        conflict = self._other_clusters() or self._different_members() or self.log_conflict
+        return conflict or "; ".join(filter(None, notes))
 
     def _summary(self) -> str:
         """Say whether there is a quorum and a leader."""
@@ -379,7 +384,7 @@ class Health:
         return [lines[name] for name in sorted(lines)]
 
     def load_notes(self) -> Iterator[str]:
-        """Yield a line for each node's queue of published proposals, its overload, and its cut subscriptions."""
+        """Yield a line for each node's queue of published proposals, overload, cut subscriptions and repairs."""
         for report in self.reports:
             if report.queued_proposals:
                 yield f"{report.node} has published proposals queued: {report.queued_proposals:,}"
@@ -387,6 +392,8 @@ class Health:
                 yield f"{report.node} rejected proposals due to overload since startup: {report.overloaded_proposals:,}"
             if report.subscriptions_cut:
                 yield f"{report.node} had subscriptions closed by Redis since startup: {report.subscriptions_cut:,}"
+            if report.repaired_rows:
+                yield f"{report.node} repaired damaged rows since startup: {report.repaired_rows:,}; check its disk"
 
     def troubles(self) -> list[Trouble]:
         """Return the early warnings: at most one of each kind for each node."""
@@ -411,6 +418,21 @@ def without_superseded(troubles: list[Trouble]) -> list[Trouble]:
     """Return the warnings to show to a person, who need not read that a full cluster is also nearly full."""
     is_full = any(trouble.kind == "quota_full" for trouble in troubles)
     return [trouble for trouble in troubles if not (is_full and trouble.kind == "quota_near")]
+
+
+def _log_conflict(reports: list[Report]) -> str:
+    """Name two nodes whose revisions cannot be those of one log; empty if there are none.
+
+    Revisions never decrease from slot to slot, so nodes at different slots can conflict too.
+    """
+    for one, other in permutations(reports, 2):
+        for (slot, revision), (other_slot, other_revision) in product(one.slot_revisions, other.slot_revisions):
+            if slot <= other_slot and revision > other_revision:
+                return (
+                    f"the logs differ: slot {slot} begins at revision {revision} on {one.node}, but slot {other_slot} "
+                    f"at revision {other_revision} on {other.node}; replace the node that differs from the majority"
+                )
+    return ""
 
 
 def _why_silent(name: str, others: list[Report], if_disk_lost: str) -> str:
@@ -442,6 +464,12 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
     if free is not None and free < min(_PLENTY_BYTES, wanted_bytes):
         advice = "free some space, or trim the log"
         yield "disk_low", f"its disk has {free / 1e6:,.0f} MB left, and the node stops when it is full: {advice}"
+    if report.damaged_rows:
+        has_repair = report.cluster_release >= STORE_CHECK_RELEASE
+        advice = "start the other nodes, whose copies repair them" if has_repair else "finalize the upgrade"
+        yield "store_damaged", f"it has damaged rows: {report.damaged_rows:,}; check its disk, and {advice}"
+    if report.is_scrub_overdue:
+        yield "scrub_overdue", "it has not checked all its rows within scrub_seconds: raise that, or trim the log"
     if report.memory_limit_bytes:
         yield "memory_low", _memory_warning(report.memory_used_bytes, report.memory_limit_bytes)
     if report.reconnected_lately:

@@ -33,6 +33,20 @@ _LOCK_COUNT = 2000
 _WAITER_COUNT = 5
 _LOCK_COLUMNS = ("lock", "holder", "token", "waiters", "held for")
 _NODE_COLUMNS = ("node", "state", "slots", "behind", "waiting", "sync", "disk free", "memory", "release", "Redis")
+_LOG_COLUMNS = (
+    "node",
+    "first revision",
+    "last revision",
+    "size",
+    "rows checked",
+    "keys checked",
+    "damaged",
+    "repaired",
+)
+_LOG_NOTE = (
+    "Checked: when the last complete background check ended. "
+    "Damaged rows are repaired from other nodes; repairs are counted since the node started."
+)
 _NODE_NOTE = (
     "Slots: positions in the log. Waiting: requests in flight. "
     "Sync: median and maximum disk sync time in the last minute."
@@ -63,7 +77,7 @@ class Observer:
         self._locks_read_at = -math.inf
 
     def overview(self, client: Client, timeout: float = 0.5) -> dict[str, Any]:
-        """Return a verdict, warnings, figures, and tables of nodes, leaders and locks.
+        """Return a verdict, warnings, figures, and tables of nodes, leaders, the log and locks.
 
         Raises NotDoneError without Redis.
         """
@@ -84,6 +98,7 @@ class Observer:
             "cluster": self._cluster,
             "well": health.well,
             "full": health.is_full,
+            "logs_differ": bool(health.log_conflict),
             "line": health.line,
             "leader": health.leader,
             "facts": facts,
@@ -101,7 +116,7 @@ class Observer:
                 }
                 for name in names
             ],
-            "tables": [_node_table(health, names), _leader_table(health.reports), locks],
+            "tables": [_node_table(health, names), _leader_table(health.reports), _log_table(health.reports), locks],
         }
 
     def _read(self, client: Client, timeout: float) -> tuple[dict[str, float], Table]:
@@ -212,6 +227,22 @@ def _node_table(health: Health, names: list[str]) -> Table:
     return _table("Nodes", _NODE_NOTE, _NODE_COLUMNS, rows)
 
 
+def _log_table(reports: list[Report]) -> Table:
+    return _table("Log", _LOG_NOTE, _LOG_COLUMNS, [_log_row(report) for report in reports])
+
+
+def _log_row(report: Report) -> list[str]:
+    """Return what a node has of the log. One without a learner, or without entries, has no revisions."""
+    first = report.first_revision
+    last = report.revision
+    has_entries = first is not None and last is not None and first <= last
+    revisions = [f"{first:,}", f"{last:,}"] if has_entries else ["", ""]
+    ages = [report.scrub_age_seconds, report.key_check_age_seconds]
+    checks = ["" if seconds is None else f"{_duration(seconds)} ago" for seconds in ages]
+    counts = [f"{report.damaged_rows:,}", f"{report.repaired_rows:,}"]
+    return [report.node, *revisions, _size(report.log_bytes), *checks, *counts]
+
+
 def _leader_table(reports: list[Report]) -> Table:
     """Return the last changes of leader, as the node that has seen the most remembers them."""
     witness = max(reports, key=lambda report: report.leader_change_count or 0, default=Report(""))
@@ -255,4 +286,6 @@ def _size(size_bytes: int | None) -> str:
         return ""
     if size_bytes >= 1e9:
         return f"{size_bytes / 1e9:,.1f} GB"
+    if 0 < size_bytes < 1e6:
+        return f"{size_bytes / 1e3:.0f} kB"
     return f"{size_bytes / 1e6:.0f} MB"

@@ -161,6 +161,12 @@ class Report(Struct, frozen=True):
     """The last revision that the learner has executed."""
     first_revision: int | None = None
     """The first revision that has not been trimmed from the learner's log."""
+    slot_revisions: tuple[tuple[int, int], ...] = ()
+    """The learner's next slot and a few earlier ones, as `[slot, first revision]`. All nodes must agree on them."""
+    log_bytes: int | None = None
+    """The size of the learner's store, without its snapshot."""
+    key_check_age_seconds: float | None = None
+    """The time since the learner last finished checking all its keys. It is absent before the first time."""
     snapshot: int | None = None
     """The first slot that the learner's snapshot does not cover, or 0."""
     sessions: int | None = None
@@ -219,6 +225,14 @@ class Report(Struct, frozen=True):
     """The size of the data files."""
     snapshot_bytes: int | None = None
     """The size of the snapshot."""
+    scrub_age_seconds: float | None = None
+    """The time since the actor last finished checking all rows of its store. It is absent before the first time."""
+    is_scrub_overdue: bool = False
+    """Whether no such check has finished within `scrub_seconds`. It is absent if false."""
+    damaged_rows: int = 0
+    """Damaged rows that are waiting for a repair. It is absent if there are none."""
+    repaired_rows: int = 0
+    """Damaged rows that have been repaired since startup. It is absent if there are none."""
 
     @property
     def leads(self) -> bool:
@@ -294,6 +308,9 @@ def _report(answers: dict[str, RawReport]) -> Report:
     fields = {key: value for raw in answers.values() for key, value in raw.items()}
     for key in fields.keys() & _COMBINED:
         fields[key] = _COMBINED[key]([raw[key] for raw in answers.values() if key in raw])
+    # The node's check is complete only when that of each actor is.
+    if any("scrub_age_seconds" not in raw for raw in answers.values()):
+        fields.pop("scrub_age_seconds", None)
     syncs = {kind: raw["syncs"] for kind, raw in answers.items() if "syncs" in raw}
     return msgspec.convert(fields | {"answers": answers, "syncs": syncs}, Report)
 
@@ -344,3 +361,4 @@ _COMBINED: dict[str, Callable[..., Any]] = {
 }
 _COMBINED |= dict.fromkeys(("dropped", "reconnects", "subscriptions_cut", "store_bytes", "snapshot_bytes"), sum)
 _COMBINED |= dict.fromkeys(("cluster_release", "cluster_id", "is_mute", "reconnected_lately"), max)
+_COMBINED |= {"damaged_rows": sum, "repaired_rows": sum, "scrub_age_seconds": max, "is_scrub_overdue": max}

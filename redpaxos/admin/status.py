@@ -14,7 +14,7 @@ class ClusterStatus(TypedDict):
     cluster_id: str
     """The cluster id, or `""` before the cluster has one."""
     well: bool
-    """Whether a write that fits the quota would succeed now, and no other cluster has this name."""
+    """Whether a write that fits the quota would succeed now, all logs agree, and no other cluster has this name."""
     full: bool
     """Whether the quota leaves too little space for any new key, or for the last write that it rejected."""
     leader: str

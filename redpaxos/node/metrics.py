@@ -29,6 +29,13 @@ METRICS = {
     "proposals_overloaded_total": ("counter", "", "Published proposals rejected because of overload."),
     "slots_total": ("counter", "", "Log slots that this node has learned."),
     "slots_behind": ("gauge", "", "Replication lag: chosen slots that this node has not learned yet."),
+    "log_first_revision": ("gauge", "", "The first revision of this node's log that is not trimmed."),
+    "log_last_revision": ("gauge", "", "The last revision that this node has executed."),
+    "log_bytes": ("gauge", "", "Size of this node's log store, without its snapshot."),
+    "scrub_age_seconds": ("gauge", "", "Time since this node last finished checking all its rows."),
+    "key_check_age_seconds": ("gauge", "", "Time since this node last finished checking all its keys."),
+    "damaged_rows": ("gauge", "", "Damaged rows that are waiting for a repair."),
+    "repaired_rows_total": ("counter", "", "Damaged rows that this node has repaired."),
     "sessions": ("gauge", "", "Open client sessions."),
     "members": ("gauge", "", "Cluster members known to this node."),
     "admitted": ("gauge", "", "1 if this node's acceptor may vote, 0 while the node starts or waits to join."),
@@ -102,7 +109,7 @@ class NodeMetrics(Collector):
         yield _family("warning", warnings)
 
 
-def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None]]:
+def _plain(health: Health, report: Report) -> Iterator[tuple[str, float | None]]:
     """Yield the name and the value of each metric without a label."""
     if report.leader is not None:  # The node has a proposer.
         yield "has_leader", bool(report.leader)
@@ -113,6 +120,10 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None]]:
     yield "proposals_overloaded_total", report.overloaded_proposals
     yield "slots_total", report.slots
     yield "slots_behind", health.slots_behind(report)
+    yield "log_first_revision", report.first_revision
+    yield "log_last_revision", report.revision
+    yield "log_bytes", report.log_bytes
+    yield "key_check_age_seconds", report.key_check_age_seconds
     yield "sessions", report.sessions
     yield "members", len(report.members)
     yield "admitted", report.admitted
@@ -128,6 +139,9 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, int | None]]:
         return  # The rest are sums over all actors. A partial sum would look like a counter reset.
     yield "store_bytes", report.store_bytes
     yield "snapshot_bytes", report.snapshot_bytes
+    yield "scrub_age_seconds", report.scrub_age_seconds
+    yield "damaged_rows", report.damaged_rows
+    yield "repaired_rows_total", report.repaired_rows
     yield "frames_lost_total", report.dropped
     yield "redis_reconnects_total", report.reconnects
     yield "redis_subscriptions_cut_total", report.subscriptions_cut

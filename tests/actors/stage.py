@@ -4,6 +4,8 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from random import Random
 
+from msgspec.structs import replace
+
 from redpaxos.actors.acceptor import AcceptorCycle
 from redpaxos.actors.cycle import Cycle
 from redpaxos.actors.incoming.mailbox import Mailbox
@@ -128,7 +130,8 @@ class Stage(Host):
             context=NodeContext(
                 node,
                 members.quorum,
-                settings or Settings(),
+                # Tests count timers, so the background check starts none.
+                replace(settings or Settings(), scrub_seconds=0),
                 self.storage.identity.incarnation,
                 machines,
                 membership=members,

@@ -118,8 +118,25 @@ def test_prometheus_takes_the_alerts_and_the_queries_of_the_dashboard(tmp_path):
         ({"state_bytes": 99, "quota_bytes": 0}, []),
         ({"proposals_overloaded_total": "0+1"}, ["Overloaded"]),
         ({"redis_subscriptions_cut_total": "0+1"}, ["SubscriptionCut"]),
+        ({"damaged_rows": 0, "repaired_rows_total": 0}, []),
+        ({"damaged_rows": 1}, ["StoreDamaged"]),
+        ({"repaired_rows_total": "0 0 1"}, ["StoreRepaired"]),
+        ({"repaired_rows_total": 1}, ["StoreRepaired"]),
     ],
-    ids=["well", "not ready", "half restored", "near the quota", "at the quota", "no quota", "overloaded", "cut"],
+    ids=[
+        "well",
+        "not ready",
+        "half restored",
+        "near the quota",
+        "at the quota",
+        "no quota",
+        "overloaded",
+        "cut",
+        "intact",
+        "damaged",
+        "repaired",
+        "repaired before the first scrape",
+    ],
 )
 def test_the_alerts_fire_for_what_the_verdict_names(tmp_path, third, alerts):
     well = {"is_leader": 1, "members": 3, "admitted": 1, "ready": 1, "state_bytes": 79, "quota_bytes": 100}

@@ -9,7 +9,7 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.settings import Settings
 
-UNLIMITED_BY_ZERO = ("kept_entry_count", "kept_entry_bytes", "kept_entry_days", "kept_id_days")
+UNLIMITED_BY_ZERO = ("kept_entry_count", "kept_entry_bytes", "kept_entry_days", "kept_id_days", "scrub_seconds")
 NUMBERS = [name for name in Settings.__struct_fields__ if name != "quorum_first"]
 
 

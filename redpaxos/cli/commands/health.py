@@ -25,8 +25,8 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     """Check whether the cluster is healthy.
 
     Prints one line, and exits with 4 if the cluster is unhealthy. A healthy cluster serves a linearizable read, which
-    requires a leader and a quorum, and has no unfinished restore. Nothing is written. With -o json, prints the fields
-    cluster, well, full, read_seconds and line.
+    requires a leader and a quorum, has no unfinished restore, and has one log on all nodes. Nothing is written. With
+    -o json, prints the fields cluster, well, full, read_seconds and line.
 
     A cluster that has reached its quota is reported as full. It exits with 0, so that a probe does not take it out of
     service while keys have to be deleted.
@@ -48,7 +48,7 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
                 line = str(error)
             verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
         is_full = verdict.is_full
-        is_well = seconds is not None and not verdict.is_half_restored
+        is_well = seconds is not None and not (verdict.is_half_restored or verdict.log_conflict)
         # If the read has failed although the reports show no fault, only the read's error can explain that.
         if is_well or verdict.well:
             notes = (verdict.full_warning, line, *verdict.absences(), verdict.last_reserve())

@@ -52,8 +52,8 @@ def status(
 ) -> int:
     """Show the state of every node and of the cluster.
 
-    Exits with 4 if there is no leader, no quorum of acceptors responds, nodes disagree on the membership, or a restore
-    is unfinished. A full cluster is reported as such, but exits with 0.
+    Exits with 4 if there is no leader, no quorum of acceptors responds, nodes disagree on the membership or the log, or
+    a restore is unfinished. A full cluster is reported as such, but exits with 0.
 
     With --check, exits with 4 if the node does not respond, is partitioned from the others, has not been admitted yet,
     or is still catching up.

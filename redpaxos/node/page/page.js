@@ -4,6 +4,7 @@ const ROW_COUNT = 25;
 const SAMPLE_COUNT = 60;
 const STATE_TONES = { leads: "good", follows: "plain", "no answer": "bad", stalled: "bad" };
 const SERVER_TONES = { carries: "good", standby: "plain", unreachable: "bad" };
+const COUNT_TONES = { damaged: "bad", repaired: "warn" };
 // How the values of /overview are displayed.
 const LABELS = { leads: "leader", follows: "follower", "no answer": "no response", carries: "active" };
 // The figures on a node's card, and the early warning that marks one.
@@ -80,6 +81,17 @@ function showNodes(table, nodes) {
   });
 }
 
+function showLog(table) {
+  setText(find("#log > p"), table.note);
+  fill(find("#log thead tr"), "th", table.columns, setText);
+  fill(find("#log tbody"), "tr", table.rows, (line, row) =>
+    fill(line, "td", row, (cell, text, place) => {
+      setText(cell, text || "–");
+      cell.className = text === "0" ? "" : (COUNT_TONES[table.columns[place]] ?? "");
+    }),
+  );
+}
+
 function showChanges(table) {
   setText(find("#changes > p"), table.note);
   fill(find("#changes ol"), "#change", table.rows, (line, [when, leader, why]) =>
@@ -106,16 +118,18 @@ function showLocks(table) {
 }
 
 function show(overview) {
-  const [nodes, changes, locks] = overview.tables;
+  const [nodes, changes, log, locks] = overview.tables;
   setText(find("#cluster"), overview.cluster);
   setText(find("#source"), `served by ${overview.served_by} at ${new Date().toLocaleTimeString()} ·`);
-  if (!overview.well) showVerdict("bad", "Unavailable", overview.line);
+  if (overview.logs_differ) showVerdict("bad", "Logs differ", overview.line);
+  else if (!overview.well) showVerdict("bad", "Unavailable", overview.line);
   else if (overview.full) showVerdict("bad", "Full", overview.line);
   else if (overview.warnings.length) showVerdict("warn", "Healthy, with warnings", overview.line);
   else showVerdict("good", "Healthy", overview.line);
   fill(find("#warnings"), "li", overview.warnings, setText);
   showFigures(overview);
   showNodes(nodes, overview.nodes);
+  showLog(log);
   showChanges(changes);
   showLocks(locks);
 }

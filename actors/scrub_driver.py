@@ -1,0 +1,75 @@
+"""Run the background check and the repair of one actor's store (paxos/scrub/)."""
+
+from collections.abc import Callable
+from typing import Any, assert_never
+
+from redpaxos.actors.wiring import Wiring
+from redpaxos.paxos.effects import Effects
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import DamageFound, DamageRepaired
+from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, RepairMessage, VoteCopy
+from redpaxos.paxos.scrub.copies import send_learned, send_vote
+from redpaxos.paxos.scrub.repair import REPAIR, Repair
+from redpaxos.paxos.scrub.scrubber import SCRUB, Scrubber
+
+SCRUB_TIMERS = (SCRUB, REPAIR)
+"""These run as timers of the log, but its roles are not told of them."""
+
+
+class ScrubDriver:
+    """Connects the scrubber and the repair to the actor's cycle, its log lines and its report."""
+
+    def __init__(
+        self, wiring: Wiring, store: str, collect: Callable[[str, Effects], None], repaired: Callable[[], None]
+    ) -> None:
+        """`collect` carries out effects, and `repaired` is called when the last damaged row is gone."""
+        self._wiring = wiring
+        self._store = store
+        self._collect = collect
+        self._repaired = repaired
+        self._scrubber = Scrubber(wiring.context, wiring.storage)
+        self._repair = Repair(wiring.context, wiring.storage)
+        self._repaired_count = 0
+
+    def begin(self) -> None:
+        """Start the background check."""
+        self._collect(LOG, self._scrubber.begin())
+
+    def expired(self, timer: str) -> None:
+        """Take the next step of the check or of the repair."""
+        self._collect(LOG, self._scrubber.step() if timer == SCRUB else self._repair.expired())
+
+    def receive(self, source: str, message: RepairMessage) -> None:
+        """Send a copy of a row, if this kind of store is asked, or take one."""
+        match message:
+            case AskCopy():
+                if message.wants_vote == (self._store == "acceptor"):
+                    send = send_vote if message.wants_vote else send_learned
+                    self._collect(LOG, send(source, message, self._wiring.storage))
+            case LearnedCopy() | VoteCopy():
+                self._collect(LOG, self._repair.take(source, message))
+            case _:
+                assert_never(message)
+
+    def note(self, event: DamageFound | DamageRepaired) -> None:
+        """Log that a row is damaged, and have it repaired, or log that it is repaired."""
+        line = f"{self._wiring.context.node} {self._store} store: {event}"
+        if isinstance(event, DamageRepaired):
+            self._repaired_count += 1
+            self._wiring.host.warn("row_repaired", line)
+            if not self._repair.damaged:
+                self._repaired()
+        elif event.damage not in self._repair.damaged:
+            self._wiring.host.warn("row_damaged", line)
+            self._collect(LOG, self._repair.add(event.damage))
+
+    def report(self) -> dict[str, Any]:
+        """Return the keys for the actor's report. Those for trouble are absent while there is none."""
+        age_seconds = self._scrubber.age_seconds
+        troubles = {
+            "damaged_rows": len(self._repair.damaged),
+            "repaired_rows": self._repaired_count,
+            "is_scrub_overdue": self._scrubber.is_overdue,
+        }
+        age = {} if age_seconds is None else {"scrub_age_seconds": round(age_seconds)}
+        return age | {key: value for key, value in troubles.items() if value}

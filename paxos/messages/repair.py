@@ -1,0 +1,51 @@
+"""Messages by which a store replaces a damaged copy of a chosen value (paxos/scrub/). Since release 7."""
+
+from msgspec import Struct
+
+from redpaxos.paxos.ballot import Ballot, Revision, Slot
+from redpaxos.paxos.groups import GroupName
+from redpaxos.paxos.storage.records import Horizon
+
+
+class AskCopy(Struct, frozen=True, array_like=True, tag=125, gc=False):
+    """An actor asks all learners for their row of this slot or, with `wants_vote`, all acceptors for their vote."""
+
+    group: GroupName
+    slot: Slot
+    wants_vote: bool = False
+
+
+class LearnedRow(Struct, frozen=True, array_like=True, gc=False):
+    """A learned slot as a store has it: with a ballot at which it was chosen, and a value that may be purged."""
+
+    ballot: Ballot
+    value: bytes
+    first_revision: Revision
+    command_count: Slot
+
+
+class LearnedCopy(Struct, frozen=True, array_like=True, tag=126, gc=False):
+    """The learner sends its row of the slot, or None if that is damaged, deleted or not learned yet.
+
+    The other fields say which, and how far its log is trimmed and truncated.
+    """
+
+    group: GroupName
+    slot: Slot
+    row: LearnedRow | None
+    horizon: Horizon
+    truncated_end: Slot
+    is_damaged: bool = False
+
+
+class VoteCopy(Struct, frozen=True, array_like=True, tag=127, gc=False):
+    """The acceptor sends its vote in the slot. Without an intact one, the ballot is ZERO."""
+
+    group: GroupName
+    slot: Slot
+    ballot: Ballot
+    value: bytes
+
+
+RepairMessage = AskCopy | LearnedCopy | VoteCopy
+"""Every message of a repair."""

@@ -1,0 +1,18 @@
+"""Reports the damaged row at which a starting replica had to give up its replay."""
+
+from redpaxos.paxos.effects import Effects, sending_local
+from redpaxos.paxos.messages.local import Begin, DamageFound
+from redpaxos.paxos.storage.damage import Damage
+
+
+class DamagedReplay:
+    """A role beside a replica that has no state because of this row. The node restarts when the row is repaired."""
+
+    handles = (Begin,)
+
+    def __init__(self, damage: Damage) -> None:
+        self._damage = damage
+
+    def handle(self, source: str, message: Begin) -> Effects:
+        """Have the row repaired."""
+        return sending_local(DamageFound(self._damage))

@@ -1,0 +1,195 @@
+"""Replaces damaged copies of chosen values with the copies of other stores, one row at a time.
+
+A learned row is replaced by another learner's. A vote is replaced by the chosen value, at a ballot that is no lower
+than one at which it was chosen, and counts as inherited. docs/internals/protocol.md#scrubbing-and-repair says why that
+is safe. The node stops if every store that could have a copy keeps answering that it has none. While one is silent,
+the repair goes on asking.
+"""
+
+import zlib
+
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.batch import chosen_checksum, decode_batch
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, StartTimer, sending, sending_local
+from redpaxos.paxos.errors import REPLACE_ADVICE, UnrepairableError
+from redpaxos.paxos.messages.local import DamageFound, DamageRepaired
+from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, VoteCopy
+from redpaxos.paxos.releases import STORE_CHECK_RELEASE
+from redpaxos.paxos.storage.damage import Damage, DamagedValueError
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import Record, Removed, Repaired, Voted
+from redpaxos.paxos.tombstones import is_compacted
+
+REPAIR = "repair"
+"""The name of the timer that ends an attempt."""
+
+_TIMEOUT_FACTOR = 4
+FAILED_ATTEMPT_COUNT = 10
+"""The node stops after so many attempts in a row in which no store had a copy."""
+
+
+class _Attempt:
+    """One request for the copies of a row, and what the answers have shown."""
+
+    def __init__(self, damage: Damage) -> None:
+        self.damage = damage
+        # The stores, such as n2/log, that have no usable copy and will get none.
+        self.lacking: set[str] = set()
+        # For a vote whose value the learners have purged: a ballot at which it was chosen.
+        self.chosen_ballot: Ballot | None = None
+        # Whether a copy was taken. If the row is still damaged afterwards, the attempt has failed.
+        self.has_copy = False
+
+
+class Repair:
+    """Repairs one store."""
+
+    def __init__(self, context: NodeContext, store_reader: StoreReader) -> None:
+        self._context = context
+        self._store_reader = store_reader
+        # The damaged rows in the order of their turns, each with its failed attempts in a row.
+        self.damaged: dict[Damage, int] = {}
+        self._attempt: _Attempt | None = None
+
+    def add(self, damage: Damage) -> Effects:
+        """Note a damaged row, and begin to repair it if it is the only one."""
+        is_idle = not self.damaged
+        self.damaged.setdefault(damage, 0)
+        return _continue_after(0.0) if is_idle else NOTHING
+
+    def expired(self) -> Effects:
+        """End the attempt, and ask for the next row. Raise UnrepairableError if too many attempts have failed."""
+        attempt = self._attempt
+        self._attempt = None
+        if attempt is not None and self._is_damaged(attempt.damage):
+            self._count_failure(attempt)
+        timeout = _continue_after(self._context.settings.retry_seconds * _TIMEOUT_FACTOR)
+        if self._context.releases.cluster < STORE_CHECK_RELEASE:
+            return timeout
+        damage = next(iter(self.damaged))
+        if not self._is_damaged(damage):
+            # The last attempt's record is written, or the row was truncated.
+            del self.damaged[damage]
+            return sending_local(DamageRepaired(damage)) + (_continue_after(0.0) if self.damaged else NOTHING)
+        self._attempt = _Attempt(damage)
+        return sending(EVERYONE, AskCopy(damage.group, damage.slot)) + timeout
+
+    def take(self, source: str, copy: LearnedCopy | VoteCopy) -> Effects:
+        """Repair the row with this copy if that is possible."""
+        attempt = self._attempt
+        if attempt is None or attempt.has_copy:
+            return NOTHING
+        if (copy.group, copy.slot) != (attempt.damage.group, attempt.damage.slot):
+            return NOTHING
+        if isinstance(copy, VoteCopy):
+            return self._take_vote(attempt, source, copy)
+        if copy.is_damaged:
+            attempt.lacking.add(f"{source}/log")
+            return NOTHING
+        if attempt.damage.kind == "vote":
+            return NOTHING if copy.row is None else self._vote_from_learned(attempt, source, copy, copy.row)
+        return self._take_learned(attempt, copy)
+
+    # ---- votes -------------------------------------------------------------------------------------------------------
+
+    def _vote_from_learned(self, attempt: _Attempt, source: str, copy: LearnedCopy, row: LearnedRow) -> Effects:
+        """Vote for the learned value. A purged value must never be proposed, so then ask the acceptors for theirs."""
+        if not _may_be_purged(copy, row):
+            return self._replace(attempt, Voted(copy.group, copy.slot, row.ballot, row.value, inherited=True))
+        attempt.lacking.add(f"{source}/log")
+        if attempt.chosen_ballot is not None:
+            return NOTHING
+        attempt.chosen_ballot = row.ballot
+        return sending(EVERYONE, AskCopy(copy.group, copy.slot, wants_vote=True))
+
+    def _take_vote(self, attempt: _Attempt, source: str, copy: VoteCopy) -> Effects:
+        """Copy a member's vote if it is for the chosen value, as is every vote from a choosing ballot on."""
+        if attempt.chosen_ballot is None or source not in self._context.quorum.members:
+            return NOTHING
+        if copy.ballot < attempt.chosen_ballot:
+            attempt.lacking.add(f"{source}/acceptor")
+            return NOTHING
+        return self._replace(attempt, Voted(copy.group, copy.slot, copy.ballot, copy.value, inherited=True))
+
+    # ---- learned rows ------------------------------------------------------------------------------------------------
+
+    def _take_learned(self, attempt: _Attempt, copy: LearnedCopy) -> Effects:
+        """Take another learner's row, or delete the row as that learner has, unless this store needs more of it."""
+        row = copy.row
+        if row is None:
+            is_deleted = copy.slot < copy.truncated_end
+            if is_deleted and self._has_discarded_as_much(copy) and self._is_truncated(copy):
+                return self._replace(attempt, Removed(copy.group, copy.slot, 0, 0, ()))
+            return NOTHING
+        if _may_be_purged(copy, row) and not self._has_discarded_as_much(copy):
+            return NOTHING
+        # A compacted slot cannot be executed, so a snapshot must cover it.
+        if is_compacted(row.value) and not self._is_truncated(copy):
+            return NOTHING
+        # The purge does not come back to a slot, so the trimmed values of this copy would stay on the disk.
+        if copy.horizon.purged_slot <= copy.slot < self._store_reader.horizon(copy.group).purged_slot:
+            return NOTHING
+        repaired = Repaired(copy.group, copy.slot, row.ballot, row.value, row.first_revision, row.command_count)
+        return self._replace(attempt, repaired)
+
+    def _has_discarded_as_much(self, copy: LearnedCopy) -> bool:
+        """Return whether this store has given up all values and ids that the copy's store has."""
+        own = self._store_reader.horizon(copy.group)
+        is_trimmed = own.first_revision >= copy.horizon.first_revision
+        has_expired = own.first_id_revision >= copy.horizon.first_id_revision
+        return is_trimmed and has_expired
+
+    def _is_truncated(self, copy: LearnedCopy) -> bool:
+        return copy.slot < self._store_reader.truncated(copy.group)
+
+    # ---- attempts ----------------------------------------------------------------------------------------------------
+
+    def _replace(self, attempt: _Attempt, record: Record) -> Effects:
+        """Write the record, unless the row has been replaced or truncated meanwhile. The next step checks the row."""
+        attempt.has_copy = True
+        records = (record,) if self._is_damaged(attempt.damage) else ()
+        return Effects(persist=records) + _continue_after(0.0)
+
+    def _is_damaged(self, damage: Damage) -> bool:
+        try:
+            if damage.kind == "vote":
+                self._store_reader.votes(damage.group, damage.slot, damage.slot, limit_bytes=0)
+            else:
+                self._store_reader.learned(damage.group, damage.slot, limit_bytes=0)
+        except DamagedValueError as error:
+            return error.damage == damage
+        return False
+
+    def _count_failure(self, attempt: _Attempt) -> None:
+        """Send the row to the end of the queue, and stop the node if no store has had a copy for long."""
+        damage = attempt.damage
+        failure_count = self.damaged.pop(damage) + 1
+        has_failed = attempt.has_copy or self._asked_stores(attempt) <= attempt.lacking
+        self.damaged[damage] = failure_count if has_failed else 0
+        if self.damaged[damage] >= FAILED_ATTEMPT_COUNT:
+            raise UnrepairableError(f"{DamageFound(damage)}, and no node has a copy to repair it: {REPLACE_ADVICE}")
+
+    def _asked_stores(self, attempt: _Attempt) -> set[str]:
+        """Return the other stores that could have a copy, as far as this one has ever heard from them."""
+        membership = self._context.membership
+        members = self._context.quorum.members
+        known = membership.present_stores(self._context.node, self._store_reader.peer_stores())
+        retired = {f"{name}/log" for name in membership.former if name not in members}
+        stores = {store for store in known if store.endswith("/log")} - retired
+        if attempt.chosen_ballot is not None:
+            stores |= {f"{name}/acceptor" for name in members}
+        own_kind = "acceptor" if attempt.damage.kind == "vote" else "log"
+        return stores - {f"{self._context.node}/{own_kind}"}
+
+
+def _may_be_purged(copy: LearnedCopy, row: LearnedRow) -> bool:
+    """Return whether the row's value may differ from the chosen one, because entries are trimmed."""
+    if row.command_count:
+        return row.first_revision < copy.horizon.first_revision
+    # A slot of repeated or refused commands has no entries, and is purged too.
+    return is_compacted(row.value) or chosen_checksum(row.value, decode_batch(row.value)) != zlib.crc32(row.value)
+
+
+def _continue_after(seconds: float) -> Effects:
+    return Effects(timers=(StartTimer(REPAIR, seconds),))

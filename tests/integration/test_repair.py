@@ -1,0 +1,120 @@
+"""Bits flip in the stores of real nodes, which repair them from each other."""
+
+import shutil
+
+import pytest
+
+from tests.integration.cluster import MEMBERS, Cluster, eventually
+from tests.monitoring.nodes import metric
+from tests.monitoring.test_rollout import run
+from tests.servers import RedisServer
+
+pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
+
+HTTP = ("--http", "127.0.0.1:0")
+OLD = "an old entry"
+# An acceptor writes down how far the log is chosen once in 256 slots.
+LATER = list(range(300))
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with RedisServer() as server, Cluster(server, tmp_path) as nodes:
+        yield nodes
+
+
+def fill(cluster, **settings):
+    """Start the nodes, and let each vote for an old entry and learn it."""
+    cluster.configure(quorum_first="false", **settings)
+    cluster.start(options=HTTP)
+    with cluster.client() as client:
+        cluster.settle(client)
+        eventually(lambda: all(report["cluster_release"] >= 7 for report in client.status()))
+        client.propose(OLD, id="old", timeout=20)
+        for value in LATER:
+            client.propose(value, timeout=20)
+        cluster.settle(client)
+
+
+def flip(cluster, node, store):
+    with (cluster.data_directory(node) / f"{store}.sqlite3").open("r+b") as file:
+        content = file.read()
+        assert OLD.encode() in content
+        file.seek(0)
+        file.write(content.replace(OLD.encode(), b"cn old entry"))
+
+
+def restart_damaged(cluster, node, *stores):
+    assert cluster.terminate(node) == 0
+    for store in stores:
+        flip(cluster, node, store)
+    cluster.log(node).unlink()
+    cluster.start(node, options=HTTP)
+
+
+def await_repairs(cluster, node, count):
+    eventually(lambda: cluster.log(node).read_text().count("is repaired") == count)
+    assert metric(cluster, node, "repaired_rows_total") == count
+    assert metric(cluster, node, "damaged_rows") == 0
+
+
+def values(client):
+    return [entry.value for entry in client.log(timeout=20) if entry.value != "settled"]
+
+
+def test_a_rolling_restart_with_latent_damage_on_two_idle_nodes_repairs_both(cluster):
+    fill(cluster, scrub_seconds=2)
+    for node in ("n1", "n2"):
+        restart_damaged(cluster, node, "acceptor", "log")
+    for node in ("n1", "n2"):
+        await_repairs(cluster, node, 2)
+    cluster.kill("n3")
+    with cluster.client() as client:
+        assert values(client) == [OLD, *LATER]
+
+
+def test_a_running_idle_node_finds_a_flipped_bit(cluster):
+    fill(cluster, scrub_seconds=2)
+    restart_damaged(cluster, "n1")
+    eventually(lambda: "serves http" in cluster.log("n1").read_text())
+    eventually(lambda: metric(cluster, "n1", "log_last_revision") > len(LATER))
+    flip(cluster, "n1", "acceptor")
+    flip(cluster, "n1", "log")
+    await_repairs(cluster, "n1", 2)
+
+
+@pytest.mark.parametrize(("node", "change"), [("n3", ("replace",)), ("n4", ("add", "--force"))])
+def test_a_new_member_gets_the_state_of_a_node_with_latent_damage(cluster, node, change):
+    fill(cluster, scrub_seconds=0)
+    restart_damaged(cluster, "n1", "acceptor", "log")
+    if node in MEMBERS:
+        cluster.kill(node)
+        shutil.rmtree(cluster.data_directory(node))
+    cluster.start(node, options=("--waits",))
+    eventually(lambda: run(cluster, "member", *change, node, "--timeout", "15")[0] == 0)
+    assert "the vote in slot" in cluster.log("n1").read_text()
+    with cluster.client() as client:
+        cluster.settle(client)
+        cluster.kill("n2")
+        client.propose("new", timeout=20)
+        assert values(client) == [OLD, *LATER, "new"]
+
+
+def test_damage_is_reported_until_a_node_with_a_copy_is_back(cluster):
+    fill(cluster, scrub_seconds=2)
+    cluster.kill("n2", "n3")
+    restart_damaged(cluster, "n1", "log")
+    eventually(lambda: "is damaged" in cluster.log("n1").read_text())
+    assert metric(cluster, "n1", "warning", kind="store_damaged") == 1
+    cluster.start("n2")
+    await_repairs(cluster, "n1", 1)
+
+
+def test_a_row_that_is_damaged_on_every_node_stops_one(cluster):
+    fill(cluster, scrub_seconds=2, retry_seconds=0.05)
+    for node in MEMBERS:
+        assert cluster.terminate(node) == 0
+    for node in MEMBERS:
+        flip(cluster, node, "log")
+    cluster.start()
+    eventually(lambda: any("no node has a copy" in cluster.log(node).read_text() for node in MEMBERS))

@@ -1,0 +1,84 @@
+"""A request that meets a damaged row gets no answer, and the row is reported."""
+
+import pytest
+
+from redpaxos.paxos.assembly import assemble_acceptor, assemble_learner
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.effects import sending_local
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.backups import ReadBackup, Section
+from redpaxos.paxos.messages.local import HEARTBEAT, Begin, DamageFound, Expired
+from redpaxos.paxos.messages.log import ReadSlots
+from redpaxos.paxos.messages.membership import AskState
+from redpaxos.paxos.messages.wire import AskChosen, AskVotes, Prepare, ReadLog
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.storage.damage import Damage, DamagedValueError
+from redpaxos.paxos.storage.records import KnownChosen, Learned, Voted
+from tests.unit.node_context import BLUE, FIRST, RED, batch, context, empty_store, started
+
+VOTE = Damage("vote", LOG, 0)
+LEARNED = Damage("learned", LOG, 0)
+
+
+@pytest.fixture
+def store():
+    store = empty_store("a1")
+    for slot, value in enumerate((batch(BLUE), batch(RED))):
+        store.write([Voted(LOG, slot, FIRST, value), Learned(LOG, slot, FIRST, value, slot + 1, 1, ())], sync=True)
+    store.write([KnownChosen(LOG, 2)], sync=True)
+    return store
+
+
+@pytest.mark.parametrize(
+    ("assemble", "damage", "message"),
+    [
+        (assemble_acceptor, VOTE, Prepare(Ballot(2, "a2"), 0)),
+        (assemble_acceptor, VOTE, AskVotes(0, 1)),
+        (assemble_acceptor, VOTE, AskState("", 0)),
+        (assemble_learner, LEARNED, AskChosen(0)),
+        (assemble_learner, LEARNED, ReadLog(1, 1)),
+        (assemble_learner, LEARNED, ReadSlots(1, 0)),
+        (assemble_learner, LEARNED, ReadBackup(number=1, backup=1, section=Section.LOG, position=1)),
+    ],
+)
+def test_a_request_for_a_damaged_row_gets_no_answer(store, assemble, damage, message):
+    roles = assemble(context("a1"), LOG, store)
+    assert store.flip_bit(damage)
+    effects = roles.handle("a2", message)
+    assert (effects.send, effects.persist, effects.send_local) == ((), (), (DamageFound(damage),))
+
+
+def test_a_replica_that_cannot_replay_a_row_starts_without_state_and_reports_the_row(store):
+    assert store.flip_bit(LEARNED)
+    roles = assemble_learner(context("a1"), LOG, store)
+    assert roles.role(Replica).is_without_state
+    assert DamageFound(LEARNED) in roles.handle("a1", Begin()).send_local
+
+
+class MeetsDamage:
+    handles = (Expired,)
+    backlog = ()
+
+    def handle(self, source, message):
+        raise DamagedValueError(LEARNED)
+
+    def work(self):
+        raise DamagedValueError(LEARNED)
+
+
+def test_an_abandoned_timer_is_started_again_unless_it_is_the_heartbeat():
+    roles = RoleGroup("a1", [MeetsDamage()], readers=(MeetsDamage,))
+    assert list(started(roles.handle("a1", Expired("purge")))) == ["purge"]
+    assert not started(roles.handle("a1", Expired(HEARTBEAT)))
+
+
+def test_local_messages_and_postponed_work_are_abandoned_too():
+    roles = RoleGroup("a1", [MeetsDamage()], readers=(MeetsDamage,))
+    assert DamageFound(LEARNED) in roles.with_local_messages(sending_local(Expired("purge"))).send_local
+    assert roles.work().send_local == (DamageFound(LEARNED),)
+
+
+def test_a_damaged_row_stops_a_role_that_is_no_reader():
+    with pytest.raises(DamagedValueError):
+        RoleGroup("a1", [MeetsDamage()]).handle("a1", Expired("sweep"))
