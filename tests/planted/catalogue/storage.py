@@ -7,9 +7,58 @@ OPENING = "tests/storage/test_opening.py::"
 CONTRACT = "tests/storage/test_contract.py::"
 JOURNAL = "tests/storage/test_journal.py::"
 MOVES = "tests/storage/test_write_behind.py::"
+CHECKS = "tests/storage/test_checks.py::"
 STORES = "tests/simulation/test_real_stores.py::"
 
 MISTAKES = (
+    Mistake(
+        "a store whose tables disagree opens",
+        "Checks.require_sums",
+        "stored.get(table) != total",
+        "False",
+        "what is damaged is refused",
+        CHECKS + "test_a_lost_recent_row_is_refused_at_opening",
+    ),
+    Mistake(
+        "the background check ignores a table's sum",
+        "Checks._end_table",
+        "not self._totals.end_pass(table)",
+        "not self._totals.end_pass(table) and False",
+        "what is damaged is refused",
+        CHECKS + "test_a_lost_place_of_a_retained_slot_is_found_when_it_is_needed",
+    ),
+    Mistake(
+        "a read skips a lost slot of the retained log",
+        "Checks.require_next",
+        "slot > first_slot and first_revision != revision",
+        "False",
+        "what is damaged is refused",
+        CHECKS + "test_a_lost_row_of_the_retained_log_is_found_when_it_is_needed",
+    ),
+    Mistake(
+        "a read trusts a stale table of revisions",
+        "Checks.require_last_before",
+        "row[4] <= revision",
+        "False",
+        "what is damaged is refused",
+        CHECKS + "test_a_lost_place_of_a_retained_slot_is_found_when_it_is_needed",
+    ),
+    Mistake(
+        "a damaged vote in an open slot passes for a chosen one",
+        "Checks.damage_in",
+        "slot < max(chosen_through, known[1] if known else 0)",
+        "True",
+        "what is damaged is refused",
+        CHECKS + "test_a_damaged_vote_in_an_open_slot_is_refused",
+    ),
+    Mistake(
+        "a repair replaces an intact slot",
+        "Database._repair",
+        "not schema.is_intact('learned', row)",
+        "True",
+        "what is damaged is refused",
+        CHECKS + "test_a_repair_changes_no_intact_or_missing_slot",
+    ),
     Mistake(
         "a store that lost synced writes is believed",
         "_check_guard",
