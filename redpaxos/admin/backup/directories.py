@@ -114,8 +114,8 @@ def back_up_directories(
         sources = tracked(directories, progress, "reading directories", len(directories))
         copies = [copy for directory in sources for copy in _open_copies(directory, scratch, cluster, stack)]
         cluster_id = _common_id(copies, cluster_id)
-        _check_one_history(copies)
         try:
+            _check_one_history(copies)
             empty = SqliteStorage.open(scratch / "log.sqlite3", cluster=cluster, node=copies[0].node)
             stack.callback(empty.close)
             state = _recover(copies, empty, cluster_id, machines)

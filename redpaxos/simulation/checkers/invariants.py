@@ -16,6 +16,7 @@
   of decrees.
 - one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same. An append
   adds all its values if its conditions hold at its place in the log, and else none.
+- damage: A repaired row has the chosen value. runs/damage.py checks that damage is found and repaired in time.
 - one state: After the same slot all replicas have the same digest, and the sessions that follow from the log.
 - whole change: The log gets all that a method of a replicated class has changed (runners.py).
 - releases: The log names a release only when every member has it, and no node speaks or executes as that release
@@ -52,7 +53,17 @@ from redpaxos.paxos.members import decode_members
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.storage.cluster_id import founded_release
-from redpaxos.paxos.storage.records import Learned, Marked, PeerStore, Promised, Record, RoundUsed, Truncated, Voted
+from redpaxos.paxos.storage.records import (
+    Learned,
+    Marked,
+    PeerStore,
+    Promised,
+    Record,
+    Repaired,
+    RoundUsed,
+    Truncated,
+    Voted,
+)
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import Append
 from redpaxos.simulation.checkers.facts import AcceptorFacts, Execution, Group, Slot, shown
@@ -177,6 +188,8 @@ class Invariants:
         for record in records:
             if isinstance(record, Learned):
                 self._learned(disk, record)
+            elif isinstance(record, Repaired):
+                self._repaired(disk, record)
             elif isinstance(record, Marked):
                 # Marks make a disk a witness of the copies that lack these writes.
                 self.lives.marked(disk, {record.store: record.marks})
@@ -219,9 +232,9 @@ class Invariants:
 
     def opened(self, disk: Disk, storage: Storage) -> None:
         """Check that a store that is opened still has all its synced writes and its promises."""
-        self.lives.opened(disk, storage)
         if disk.inconsistency:
             self.fail("synced is on disk", disk.inconsistency)
+        self.lives.opened(disk, storage)
         # An old copy has forgotten its latest rounds. So the facts forget them too, and using them again is no
         # violation.
         if disk.is_rolled_back:
@@ -367,6 +380,17 @@ class Invariants:
                 "one log", f"{disk.node} executed {where} as {found}, expected {group.executions[record.slot]}"
             )
         return None
+
+    def _repaired(self, disk: Disk, record: Repaired) -> None:
+        """Check that a damaged row is replaced by the chosen value with its revisions."""
+        group = self.group(record.group)
+        execution = group.executions[record.slot]
+        is_same_place = (record.first_revision, record.command_count) == (
+            execution.first_revision,
+            execution.command_count,
+        )
+        if not is_same_place or not group.has_value(record.slot, record.value):
+            self.fail("damage", f"{disk.node} repaired {record.group} slot {record.slot} with {render(record)}")
 
     # ---- proposals ---------------------------------------------------------------------------------------------------
 

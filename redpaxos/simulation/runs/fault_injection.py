@@ -25,6 +25,7 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     FOUNDER,
     FULL,
     JOINED,
+    LATENT,
     LINKS,
     OUTAGES,
     REPLACED,
@@ -67,13 +68,15 @@ class Nemesis:
         self._has_lost_disk = False
         # The nodes that have joined the members, or are about to.
         self._joined_names: set[str] = set()
-        # The next three are placeholders, which simulation.py replaces as it builds the other parts of the run.
+        # The next four are placeholders, which simulation.py replaces as it builds the other parts of the run.
         # Returns the node that leads the log, or an empty string if none has led yet.
         self.leader: Callable[[], str] = lambda: ""
         # Lets a node join the members or replace one.
         self.add_member: Callable[[SimulatedNode, str, Membership], None] = lambda node, lost, members: None
         # Causes the faults of copies.py.
         self.copy: Callable[[Fault], None] = lambda fault: None
+        # Causes the faults of damage.py.
+        self.damage: Callable[[Fault], None] = lambda fault: None
         self._handlers: dict[str, Callable[[Fault], None]] = {
             "crash": self._crash,
             "stop": self._stop,
@@ -97,6 +100,7 @@ class Nemesis:
             "subscriptions lost": self._lose_subscriptions,
             "subscriber cut off": self._lose_subscriptions,
             **dict.fromkeys((*COPIES, EMPTIED, FOUNDER), self._copy),
+            **dict.fromkeys(LATENT, self._damage),
             **dict.fromkeys(BURSTS, self._burst),
             **dict.fromkeys(("server down", "server killed", "server frozen", *OUTAGES), self._server_fault),
             **dict.fromkeys((BEFORE, AFTER, ERROR, FULL), self._disk_fault),
@@ -188,6 +192,10 @@ class Nemesis:
     def _copy(self, fault: Fault) -> None:
         """Pass the fault to `copy`, which is still a placeholder when the table of handlers is made."""
         self.copy(fault)
+
+    def _damage(self, fault: Fault) -> None:
+        """Pass the fault to `damage`, which is a placeholder at first too."""
+        self.damage(fault)
 
     def _show_wrong_disk(self, fault: Fault) -> None:
         """Restart each target on empty disks, and later on its own disks again.

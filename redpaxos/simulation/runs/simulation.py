@@ -22,6 +22,7 @@ from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, encode
 from redpaxos.paxos.messages.wire import OutcomeKind
+from redpaxos.paxos.replica.replica import Replica
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.histories import judge
 from redpaxos.simulation.checkers.invariants import Invariants, Violation, place_of
@@ -32,9 +33,11 @@ from redpaxos.simulation.checkers.runners import RunnerChecker
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.clients.membership_change import MembershipChanger
 from redpaxos.simulation.runs.copies import Copies
+from redpaxos.simulation.runs.damage import LatentDamage
 from redpaxos.simulation.runs.fault_injection import Nemesis
 from redpaxos.simulation.runs.rounds import RoundNetwork, draw_rounds
 from redpaxos.simulation.runs.seat_changes import SeatChanges
+from redpaxos.simulation.scenarios.fault_kinds import LATENT
 from redpaxos.simulation.scenarios.limits import limits_in_calm, overridden
 from redpaxos.simulation.scenarios.plan import (
     CHANNELS,
@@ -119,6 +122,9 @@ class Simulation:
         self._watch()
         self.nodes = {node.name: SimulatedNode(node, self.cluster) for node in plan.nodes}
         self.nemesis = Nemesis(plan, self.world, self.network, self.nodes)
+        self._damage = LatentDamage(plan, self.world, self.nodes, self.invariants.fail)
+        self.nemesis.damage = self._damage.inject
+        self.cluster.is_explained_by_damage = self._damage.explains
         # The checker of messages knows the highest ballot of any heartbeat, and so the leader.
         self.nemesis.leader = lambda: self._observer.leader.node
         changer = MembershipChanger(self.world, self.network, self.cluster.codec, self.invariants, self.nodes)
@@ -141,13 +147,17 @@ class Simulation:
         cluster.on_store_opened = self.invariants.opened
         cluster.on_disk_copied = self.invariants.copied
         cluster.is_outlived = self.invariants.lives.is_outlived
-        cluster.on_replica_progress = self.invariants.replicas.executed
+        cluster.on_replica_progress = self._check_replica
         runners = RunnerChecker(self.invariants.group(LOG), self.invariants.fail)
         cluster.on_job_done = runners.job_done
         cluster.on_reloaded = runners.reloaded
         self._observer = MessageChecker(self.invariants, cluster.codec, CHANNELS)
         self.network.inspect = self._observer.inspect
         self.network.corrupt = self._observer.corrupt
+
+    def _check_replica(self, node: str, replica: Replica) -> None:
+        self._damage.executed(node, replica)
+        self.invariants.replicas.executed(node, replica)
 
     def _begin_history(self) -> None:
         """Start new checkers for the cluster that is founded after all disks were emptied.
@@ -198,6 +208,8 @@ class Simulation:
             self.invariants.fail(
                 "progress", f"the core made no progress within {self.plan.calm_seconds} s: {self._missing_progress()}"
             )
+        if must_progress and any(fault.kind in LATENT for fault in self.plan.faults):
+            self._damage.settle(self._until)
         self._until(self.world.now + _FINAL_SECONDS, is_over=lambda: False)
         return recovery_seconds
 

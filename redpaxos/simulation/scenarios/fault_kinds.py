@@ -25,6 +25,15 @@ FLIPPED = "flipped bit"
 FLIP_REFUSED = "flipped bit refused"
 FLIP_HARMLESS = "flipped bit harmless"
 
+# Damage that no error reports when it happens, and what the nodes do about it.
+ROW_FLIPPED = "flipped bit in a row"
+KEY_FLIPPED = "flipped bit in a key"
+PAGE_LOST = "lost page write"
+LATENT = (ROW_FLIPPED, KEY_FLIPPED, PAGE_LOST)
+ROW_REPAIRED = "row repaired"
+KEY_FOUND = "flipped key found"
+STOPPED_BY_DAMAGE = "node stopped by damage"
+
 SNAPSHOT_LOST = "snapshot lost"
 """The loss of a replica's snapshot, when the log may be truncated."""
 
@@ -113,6 +122,9 @@ FAULTS = {
     REMOVED: "a member is removed, while it runs or after it was lost",
     RETURNED: "a node joins under a current or former member's name, on empty disks",
     FLIPPED: "a bit of a file flips while its node is down (real stores)",
+    ROW_FLIPPED: "a bit of a stored vote or learned value flips while its node runs",
+    KEY_FLIPPED: "a bit of a key flips in the memory of a running node",
+    PAGE_LOST: "a node restarts without a synced row, or with an earlier page of its database (real stores)",
     # ---- links
     "one way": "the others do not receive what one node sends, but it receives all",
     "isolated": "one node is cut off from all others",
@@ -180,6 +192,9 @@ CONSEQUENCES = {
     "harm without a witness": "an invariant broke after such a quorum, which the guarantees allow",
     FLIP_REFUSED: "a store detected a flipped bit, and its node did not start",
     FLIP_HARMLESS: "a store with a flipped bit had lost nothing",
+    ROW_REPAIRED: "a node replaced a damaged row with another node's copy",
+    KEY_FOUND: "a node found a flipped bit in its memory, stopped, and was restarted",
+    STOPPED_BY_DAMAGE: "a node stopped permanently because of damage that it cannot repair",
     "node stopped by its storage": "a node stopped because of a disk fault",
     ON_FAST_PATH: "an actor carried out a frame without a cycle",
     OWN_VOTE: "the leader's own acceptor answered a proposal inside the leader's lane",

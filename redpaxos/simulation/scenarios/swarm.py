@@ -20,6 +20,7 @@ from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, Fault, Lin
 from redpaxos.simulation.scenarios.targeted.appends import with_appends
 from redpaxos.simulation.scenarios.targeted.contention import with_contention
 from redpaxos.simulation.scenarios.targeted.copies import after_the_turn, copying, with_copies
+from redpaxos.simulation.scenarios.targeted.damage import with_damage
 from redpaxos.simulation.scenarios.targeted.disks import lose_disk_of_voter, roll_back_proposer, with_real_stores
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import (
     duel_for_decrees,
@@ -74,6 +75,7 @@ _ADDITIONS = (
     with_copies,
     with_quotas,
     with_appends,
+    with_damage,
 )
 
 

@@ -92,6 +92,8 @@ class SimulatedCluster:
         self.on_job_done: Callable[[str, Runner, RunnerJob, JobDone], None] = lambda node, runner, job, done: None
         # Called after such a reload, with the object that the call has left and the call's encoded outcome.
         self.on_reloaded: Callable[[Runner, object, bytes], None] = lambda runner, former, outcome: None
+        # Returns whether a flipped bit or a lost write justifies that a node stops with this error.
+        self.is_explained_by_damage: Callable[[str, BaseException], bool] = lambda node, error: False
         # Called when a node fails and no injected fault explains it.
         self.on_unexplained_failure: Callable[[str, BaseException], None] = lambda node, error: None
 

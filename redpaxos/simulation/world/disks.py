@@ -10,10 +10,13 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import Protocol, Self
 
+from msgspec.structs import replace
+
 from redpaxos.actors.storage.base import Storage, StorageError, StoreDamagedError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.storage.snapshot_file import MemorySnapshotFile
-from redpaxos.paxos.storage.records import Record
+from redpaxos.paxos.storage.damage import Damage
+from redpaxos.paxos.storage.records import Learned, Record, Voted
 from redpaxos.simulation.scenarios.fault_kinds import AFTER, BEFORE, ERROR, FULL
 from redpaxos.simulation.world.network import PowerCutError
 
@@ -66,6 +69,12 @@ class Disk:
         # Batches before this index are on disk.
         self._durable_count = 0
         self._disk_observer = disk_observer
+        # Each row with a flipped bit and its damaged value, after the number of batches that were written by then.
+        self.flips: list[tuple[int, Damage, bytes]] = []
+        # The rows whose writes were lost, although they were synced.
+        self.lost_rows: list[Damage] = []
+        # Whether the disk has damage that no other node can repair, so that its store may refuse to work.
+        self.has_fatal_damage = False
 
     def open(self) -> Storage:
         """Open the store for the next incarnation of its node."""
@@ -75,7 +84,9 @@ class Disk:
         self.is_bad = False
         self.boot_count += 1
         self.opening_count += 1
-        return SimulatedStorage(self, self._batches)
+        storage = SimulatedStorage(self, self._batches)
+        storage.check_totals()
+        return storage
 
     def append(self, records: Sequence[Record], *, sync: bool) -> None:
         """Add a batch to the journal, and let `next_fault` strike if one is planned.
@@ -124,6 +135,7 @@ class Disk:
         lost = chance.randint(0, unsynced)
         if lost:
             del self._batches[-lost:]
+            self.flips = [(min(count, len(self._batches)), row, value) for count, row, value in self.flips]
         # A batch that survived cannot be lost later.
         self.sync()
         self.next_fault = ""
@@ -144,6 +156,8 @@ class Disk:
         self.key = key
         self.next_fault = ""
         self._batches = list(self._batches)
+        self.flips = list(self.flips)
+        self.lost_rows = list(self.lost_rows)
         self.snapshot_file = copy.deepcopy(self.snapshot_file)
 
     def restore_old_copy(self) -> None:
@@ -169,6 +183,27 @@ class Disk:
         """Flip a bit of the content. Return False if this disk has no real content."""
         return False
 
+    def note_flip(self, row: Damage, value: bytes) -> None:
+        """Keep a row's damaged value across restarts, until a later batch replaces the row."""
+        self.flips.append((len(self._batches), row, value))
+
+    def lose_page(self, chance: Random) -> str:
+        """Lose a synced row, often the latest, and describe it; empty if there is none. The node must be down."""
+        rows = SimulatedStorage(self, self._batches).intact_rows()
+        if not rows:
+            return ""
+        row = max(rows, key=lambda row: row.slot) if chance.random() < 0.5 else chance.choice(rows)
+        self.lost_rows.append(row)
+        self.has_fatal_damage = True
+        return str(row)
+
+
+def flipped(content: bytes, chance: Random) -> bytes:
+    """Return the bytes with one bit flipped."""
+    damaged = bytearray(content)
+    damaged[chance.randrange(len(damaged))] ^= 1 << chance.randrange(8)
+    return bytes(damaged)
+
 
 class SimulatedStorage(MemoryStorage):
     """A store on a simulated disk, for one incarnation of its node."""
@@ -180,8 +215,48 @@ class SimulatedStorage(MemoryStorage):
         super().__init__(disk.cluster, disk.node, disk.store_id, disk.boot_count, disk.snapshot_file, nonce=nonce)
         self.disk = disk
         # Replay the journal into memory alone. This class's write() would append it to the disk again.
-        for records in batches:
+        for count, records in enumerate(batches, 1):
             super().write(records, sync=True)
+            for row, value in (flip[1:] for flip in disk.flips if flip[0] == count):
+                self._damage(row, value)
+        self.lost_rows = [row for row in disk.lost_rows if self.lose_write(row)]
+        self._note_fatal_damage()
+
+    @property
+    def flipped_rows(self) -> list[Damage]:
+        """The rows with a flipped bit that are not yet repaired or removed."""
+        return sorted((row for row in self._flipped if row.slot in self._slots_of(row).by_slot), key=str)
+
+    def intact_rows(self) -> list[Damage]:
+        """Name all votes and learned slots without a flipped bit."""
+        votes = [Damage("vote", group, slot) for group, slots in self._votes.items() for slot in slots.by_slot]
+        learned = [Damage("learned", group, slot) for group, slots in self._learned.items() for slot in slots.by_slot]
+        return [row for row in (*votes, *learned) if row not in self._flipped]
+
+    def flip_any_row(self, chance: Random) -> Damage | None:
+        """Flip a bit in the value of a row, and name that row. Most often it is one that can be repaired."""
+        rows = self.intact_rows()
+        if chance.random() < 0.8:
+            rows = [row for row in rows if not self._is_open_vote(row)]
+        if not rows:
+            return None
+        row = chance.choice(rows)
+        value = flipped(self._slots_of(row).by_slot[row.slot].value, chance)
+        self._damage(row, value)
+        self.disk.note_flip(row, value)
+        self._note_fatal_damage()
+        return row
+
+    def _damage(self, row: Damage, value: bytes) -> None:
+        if self.flip_bit(row):
+            records: dict[int, Voted | Learned] = self._slots_of(row).by_slot  # type: ignore[assignment]
+            records[row.slot] = replace(records[row.slot], value=value)
+
+    def _is_open_vote(self, row: Damage) -> bool:
+        return row.kind == "vote" and row.slot >= self._chosen_through.get(row.group, 0)
+
+    def _note_fatal_damage(self) -> None:
+        self.disk.has_fatal_damage |= any(map(self._is_open_vote, self.flipped_rows))
 
     def write(self, records: Sequence[Record], *, sync: bool) -> None:
         super().write(records, sync=sync)

@@ -20,6 +20,7 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.storage.opening import beside
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.paxos.ballot import END_SLOT
+from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.records import (
     KnownChosen,
     Learned,
@@ -37,6 +38,7 @@ from redpaxos.simulation.world.file_system import Files, FileSystem, read_files
 from redpaxos.simulation.world.store_patches import reporting_syncs, seeded_secrets
 from redpaxos.simulation.world.world import World
 
+_PAGE_BYTES = 4096
 _RAM = Path("/dev/shm")
 _JOURNAL_BYTES = 16 * 1024
 # The chance that a store is opened without a journal.
@@ -221,6 +223,22 @@ class RealStoreDisk(Disk):
         self._has_new_flip = True
         return True
 
+    def lose_page(self, chance: Random) -> str:
+        """Put back what a changed page of the database had in the backup, and describe it; empty if none changed."""
+        self._kill_process()
+        files = read_files(self._path.parent)
+        earlier = self._backup[0].get(self._path.name, b"")
+        content = bytearray(files[self._path.name])
+        pages = [slice(begin, begin + _PAGE_BYTES) for begin in range(0, min(len(earlier), len(content)), _PAGE_BYTES)]
+        changed = [page for page in pages if earlier[page] != content[page]]
+        if not changed:
+            return ""
+        page = chance.choice(changed)
+        content[page] = earlier[page]
+        self._replace_files(files | {self._path.name: bytes(content)})
+        self.has_fatal_damage = True
+        return f"byte {page.start} of {self._path.name}"
+
     # ---- writing -----------------------------------------------------------------------------------------------------
 
     def _put(self, records: Sequence[Record], *, sync: bool) -> None:
@@ -242,21 +260,33 @@ class RealStoreDisk(Disk):
     def _check_contents(self, storage: Storage) -> None:
         """Check that the store has a prefix of the batches with all synced ones, and drop the lost batches."""
         found = [_answer(storage, query) for query in self._queries]
+        count = self._matching_count(found, damaged=())
+        if count is None and (self.is_bad or self.has_fatal_damage):
+            # A store opens with damaged copies of chosen values, and then answers as a model with the same damage.
+            count = self._matching_count(found, _damaged_rows(storage))
+        if count is None:
+            written = f"{len(self._batches)} writes, {self._durable_count} of them synced"
+            self.inconsistency = f"{self.node}: its {self.store} store has no prefix of {written}"
+            return
+        if count < len(self._batches):
+            self._fired[LOST] += 1
+        del self._batches[count:]
+        self.sync()
+
+    def _matching_count(self, found: list[object], damaged: Sequence[Damage]) -> int | None:
+        """Return how many batches give these answers, or None if no number does that includes all synced ones."""
         # A store in memory gets the synced batches, and then one more at a time, until it answers as the real one.
         model = MemoryStorage(self.cluster, self.node, self.store_id)
         for records in self._batches[: self._durable_count]:
             model.write(records, sync=True)
         for count in range(self._durable_count, len(self._batches) + 1):
+            for row in damaged:
+                model.flip_bit(row)
             if all(_answer(model, query) == answer for query, answer in zip(self._queries, found, strict=True)):
-                if count < len(self._batches):
-                    self._fired[LOST] += 1
-                del self._batches[count:]
-                self.sync()
-                return
+                return count
             # After the last batch there is none to add, and the loop ends.
             model.write(self._batches[count] if count < len(self._batches) else (), sync=True)
-        written = f"{len(self._batches)} writes, {self._durable_count} of them synced"
-        self.inconsistency = f"{self.node}: its {self.store} store has no prefix of {written}"
+        return None
 
 
 def _queries(records: Iterable[Record]) -> Iterator[tuple[str, ...]]:
@@ -279,8 +309,25 @@ def _queries(records: Iterable[Record]) -> Iterator[tuple[str, ...]]:
                 yield ("marks",)
 
 
+def _damaged_rows(storage: Storage) -> list[Damage]:
+    """Return the rows that one whole pass of the store's check reports; none if it finds worse damage."""
+    rows: list[Damage] = []
+    with contextlib.suppress(StorageError):
+        while not (step := storage.check_next(END_SLOT)).is_complete:
+            rows += step.damaged
+        return [*rows, *step.damaged]
+    return []
+
+
 def _answer(storage: Storage, query: tuple[str, ...]) -> object:
-    """Return what a store says to one of the queries of `_queries`."""
+    """Return what a store says to one of the queries of `_queries`, or the damaged row that keeps it from answering."""
+    try:
+        return _read(storage, query)
+    except DamagedValueError as error:
+        return error.damage
+
+
+def _read(storage: Storage, query: tuple[str, ...]) -> object:
     match query:
         case ("accepted", group):
             # The votes of all slots, without a limit on their size.

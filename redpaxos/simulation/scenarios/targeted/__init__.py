@@ -11,5 +11,6 @@ sequential         one caller, whose operations take the fast paths, and copies 
 networks           several Redis servers, which fail one by one, and links that stay slow
 upgrades           nodes of two releases, and upgrades
 appends            conditional, batched and ordered appends
+damage             lost page writes, and bits that flip unnoticed in rows and keys
 forgetting         truncated and trimmed logs, ids that expire, forgotten decrees
 """

@@ -1,0 +1,170 @@
+"""Damage rows, pages and keys, and check that the nodes find the damage in time: the invariant "damage".
+
+- A flipped row is reported within `scrub_seconds`, and then repaired if a running node has learned its slot.
+- A node stops only for damage that it cannot repair: a lost write, or a vote in a slot that it does not know as chosen.
+- A node with a flipped key stops within ten times `audit_seconds`. No other replica, nor its next one, has the damage.
+
+A flipped row really has another value, and a lost one is really gone. So the other invariants show if either is served.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from redpaxos.actors.storage.base import StorageError
+from redpaxos.paxos.errors import DamagedStateError, UnrepairableError
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.storage.damage import Damage
+from redpaxos.simulation.checkers.facts import Fail
+from redpaxos.simulation.scenarios.fault_kinds import KEY_FLIPPED, KEY_FOUND, PAGE_LOST, ROW_FLIPPED, STOPPED_BY_DAMAGE
+from redpaxos.simulation.scenarios.plan import Fault, Plan
+from redpaxos.simulation.scenarios.targeted.damage import UNREAD_KEY, UNREAD_VALUE
+from redpaxos.simulation.world.disks import SimulatedStorage, flipped
+from redpaxos.simulation.world.node import SimulatedNode
+from redpaxos.simulation.world.world import World
+
+DAMAGE = "damage"
+
+# The pause between two checks of a replica's memory, in times `audit_seconds`.
+_AUDIT_COUNT = 10
+# For the delays of messages and of slow nodes.
+_MARGIN_SECONDS = 0.3
+# How long a supervisor waits before it restarts a node.
+_RESTART_SECONDS = 0.05
+
+
+class LatentDamage:
+    """Inject the damage of one plan, and judge what the nodes do about it."""
+
+    def __init__(self, plan: Plan, world: World, nodes: dict[str, SimulatedNode], fail: Fail) -> None:
+        self._plan = plan
+        self._world = world
+        self._nodes = nodes
+        self._fail = fail
+        self._chance = world.stream("damage")
+        # The key-value stores in which a bit has flipped, by node.
+        self._flipped_keys: dict[str, KeyValue] = {}
+
+    # ---- faults ------------------------------------------------------------------------------------------------------
+
+    def inject(self, fault: Fault) -> None:
+        """Damage each running target, if it has anything of that kind."""
+        causes = {ROW_FLIPPED: self._flip_row, KEY_FLIPPED: self._flip_key, PAGE_LOST: self._lose_page}
+        for node in (self._nodes[name] for name in fault.targets):
+            if not node.is_up:
+                continue
+            if what := causes[fault.kind](node):
+                self._world.fired[fault.kind] += 1
+                self._world.note("nemesis", f"{fault.kind} {node.name}: {what}")
+            if fault.kind == PAGE_LOST:
+                self._world.after(fault.seconds, node.start)
+
+    def _flip_row(self, node: SimulatedNode) -> Damage | None:
+        stores = _simulated_stores(node)
+        return self._chance.choice(stores).flip_any_row(self._chance) if stores else None
+
+    def _lose_page(self, node: SimulatedNode) -> str:
+        """Stop the node, so that all its writes have reached their pages, and put back an earlier page."""
+        node.stop()
+        return self._chance.choice(list(node.disks.values())).lose_page(self._chance)
+
+    def _flip_key(self, node: SimulatedNode) -> str:
+        keys = _keys_of(node)
+        item = None if keys is None else keys.quota.items.find(UNREAD_KEY)
+        if keys is None or item is None or self._has_flipped_key(node):
+            return ""
+        keys.quota.items.by_key[UNREAD_KEY] = replace(item, value=flipped(item.value, self._chance))
+        self._flipped_keys[node.name] = keys
+        return UNREAD_KEY
+
+    # ---- checks during the run ---------------------------------------------------------------------------------------
+
+    def executed(self, name: str, replica: Replica) -> None:
+        """Check that a replica has a damaged key only if the bit has flipped in its own memory."""
+        keys = replica.executor.key_value
+        if not self._flipped_keys or keys is None or keys is self._flipped_keys.get(name):
+            return
+        item = keys.quota.items.find(UNREAD_KEY)
+        if item is not None and item.value != UNREAD_VALUE:
+            self._fail(DAMAGE, f"{name} has got the damaged value {item.value!r} from a snapshot")
+
+    def explains(self, name: str, error: BaseException) -> bool:
+        """Return whether damage justifies that a node stops with this error. If so, decide whether it starts again."""
+        node = self._nodes[name]
+        if isinstance(error, DamagedStateError) and self._flipped_keys.pop(name, None) is not None:
+            self._world.fired[KEY_FOUND] += 1
+            self._world.after(_RESTART_SECONDS, node.start)
+            return True
+        disks = node.disks.values()
+        if isinstance(error, UnrepairableError):
+            rows = [row for store in _simulated_stores(node) for row in store.flipped_rows]
+            is_justified = any(disk.is_bad for disk in disks) or not all(self._has_copy(node, row) for row in rows)
+        else:
+            is_justified = isinstance(error, StorageError) and any(disk.has_fatal_damage for disk in disks)
+        if is_justified:
+            self._world.fired[STOPPED_BY_DAMAGE] += 1
+            node.is_absent = True
+        return is_justified
+
+    # ---- checks in the calm ------------------------------------------------------------------------------------------
+
+    def settle(self, run_until: Callable[[float, Callable[[], bool]], None]) -> None:
+        """Let the idle cluster run until it has found and repaired all damage, and fail if that takes too long."""
+        settings = self._plan.settings
+        slowest_rate = max(node.clock_rate for node in self._plan.nodes)
+        memory_seconds = _AUDIT_COUNT * settings.audit_seconds + 2 * settings.heartbeat_seconds
+        steps = (
+            (memory_seconds, self._unnoticed_key, "has not found"),
+            (settings.scrub_seconds, self._unnoticed_rows, "has not found"),
+            (self._plan.calm_seconds, self._unrepaired_rows, "has not repaired"),
+        )
+        began = self._world.now
+        # All times count from now, so the shortest comes first.
+        for seconds, find, verb in sorted(steps, key=lambda step: step[0]):
+            run_until(began + seconds * slowest_rate + _MARGIN_SECONDS, lambda: not self._describe(find))  # noqa: B023
+            if left := self._describe(find):
+                self._fail(DAMAGE, f"within {seconds:.2f} s, the cluster {verb} {left}")
+
+    def _describe(self, find: Callable[[SimulatedNode], str]) -> str:
+        found = ((node.name, find(node)) for node in self._nodes.values() if node.is_up)
+        return "; ".join(f"{what} of {name}" for name, what in found if what)
+
+    def _has_flipped_key(self, node: SimulatedNode) -> bool:
+        return node.name in self._flipped_keys and _keys_of(node) is self._flipped_keys[node.name]
+
+    def _unnoticed_key(self, node: SimulatedNode) -> str:
+        return "the flipped key" if self._has_flipped_key(node) else ""
+
+    def _unnoticed_rows(self, node: SimulatedNode) -> str:
+        """Describe the damaged rows that an actor's report does not count."""
+        for simulated_actor in node.runner.actors:
+            store = simulated_actor.wiring.storage
+            rows = store.flipped_rows + store.lost_rows if isinstance(store, SimulatedStorage) else []
+            if rows and simulated_actor.actor.report().get("damaged_rows", 0) < len(rows):
+                return str(rows)
+        return ""
+
+    def _unrepaired_rows(self, node: SimulatedNode) -> str:
+        rows = [row for store in _simulated_stores(node) for row in store.flipped_rows if self._has_copy(node, row)]
+        return str(rows) if rows else ""
+
+    def _has_copy(self, damaged: SimulatedNode, row: Damage) -> bool:
+        """Return whether another running node has learned the row's slot, and still has it."""
+        for node in self._nodes.values():
+            if node is damaged or not node.is_up or "log" not in node.stores:
+                continue
+            with suppress(StorageError):
+                if any(learned.slot == row.slot for learned in node.stores["log"].learned(row.group, row.slot, 0)):
+                    return True
+        return False
+
+
+def _simulated_stores(node: SimulatedNode) -> list[SimulatedStorage]:
+    return [store for store in node.stores.values() if isinstance(store, SimulatedStorage)]
+
+
+def _keys_of(node: SimulatedNode) -> KeyValue | None:
+    replicas: list[Replica | None] = [simulated_actor.actor.log_replica for simulated_actor in node.runner.actors]
+    return next((replica.executor.key_value for replica in replicas if replica is not None), None)

@@ -1,0 +1,89 @@
+"""Plans with lost page writes, and with bits that flip unnoticed in stored rows and in keys in memory.
+
+Only one node's disks are damaged, so the others have a quorum and the intact copies. Any node's memory may be.
+"""
+
+from random import Random
+
+from msgspec.structs import replace
+
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
+from redpaxos.simulation.scenarios.fault_kinds import (
+    COPIES,
+    EMPTIED,
+    FLIPPED,
+    FOUNDER,
+    KEY_FLIPPED,
+    PAGE_LOST,
+    REMOVED,
+    RETURNED,
+    ROW_FLIPPED,
+    SNAPSHOT_LOST,
+)
+from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, Plan, Request
+from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
+
+UNREAD_KEY = "unread"
+"""The key whose bits flip. No client reads it, because a node may serve a damaged key until its check finds it."""
+UNREAD_VALUE = b"intact"
+
+_RUN_SHARE = 0.04
+_LEAST_MEMBER_COUNT = 3
+# With any of these, another node could lose its data too.
+_LOSSES = {
+    "wipe",
+    "wrong disk",
+    "old copy",
+    "old log",
+    FLIPPED,
+    SNAPSHOT_LOST,
+    REMOVED,
+    RETURNED,
+    EMPTIED,
+    FOUNDER,
+    *COPIES,
+}
+
+
+def with_damage(plan: Plan) -> Plan:
+    """Return the same plan, or one with damage. A separate random stream leaves all other draws unchanged."""
+    chance = Random(f"damaging {plan.seed}")
+    return damaging(plan, chance) if chance.random() < _RUN_SHARE and can_be_damaged(plan) else plan
+
+
+def can_be_damaged(plan: Plan) -> bool:
+    """Return whether the plan's cluster can spare any one node, and loses no other."""
+    proposers = [node for node in plan.nodes if "proposer" in node.roles]
+    loses_data = any(fault.kind in _LOSSES for fault in plan.faults) or any(node.comes_later for node in plan.nodes)
+    can_lead = sum(node.priority > 0 for node in proposers) > 1
+    return len(plan.members) >= _LEAST_MEMBER_COUNT and can_lead and not loses_data and plan.calm_seconds > 0
+
+
+def damaging(plan: Plan, chance: Random) -> Plan:
+    """Return the plan with damage, and with checks that are frequent enough to find it within a run."""
+    names = tuple(node.name for node in plan.nodes)
+    victim = chance.choice(names)
+    chaos_seconds = plan.chaos_seconds + 1.0
+    faults = list(plan.faults)
+    kinds = chance.choice(((ROW_FLIPPED,), (KEY_FLIPPED,), (PAGE_LOST,), (ROW_FLIPPED, KEY_FLIPPED, PAGE_LOST)))
+    for kind in chance.choices(kinds, k=chance.choice((1, 3, 6))):
+        target = chance.choice(names) if kind == KEY_FLIPPED else victim
+        at = chance.uniform(0.5, 1.0) * chaos_seconds
+        faults.append(Fault(at, kind, (target,), seconds=chance.choice((0.0, 0.2))))
+        if kind != PAGE_LOST and chance.random() < 0.4:
+            # A node that stops in order saves a snapshot, and its next start reads the store.
+            faults.append(Fault(at + chance.uniform(0.0, 0.1), chance.choice(("stop", "crash")), (target,), 0.05))
+    put = encode(Put(UNREAD_KEY, UNREAD_VALUE))
+    times = (0.0, *sorted(chance.uniform(0.2, 1.0) * chaos_seconds for _ in range(3)))
+    writes = tuple(Request(at, "call", KEY_VALUE, f"unread-{number}", put, 1.0) for number, at in enumerate(times))
+    settings = replace(plan.settings, scrub_seconds=chance.choice((0.4, 2.0)), audit_seconds=chance.choice((0.05, 0.2)))
+    return replace(
+        upgraded(plan),
+        settings=settings,
+        clients=(*plan.clients, ClientPlan("unread", writes)),
+        faults=tuple(sorted((fault for fault in faults if fault.at < chaos_seconds), key=lambda fault: fault.at)),
+        chaos_seconds=chaos_seconds,
+        core=names,
+        is_admitted=True,
+        is_founded=True,
+    )
