@@ -116,7 +116,8 @@ class Observer:
                 }
                 for name in names
             ],
-            "tables": [_node_table(health, names), _leader_table(health.reports), _log_table(health.reports), locks],
+            "tables": [_node_table(health, names), _leader_table(health.reports), locks],
+            "log": _log_table(health.reports),
         }
 
     def _read(self, client: Client, timeout: float) -> tuple[dict[str, float], Table]:

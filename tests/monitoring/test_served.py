@@ -47,6 +47,19 @@ def served(redis_server, tmp_path_factory):
         yield cluster, client
 
 
+def test_the_page_and_the_metrics_show_the_log(served):
+    cluster, client = served
+    revision = client.propose("last", timeout=20).revision
+    eventually(lambda: metrics(cluster, "n2")["redpaxos_log_last_revision"] == revision)
+    assert metrics(cluster, "n2")["redpaxos_log_first_revision"] == 1
+    assert metrics(cluster, "n2")["redpaxos_log_bytes"] > 0
+
+    def shown():
+        return [row[:3] for row in json.loads(ask(cluster, "n2", "/overview")[1])["log"]["rows"]]
+
+    eventually(lambda: shown() == [[node, "1", str(revision)] for node in MEMBERS])
+
+
 def test_metrics_follow_the_cluster(served):
     cluster, client = served
     follower = min(set(MEMBERS) - {cluster.leader(client)})

@@ -118,7 +118,7 @@ function showLocks(table) {
 }
 
 function show(overview) {
-  const [nodes, changes, log, locks] = overview.tables;
+  const [nodes, changes, locks] = overview.tables;
   setText(find("#cluster"), overview.cluster);
   setText(find("#source"), `served by ${overview.served_by} at ${new Date().toLocaleTimeString()} ·`);
   if (overview.logs_differ) showVerdict("bad", "Logs differ", overview.line);
@@ -129,7 +129,7 @@ function show(overview) {
   fill(find("#warnings"), "li", overview.warnings, setText);
   showFigures(overview);
   showNodes(nodes, overview.nodes);
-  showLog(log);
+  showLog(overview.log);
   showChanges(changes);
   showLocks(locks);
 }
