@@ -6,5 +6,6 @@ work without a leader, and before a store is admitted. docs/internals/protocol.m
 scrubber        checks every row within `scrub_seconds`, in small steps
 repair          replaces a damaged row with another store's copy, or stops the node
 copies          sends this store's copy of a row to a store that repairs it
+chosen_mark     tells an acceptor's store which votes may be repaired
 damaged_replay  reports a row that a starting replica could not replay
 """

@@ -13,8 +13,7 @@ pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 
 HTTP = ("--http", "127.0.0.1:0")
 OLD = "an old entry"
-# An acceptor writes down how far the log is chosen once in 256 slots.
-LATER = list(range(300))
+LATER = list(range(20))
 
 
 @pytest.fixture
@@ -25,7 +24,7 @@ def cluster(tmp_path):
 
 def fill(cluster, **settings):
     """Start the nodes, and let each vote for an old entry and learn it."""
-    cluster.configure(quorum_first="false", **settings)
+    cluster.configure(quorum_first="false", audit_seconds=0.1, **settings)
     cluster.start(options=HTTP)
     with cluster.client() as client:
         cluster.settle(client)
@@ -33,7 +32,8 @@ def fill(cluster, **settings):
         client.propose(OLD, id="old", timeout=20)
         for value in LATER:
             client.propose(value, timeout=20)
-        cluster.settle(client)
+        # The acceptors learn from heartbeats which votes are for chosen slots. A complete check of the keys takes many.
+        eventually(lambda: all("key_check_age_seconds" in each for each in client.status() if "slots" in each))
 
 
 def flip(cluster, node, store):

@@ -10,12 +10,13 @@ from redpaxos.paxos.messages.backups import ReadBackup, Section
 from redpaxos.paxos.messages.local import HEARTBEAT, Begin, DamageFound, Expired
 from redpaxos.paxos.messages.log import ReadSlots
 from redpaxos.paxos.messages.membership import AskState
-from redpaxos.paxos.messages.wire import AskChosen, AskVotes, Prepare, ReadLog
+from redpaxos.paxos.messages.wire import Accept, AskChosen, AskVotes, Heartbeat, Prepare, ReadLog
+from redpaxos.paxos.releases import STORE_CHECK_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.records import KnownChosen, Learned, Voted
-from tests.unit.node_context import BLUE, FIRST, RED, batch, context, empty_store, started
+from tests.unit.node_context import BLUE, FIRST, RED, batch, context, empty_store, keep, started
 
 VOTE = Damage("vote", LOG, 0)
 LEARNED = Damage("learned", LOG, 0)
@@ -47,6 +48,19 @@ def test_a_request_for_a_damaged_row_gets_no_answer(store, assemble, damage, mes
     assert store.flip_bit(damage)
     effects = roles.handle("a2", message)
     assert (effects.send, effects.persist, effects.send_local) == ((), (), (DamageFound(damage),))
+
+
+def test_a_heartbeat_makes_the_last_vote_of_a_quiet_log_repairable(store):
+    node = context("a1")
+    roles = assemble_acceptor(node, LOG, store)
+    keep(store, roles.handle("p1", Accept(FIRST, 2, batch(), 2)))
+    assert not roles.handle("p1", Heartbeat(FIRST, 3)).persist
+    node.releases.cluster = STORE_CHECK_RELEASE
+    keep(store, roles.handle("p1", Heartbeat(FIRST, 3)))
+    assert not roles.handle("p1", Heartbeat(FIRST, 3)).persist
+    last_vote = Damage("vote", LOG, 2)
+    assert store.flip_bit(last_vote)
+    assert roles.handle("a2", AskState("", 0)).send_local == (DamageFound(last_vote),)
 
 
 def test_a_replica_that_cannot_replay_a_row_starts_without_state_and_reports_the_row(store):
