@@ -43,7 +43,8 @@ class ScrubDriver:
         """Send a copy of a row, if this kind of store is asked, or take one."""
         match message:
             case AskCopy():
-                if message.wants_vote == (self._store == "acceptor"):
+                asked_store = "acceptor" if message.wants_vote else "log"
+                if asked_store == self._store:
                     send = send_vote if message.wants_vote else send_learned
                     self._collect(LOG, send(source, message, self._wiring.storage))
             case LearnedCopy() | VoteCopy():

@@ -57,6 +57,7 @@ from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.requests.backups import DecreeSource, VoteSource
 from redpaxos.paxos.requests.decrees import DecreeLister
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.scrub.chosen_mark import ChosenMark
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Promised, RoundUsed
 from redpaxos.paxos.values import OpenSession, Operations
@@ -164,6 +165,7 @@ def test_only_the_logs_acceptor_has_an_election_responder() -> None:
         DecreeLister,
         DecreeSource,
         VoteSource,
+        ChosenMark,
     ]
     assert role_group.handle("p1", Heartbeat(FIRST, 0)).timers
     assert [type(role) for role in assemble_acceptor(context("a1"), DECREE, empty_store()).roles] == [Acceptor]
