@@ -49,6 +49,9 @@ EXEMPT_RELEASE = 6
 SLOT_IDS_RELEASE = 6
 """A store appends the ids of a slot as one row (actors/storage/schema.py)."""
 
+ID_FILES_RELEASE = 7
+"""A store keeps the index of its older ids in files (actors/storage/id_files.py)."""
+
 APPEND_RELEASE = 7
 """The action Append, and in a published request `values`, `if_last_revision`, `after` and `limit`."""
 

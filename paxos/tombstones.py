@@ -78,6 +78,18 @@ def expand(content: bytes) -> Batch:
     return Batch(slot.ballot, tuple(actions), slot.timestamp)
 
 
+def revisions_in(value: bytes) -> list[tuple[str, int]]:
+    """Return the ids in a compacted value, each with its revision."""
+    slot = _decoder.decode(msgspec.msgpack.decode(value))
+    pairs = []
+    revision = slot.end_revision - slot.skipped_count
+    for tombstone in reversed(slot.tombstones):
+        revision -= tombstone.count or 1
+        pairs.append((tombstone.id, revision))
+        revision -= tombstone.skipped_count
+    return pairs[::-1]
+
+
 def _without_ids(count: int) -> Iterator[Append]:
     for begin in range(0, count, MAX_VALUE_COUNT):
         yield Append("", (DROPPED,) * min(MAX_VALUE_COUNT, count - begin))

@@ -11,7 +11,11 @@ What they are made of
     schema          one table for each record type, and a checksum in every row
     totals          the sum of each table's checksums, which shows a stale page
     checks          checks rows when the store is opened, when they are read, and in the background
-    id_index        the revision of each command id, in memory
+    id_index        the revision of each command id
+    id_table        the latest ids, in memory
+    id_files        the older ids, in files that a thread merges and expires
+    id_file         one such file, with a checksum in every bucket
+    id_loading      fills the index when a store is opened
     slot_cache      decoded slots, from which repeated proposals are answered
     journal         a preallocated file, where a synced write is small
     write_behind    moves records from the journal to the database, on its own thread

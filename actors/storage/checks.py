@@ -15,7 +15,7 @@ from redpaxos.actors.storage import schema
 from redpaxos.actors.storage.base import RECORD_BYTES, StoreDamagedError
 from redpaxos.actors.storage.error_messages import damaged
 from redpaxos.actors.storage.schema import KEYS, Row
-from redpaxos.actors.storage.totals import TRUNCATED, Totals, term
+from redpaxos.actors.storage.totals import SLOT_MODULUS, SLOT_SUM, TRUNCATED, Totals, parse, term
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.damage import CheckStep, Damage
@@ -88,6 +88,24 @@ class Checks:
         for table, total in found.items():
             if stored.get(table) != total:
                 raise self._stale(table)
+
+    def sum_of(self, table: str) -> int:
+        """Return a table's sum, without checking its rows."""
+        return int(self._connection.execute(f"SELECT coalesce(sum({term(table)}), 0) FROM {table}").fetchone()[0])
+
+    def require_whole(self, table: str) -> None:
+        """Raise StoreDamagedError unless a table has the rows that were written. Reading them checks their content."""
+        self.require_sums({table: self.sum_of(table)}, parse(self._totals.text()))
+
+    def removed_slot_sum(self) -> int:
+        """Return the part of SLOT_SUM whose rows are no longer there."""
+        statement = f"SELECT coalesce(sum(slot % {SLOT_MODULUS} + 1), 0) FROM slot_ids WHERE group_name = ?"
+        return parse(self._totals.text())[SLOT_SUM] - int(self._connection.execute(statement, (LOG,)).fetchone()[0])
+
+    def require_slot_sum(self, found: int) -> None:
+        """Raise StoreDamagedError unless this is SLOT_SUM."""
+        if found != parse(self._totals.text())[SLOT_SUM]:
+            raise self._stale("slot_ids")
 
     def _term_of(self, table: str, row: Row) -> int:
         if type(row[-1]) is not int:

@@ -22,6 +22,7 @@ from redpaxos.actors.storage.database import CheckResult, Database, Owner
 from redpaxos.actors.storage.error_messages import as_storage_error, damaged, incomplete, stale_log
 from redpaxos.actors.storage.files import HeldFiles, create_directory, move_durably, private, sync_entries
 from redpaxos.actors.storage.guard import Guard
+from redpaxos.actors.storage.id_loading import load_ids
 from redpaxos.actors.storage.journal import create_journal, read_journal
 from redpaxos.paxos.storage.records import Record
 from redpaxos.paxos.storage.releases import KNOWN_RELEASES, RELEASE, release_of_store, store_format
@@ -84,6 +85,7 @@ def open_database(
             owner = _read_owner(connection, path)
             _check_owner(path, owner, cluster or owner.cluster, node or owner.node)
             database = Database(path, connection, owner)
+            undo.callback(database.close)
             # A journal that the format does not announce is left from an interrupted change of format, and is read too.
             has_journal = database.has_journal or journal_of(path).exists()
             frames, last = read_journal(journal_of(path), owner.store_id, owner.write_count) if has_journal else ([], 0)
@@ -96,7 +98,9 @@ def open_database(
             database.check(before, records)
             database.add_to_filter(records)
             reopened = owner._replace(boot_count=owner.boot_count + 1, write_count=write_count)
-            database.commit(database.ids.apply(records), reopened, sync=True)
+            database.commit(records, reopened, sync=True)
+            if before is None or before.ids is not database.ids:
+                load_ids(database)
             _convert(database, journal_bytes)
             # A file shrinks only at the first opening in a process, not at a restart within it.
             if before is None:

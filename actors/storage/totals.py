@@ -19,6 +19,14 @@ from redpaxos.paxos.groups import LOG
 TRUNCATED = f"coalesce((SELECT slot FROM truncated WHERE group_name = '{LOG}'), 0)"
 """The SQL expression for the end of the retained log."""
 
+SLOT_MODULUS = 2**20
+SLOT_SUM = "id_slots"
+"""The name of one more sum: of slot % SLOT_MODULUS + 1 over every row that was ever added to `slot_ids` for the log.
+
+An id file has this sum as of its last slot, so opening can tell that it has read all later rows without reading earlier
+ones.
+"""
+
 # The sum also vouches for these columns of a damaged row, so that the store knows which slot it is, and where the log
 # ends. Damage to them or to the checksum cannot be told from a lost write.
 _VOUCHED = {"voted": ("slot",), "learned": ("slot", "first_revision", "command_count")}
@@ -73,6 +81,13 @@ class Totals:
             removed = _change(table, "-", "OLD.")
             for event, body in (("INSERT", added), ("DELETE", removed), ("UPDATE", removed + added)):
                 execute(f"CREATE TEMP TRIGGER {table}_{event} AFTER {event} ON main.{table} BEGIN {body} END")
+            if table == "slot_ids":
+                execute("INSERT INTO totals (name, total) VALUES (?, ?)", (SLOT_SUM, sums.get(SLOT_SUM, 0)))
+                execute(
+                    f"CREATE TEMP TRIGGER {SLOT_SUM} AFTER INSERT ON main.slot_ids WHEN NEW.group_name = '{LOG}'"
+                    f" BEGIN UPDATE totals SET total = total + NEW.slot % {SLOT_MODULUS} + 1"
+                    f" WHERE name = '{SLOT_SUM}'; END"
+                )
 
     def text(self) -> str:
         """Return the sums, for parse()."""

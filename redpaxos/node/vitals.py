@@ -76,8 +76,10 @@ class Vitals:
                 # `usage.total` would also count the blocks that are reserved for root.
                 found |= {"disk_bytes": usage.used + usage.free, "disk_free_bytes": usage.free}
                 # Each file of a store has the database's name and a suffix, which is the key in `sizes`.
-                files = path.parent.glob(f"{path.name}*")
-                sizes = {file.name.removeprefix(path.name): file.stat().st_size for file in files}
+                sizes: dict[str, int] = {}
+                for file in path.parent.glob(f"{path.name}*"):
+                    with contextlib.suppress(FileNotFoundError):  # Drafts and id files come and go.
+                        sizes[file.name.removeprefix(path.name)] = file.stat().st_size
                 found |= {"store_bytes": sum(sizes.values()), "snapshot_bytes": sizes.get("-snapshot", 0)}
         return found
 

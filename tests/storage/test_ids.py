@@ -10,7 +10,7 @@ import pytest
 
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.database import Database
-from redpaxos.actors.storage.id_index import IdIndex, IdTable
+from redpaxos.actors.storage.id_index import IdIndex
 from redpaxos.paxos.batch import encode_batch, entry_at
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
@@ -39,17 +39,16 @@ def row_counts(store):
         return connection.execute(query).fetchone()
 
 
-def test_a_growing_table_answers_like_a_dictionary_and_frees_removed_ids():
-    table, model, random = IdTable(), {}, Random(1)
+def test_a_growing_table_answers_like_a_dictionary_and_frees_removed_ids(tmp_path):
+    index, model, random = IdIndex(tmp_path / "log.sqlite3", "store"), {}, Random(1)
     for revision in range(1, 10_000):
         name = str(random.randrange(5000))
-        assert table.put(name, revision, 1) == (name not in model)
+        (record,) = index.apply([learned(revision, revision, name)])
+        assert bool(record.new_ids) == (name not in model)
         model.setdefault(name, revision)
-    for name in model:
-        table.remove(name, 2000)
+    index.apply([Removed(LOG, 0, 1, 2000, tuple(model))])
     kept = {name: revision for name, revision in model.items() if revision >= 2000}
-    assert [table.get(str(number)) for number in range(5000)] == [kept.get(str(number)) for number in range(5000)]
-    assert len(table) == len(kept)
+    assert revisions(index, map(str, range(5000))) == [kept.get(str(number)) for number in range(5000)]
 
 
 def test_the_upgrade_rewrites_no_id_and_trims_drain_both_tables(open_store):
@@ -121,7 +120,8 @@ def test_a_full_cache_evicts_its_oldest_slots(open_store, monkeypatch):
     assert again is not first
 
 
-def test_a_forgotten_decree_gets_no_table_of_ids():
+def test_a_forgotten_decree_gets_no_table_of_ids(tmp_path):
+    index = IdIndex(tmp_path / "log.sqlite3", "store")
     with patch("redpaxos.actors.storage.id_index.IdTable") as table:
-        IdIndex().apply([Removed("decree:colour", 0, 1, 2, ())])
+        index.apply([Removed("decree:colour", 0, 1, 2, ())])
     table.assert_not_called()

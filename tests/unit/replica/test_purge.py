@@ -21,7 +21,7 @@ from redpaxos.paxos.messages.log import ReadSlots, TrimLog
 from redpaxos.paxos.messages.wire import AskChosen, Decided, Outcome, Submit
 from redpaxos.paxos.replica.purge import PURGE, Purge
 from redpaxos.paxos.storage.records import Truncated
-from redpaxos.paxos.tombstones import is_compacted
+from redpaxos.paxos.tombstones import is_compacted, revisions_in
 from redpaxos.paxos.values import Append, Command, Trim, Upgrade
 from tests.unit.node_context import FIRST
 from tests.unit.requests.test_retention import Node, command, leading
@@ -52,6 +52,13 @@ def rows(node):
 def answer(leader, append):
     (outcome,) = (one for one in leader.hear(Submit((append,), 1, 1), "c") if isinstance(one, Outcome))
     return outcome.entries
+
+
+def test_tombstones_name_the_revision_of_each_id():
+    pair = Append("b", VALUES[:2], is_batch=True)
+    leader = log_of((PLAIN,), (PLAIN, command("a"), command("a"), PLAIN, pair, command("c"), PLAIN), (PLAIN,))
+    trim(leader)
+    assert revisions_in(rows(leader)[3].value) == [(name, leader.store.revision_of(LOG, name)) for name in "abc"]
 
 
 def test_trimmed_slots_without_ids_are_removed_except_the_last_which_has_the_next_revision():

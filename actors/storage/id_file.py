@@ -1,0 +1,260 @@
+"""Write and search one immutable file of the id index: a hash table that is mapped into memory.
+
+The file has a header, a summary of each bucket, the offset of each bucket, and the buckets. The leading bits of a
+digest are the number of its bucket, so files are merged bucket by bucket. A *summary* has one byte of each digest in
+the bucket and fits a cache line. It settles nine of ten look-ups of new ids.
+
+Each summary and bucket ends with a CRC-32 that also covers its number and the file's random seed, and every read checks
+that. So a flipped bit, a wrong offset and a misplaced or stale page all raise IdFileDamagedError instead of hiding an
+id.
+
+The file is mapped because a system call for each id would hand the interpreter's lock to other threads each time. The
+price is that an unreadable page ends the process with SIGBUS, as does a file that is truncated while it is in use.
+"""
+
+import contextlib
+import mmap
+import os
+import struct
+import threading
+from array import array
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate, islice
+from pathlib import Path
+from typing import NamedTuple, Self
+from zlib import crc32
+
+from redpaxos.actors.storage.base import StorageError
+from redpaxos.actors.storage.files import move_durably, private, sync_descriptor
+from redpaxos.actors.storage.id_table import DIGEST_BYTES, ITEM, IdTable, revision_in
+
+SALT_BYTES = 16
+
+_LABEL = b"rpaxids1"
+# The label, a Coverage, the seed, the bits of a bucket's number, and the count of items. A checksum follows.
+# The padding aligns the summaries.
+_HEADER = struct.Struct(f"<8s32s{SALT_BYTES}sqqq{DIGEST_BYTES}sqIIq8x")
+_CHECKSUM_BYTES = 4
+_SUMMARIES_START = _HEADER.size + _CHECKSUM_BYTES
+_SUMMARY_BYTES = 64
+_TAG_COUNT = _SUMMARY_BYTES - 1 - _CHECKSUM_BYTES
+_OFFSET_BYTES = 8
+# The CRC-32 of any bytes that end with their own CRC-32.
+_INTACT = 0x2144_DF1C
+# Every seed has this bit, so that it differs from _INTACT, and an empty range never passes for a bucket.
+_SEED_BIT = 1 << 30
+# A digest's key is its first bytes as a number, and its tag is the next byte.
+_KEY_BITS = 32
+_TAG_OFFSET = 4
+_KEY_AND_TAG = struct.Struct(f">IB{DIGEST_BYTES - 5}x")
+_KEYED_ITEM = struct.Struct(f">I{ITEM.size - 4}x")
+_WHOLE_ITEM = struct.Struct(f"{ITEM.size}s")
+# The buckets of a file have at most this many items on average.
+_BUCKET_ITEM_COUNT = 32
+# So many buckets are written at a time. Each write lets other threads run.
+_WRITE_BUCKET_COUNT = 256
+# A file is synced after so many buckets, so that the syncs of votes never wait behind much of it.
+_SYNC_BUCKET_COUNT = 64 * _WRITE_BUCKET_COUNT
+
+
+class IdFileDamagedError(StorageError):
+    """A file of the id index is damaged. The store is not, because the index only repeats what the database has."""
+
+
+class WriteCancelledError(Exception):
+    """The store was closed while a file was being written."""
+
+
+class Coverage(NamedTuple):
+    """Which ids a file has: all of one store from `first_revision` to `last_revision`."""
+
+    store_id: bytes
+    salt: bytes
+    first_revision: int
+    # The last id, by which the file is compared with the database.
+    last_revision: int
+    last_slot: int
+    last_digest: bytes
+    # SLOT_SUM of totals.py as of the last slot.
+    slot_sum: int
+
+
+class IdFile:
+    """An open file. Any thread may read it."""
+
+    def __init__(self, path: Path) -> None:
+        """Map a file. Raise IdFileDamagedError if its header or its size is wrong."""
+        self.path = path
+        with path.open("rb") as file:
+            header = file.read(_SUMMARIES_START)
+            if len(header) < _SUMMARIES_START or crc32(header) != _INTACT or not header.startswith(_LABEL):
+                raise self._damaged()
+            _, *coverage, seed, bits, count = _HEADER.unpack_from(header)
+            self.coverage = Coverage(*coverage)
+            self.count: int = count
+            self.bucket_count: int = 1 << bits
+            self._seed: int = seed
+            self._bits: int = bits
+            self.size = _buckets_start(bits) + self.count * ITEM.size + self.bucket_count * _CHECKSUM_BYTES
+            if os.fstat(file.fileno()).st_size != self.size:
+                raise self._damaged()
+            self._content = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+        # The offsets have this machine's byte order. With another one, the first bucket is found damaged.
+        self._offsets = memoryview(self._content)[_offsets_start(bits) : _buckets_start(bits)].cast("q")
+
+    @classmethod
+    def write(
+        cls, path: Path, coverage: Coverage, sources: Sequence["IdFile | IdTable"], cancelled: threading.Event
+    ) -> Self:
+        """Merge sources, the oldest first, into a new file. Leave out the ids below the coverage.
+
+        The file gets its name only when it is complete and on disk.
+        """
+        bits = _bits_for(sum(source.count for source in sources))
+        columns = [_buckets_of(source, bits, coverage.first_revision) for source in sources]
+        draft = path.with_name(path.name + "-new")
+        try:
+            _write_buckets(private(draft), coverage, bits, map(b"".join, zip(*columns, strict=True)), cancelled)
+            move_durably(draft, path)
+        finally:
+            draft.unlink(missing_ok=True)
+        return cls(path)
+
+    def get(self, digest: bytes) -> int | None:
+        """Return the digest's latest revision, or None."""
+        key, _ = _KEY_AND_TAG.unpack(digest)
+        return revision_in(self._bucket(key >> (_KEY_BITS - self._bits)), digest)
+
+    def has_any(self, digests: Sequence[bytes]) -> bool:
+        """Return whether get() would find any of these digests. Every new id comes here."""
+        content = self._content
+        seed = self._seed
+        shift = _KEY_BITS - self._bits
+        for digest, (key, tag) in zip(digests, map(_KEY_AND_TAG.unpack, digests), strict=True):
+            number = key >> shift
+            start = _SUMMARIES_START + number * _SUMMARY_BYTES
+            summary = content[start : start + _SUMMARY_BYTES]
+            if crc32(summary, seed + number) != _INTACT:
+                raise self._damaged()
+            if (tag in summary or summary[0]) and self._bucket(number).rfind(digest) >= 0:
+                return True
+        return False
+
+    def buckets(self) -> Iterator[bytes]:
+        """Return the checked buckets."""
+        self._check_size()
+        return map(self._bucket, range(self.bucket_count))
+
+    def check(self, first_number: int, count: int) -> None:
+        """Raise IdFileDamagedError if one of so many buckets from this one on is damaged, or its summary is."""
+        self._check_size()
+        for number in range(first_number, min(first_number + count, self.bucket_count)):
+            self._bucket(number)
+            start = _SUMMARIES_START + number * _SUMMARY_BYTES
+            if crc32(self._content[start : start + _SUMMARY_BYTES], self._seed + number) != _INTACT:
+                raise self._damaged()
+
+    def close(self) -> None:
+        """Unmap the file; idempotent."""
+        self._offsets.release()
+        self._content.close()
+
+    def _check_size(self) -> None:
+        if self._content.size() != self.size:
+            raise self._damaged()
+
+    def _bucket(self, number: int) -> bytes:
+        bucket = self._content[self._offsets[number] : self._offsets[number + 1]]
+        if crc32(bucket, self._seed + number) != _INTACT:
+            raise self._damaged()
+        return bucket[:-_CHECKSUM_BYTES]
+
+    def _damaged(self) -> IdFileDamagedError:
+        """Delete the file, so that the next opening rebuilds it, and return the error."""
+        with contextlib.suppress(OSError):
+            self.path.unlink()
+        return IdFileDamagedError(
+            f"{self.path} is damaged, but it is only an index: check the disk, then start the node again to rebuild it"
+        )
+
+
+def _bits_for(item_count: int) -> int:
+    return (item_count // _BUCKET_ITEM_COUNT).bit_length()
+
+
+def _offsets_start(bits: int) -> int:
+    return _SUMMARIES_START + (_SUMMARY_BYTES << bits)
+
+
+def _buckets_start(bits: int) -> int:
+    return _offsets_start(bits) + _OFFSET_BYTES * ((1 << bits) + 1)
+
+
+def _buckets_of(source: IdFile | IdTable, bits: int, first_revision: int) -> Iterator[bytes]:
+    """Return a source's items from `first_revision` on, as the buckets of a file with these bits."""
+    if isinstance(source, IdTable):
+        source_bits = _bits_for(source.count)
+        buckets = iter(_distribute(source.buckets, 0, source_bits))
+    else:
+        source_bits = source.bucket_count.bit_length() - 1
+        buckets = source.buckets()
+        if source.coverage.first_revision < first_revision:
+            buckets = (_without_expired(bucket, first_revision) for bucket in buckets)
+    if source_bits < bits:
+        return (part for bucket in buckets for part in _distribute((bucket,), source_bits, bits))
+    if source_bits > bits:
+        return (b"".join(islice(buckets, 1 << (source_bits - bits))) for _ in range(1 << bits))
+    return buckets
+
+
+def _distribute(buckets: Iterable[bytes], common_bits: int, bits: int) -> list[bytes]:
+    """Sort items whose keys share `common_bits` leading bits into buckets by `bits` leading bits. Keep their order."""
+    parts = [b""] * (1 << (bits - common_bits))
+    mask = len(parts) - 1
+    shift = _KEY_BITS - bits
+    for bucket in buckets:
+        for (key,), (item,) in zip(_KEYED_ITEM.iter_unpack(bucket), _WHOLE_ITEM.iter_unpack(bucket), strict=True):
+            parts[key >> shift & mask] += item
+    return parts
+
+
+def _without_expired(bucket: bytes, first_revision: int) -> bytes:
+    return b"".join([ITEM.pack(*item) for item in ITEM.iter_unpack(bucket) if item[1] >= first_revision])
+
+
+def _with_checksum(content: bytes, seed: int = 0) -> bytes:
+    return content + crc32(content, seed).to_bytes(_CHECKSUM_BYTES, "little")
+
+
+def _summary_of(bucket: bytes) -> bytes:
+    """Return whether the bucket has more tags than fit, in one byte, and then its tags."""
+    tags = bucket[_TAG_OFFSET :: ITEM.size]
+    return (b"\0" + tags if len(tags) <= _TAG_COUNT else b"\1").ljust(1 + _TAG_COUNT, b"\0")
+
+
+def _write_buckets(
+    path: Path, coverage: Coverage, bits: int, buckets: Iterator[bytes], cancelled: threading.Event
+) -> None:
+    seed = _SEED_BIT | int.from_bytes(os.urandom(4)) % _SEED_BIT
+    offset = _buckets_start(bits)
+    with path.open("wb") as file:
+        for number in range(0, 1 << bits, _WRITE_BUCKET_COUNT):
+            if cancelled.is_set():
+                raise WriteCancelledError
+            block = list(islice(buckets, _WRITE_BUCKET_COUNT))
+            seeds = range(seed + number, seed + number + len(block))
+            sealed = list(map(_with_checksum, block, seeds))
+            file.seek(offset)
+            file.write(b"".join(sealed))
+            # The last of these offsets is the first of the next block.
+            offsets = array("q", accumulate(map(len, sealed), initial=offset))
+            offset = offsets[-1]
+            file.seek(_offsets_start(bits) + number * _OFFSET_BYTES)
+            file.write(offsets)
+            file.seek(_SUMMARIES_START + number * _SUMMARY_BYTES)
+            file.write(b"".join(map(_with_checksum, map(_summary_of, block), seeds)))
+            if number and not number % _SYNC_BUCKET_COUNT:
+                sync_descriptor(file.fileno())
+        count = (offset - _buckets_start(bits) - (_CHECKSUM_BYTES << bits)) // ITEM.size
+        file.seek(0)
+        file.write(_with_checksum(_HEADER.pack(_LABEL, *coverage, seed, bits, count)))

@@ -1,0 +1,160 @@
+"""Keep the older ids of the log in files beside the database, and merge and expire these on a thread of their own.
+
+The files cover consecutive ranges of revisions. A table of new ids is merged with the latest files, so that each file
+is several times as large as the next, and a look-up searches few. A file is deleted when all its ids have expired, and
+rewritten when half of its range has.
+
+The files only repeat what the database has, and there is no list of them to keep consistent. Opening uses those that
+agree with the database and leave no gap, and deletes the rest. So a crash at any point costs only a longer opening.
+"""
+
+import contextlib
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from pathlib import Path
+
+from redpaxos.actors.storage.id_file import Coverage, IdFile, IdFileDamagedError
+from redpaxos.actors.storage.id_table import IdTable
+from redpaxos.actors.storage.worker import Worker
+
+# A file joins a merge unless it has more than this many times the ids of the newer sources.
+_SIZE_RATIO = 4
+
+
+class IdFiles:
+    """The id files of the store at `path`. Only the store's owner calls the methods.
+
+    The thread has one job at a time. It changes nothing that the owner reads: advance() adopts its result.
+    """
+
+    def __init__(self, path: Path) -> None:
+        # An application may change its working directory.
+        self._directory = path.absolute().parent
+        self._prefix = f"{path.name}-ids-"
+        # The oldest first.
+        self._files: list[IdFile] = []
+        self.sources: Sequence[IdFile | IdTable] = ()
+        """What a look-up searches, the newest first: a table that is being written, and the files."""
+        self._worker = Worker("redpaxos-ids")
+        # Its result replaces `_files`.
+        self._job: Future[list[IdFile]] | None = None
+        self._cancelled = threading.Event()
+        # The files that the current pass of the background check has yet to finish, and its next bucket in the first.
+        self._unchecked: list[IdFile] = []
+        self._check_number = 0
+
+    def open(self, first_id_revision: int, is_valid: Callable[[Coverage], bool]) -> Coverage | None:
+        """Open the valid files that have all ids from this revision on, as far as they go. Return the last coverage."""
+        paths = [path for path in self._directory.iterdir() if path.name.startswith(self._prefix)]
+        found: list[IdFile] = []
+        try:
+            for path in paths:
+                with contextlib.suppress(IdFileDamagedError):
+                    found.append(IdFile(path))
+                    found[-1].check(0, 1)
+            needed = first_id_revision
+            # A crash may have left the sources of a merge beside its result, which reaches at least as far.
+            found.sort(key=lambda file: (max(file.coverage.first_revision, needed), -file.coverage.last_revision))
+            for file in found:
+                coverage = file.coverage
+                is_complete = file.path == self._path_of(coverage) and file.path.exists()
+                is_next = coverage.first_revision <= needed <= coverage.last_revision
+                has_same_salt = not self._files or coverage.salt == self._files[0].coverage.salt
+                if is_complete and is_next and has_same_salt and is_valid(coverage):
+                    self._adopt([*self._files, file])
+                    needed = coverage.last_revision + 1
+        finally:
+            for file in set(found).difference(self._files):
+                file.close()
+        for path in set(paths).difference(file.path for file in self._files):
+            path.unlink(missing_ok=True)
+        return self._files[-1].coverage if self._files else None
+
+    @property
+    def size(self) -> int:
+        """Return the bytes of the files in use."""
+        return sum(file.size for file in self._files)
+
+    def advance(self, first_id_revision: int) -> bool:
+        """Adopt a finished job or raise its error, and begin to drop expired ids. Return whether the thread is free."""
+        files = self._files
+        if self._job is not None:
+            if not self._job.done():
+                return False
+            files = self._job.result()
+            self._job = None
+        elif not files or files[0].coverage.first_revision >= first_id_revision:
+            return True
+        live = [file for file in files if file.coverage.last_revision >= first_id_revision]
+        obsolete = {*self._files, *files}.difference(live)
+        self._adopt(live)
+        if obsolete:
+            self._job = self._worker.submit(_delete, obsolete, live)
+        elif live and _is_half_expired(live[0].coverage, first_id_revision):
+            coverage = live[0].coverage._replace(first_revision=first_id_revision)
+            self._job = self._worker.submit(self._merge, [], live[:1], live[1:], coverage)
+        return self._job is None
+
+    def add(self, table: IdTable, coverage: Coverage, first_id_revision: int) -> None:
+        """Begin to write a table that no longer changes. Call this only after advance() has returned True."""
+        kept = self._files.copy()
+        merged: list[IdFile | IdTable] = [table]
+        while kept and kept[-1].count <= _SIZE_RATIO * sum(source.count for source in merged):
+            coverage = coverage._replace(first_revision=kept[-1].coverage.first_revision)
+            merged.insert(0, kept.pop())
+        coverage = coverage._replace(first_revision=max(coverage.first_revision, first_id_revision))
+        self.sources = (table, *self.sources)
+        self._job = self._worker.submit(self._merge, kept, merged, [], coverage)
+
+    def check_next(self, limit_bytes: int) -> bool:
+        """Check about so many more bytes. Return whether a pass is complete, or raise IdFileDamagedError."""
+        if not self._unchecked:
+            self._unchecked = self._files.copy()
+        if not self._unchecked:
+            return True
+        file = self._unchecked[0]
+        # A file that was merged meanwhile was checked by that.
+        count = file.bucket_count
+        if file in self._files:
+            count = 1 + limit_bytes * file.bucket_count // file.size
+            file.check(self._check_number, count)
+        self._check_number += count
+        if self._check_number >= file.bucket_count:
+            self._check_number = 0
+            del self._unchecked[0]
+        return not self._unchecked
+
+    def close(self) -> None:
+        """Cancel the thread's job, and close the files; idempotent."""
+        self._cancelled.set()
+        self._worker.shutdown()
+        self._cancelled.clear()
+        written = self._job.result() if self._job is not None and self._job.exception() is None else []
+        for file in (*self._files, *written):
+            file.close()
+
+    def _adopt(self, files: list[IdFile]) -> None:
+        self._files = files
+        self.sources = files[::-1]
+
+    def _path_of(self, coverage: Coverage) -> Path:
+        return self._directory / f"{self._prefix}{coverage.first_revision}-{coverage.last_revision}"
+
+    def _merge(
+        self, older: list[IdFile], sources: Sequence[IdFile | IdTable], newer: list[IdFile], coverage: Coverage
+    ) -> list[IdFile]:
+        """Return the files with one in place of the sources, on the thread."""
+        return [*older, IdFile.write(self._path_of(coverage), coverage, sources, self._cancelled), *newer]
+
+
+def _is_half_expired(coverage: Coverage, first_id_revision: int) -> bool:
+    return first_id_revision - coverage.first_revision > coverage.last_revision - first_id_revision + 1
+
+
+def _delete(obsolete: set[IdFile], files: list[IdFile]) -> list[IdFile]:
+    """Delete obsolete files and return the others, on the thread, because freeing a large file takes long."""
+    for file in obsolete:
+        file.close()
+        file.path.unlink(missing_ok=True)
+    return files

@@ -1,0 +1,92 @@
+"""Fill the id index when a store is opened, from its files and from the rows of the database that these lack.
+
+A missing row would let a command be executed twice, so the rows are compared with the sums of totals.py.
+"""
+
+from collections.abc import Iterator
+from functools import partial
+from itertools import groupby, islice, takewhile
+from operator import itemgetter
+
+import msgspec
+
+from redpaxos.actors.storage import schema
+from redpaxos.actors.storage.database import Database
+from redpaxos.actors.storage.error_messages import damaged
+from redpaxos.actors.storage.id_index import Pairs
+from redpaxos.actors.storage.schema import Row
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.releases import ID_FILES_RELEASE, SLOT_IDS_RELEASE, TRIM_RELEASE
+from redpaxos.paxos.storage.damage import DamagedValueError
+from redpaxos.paxos.storage.records import Horizon
+from redpaxos.paxos.tombstones import is_compacted, revisions_in
+
+# So many rows of `executed` are loaded at a time.
+_BATCH_COUNT = 256
+
+_decode_ids = msgspec.msgpack.Decoder(list[tuple[str, int]]).decode
+
+
+def load_ids(database: Database) -> None:
+    """Fill the empty index of a database that has all writes of the journal."""
+    index = database.ids
+    if database.release >= TRIM_RELEASE:
+        index.apply([Horizon(*row[:-1]) for row in database.read("horizon", "SELECT * FROM horizon")])
+    uses_files = database.release >= ID_FILES_RELEASE
+    # An older store with files is an old copy that was put over a newer one. Then the files are deleted.
+    last_slot = index.open_files(partial(_ids_of_slot, database) if uses_files else lambda _: ())
+    if last_slot is None:
+        database.checks.require_whole("executed")
+    for group, rows in groupby(_executed_rows(database, last_slot), itemgetter(0)):
+        while pairs := [row[1:3] for row in islice(rows, _BATCH_COUNT)]:
+            index.load(group, None, pairs)
+    if database.release < SLOT_IDS_RELEASE:
+        return
+    if last_slot is None:
+        database.checks.require_whole("slot_ids")
+        index.slot_sum = database.checks.removed_slot_sum()
+    for row in _slot_rows(database, last_slot):
+        index.load(row[0], row[1], _ids_in(database, row))
+        if uses_files:
+            index.maintain()
+    database.checks.require_slot_sum(index.slot_sum)
+
+
+def _executed_rows(database: Database, last_slot: int | None) -> Iterator[Row]:
+    """Yield the ids from before SLOT_IDS_RELEASE that the files lack. Any files have all those of the log."""
+    rows = database.read("executed", "SELECT * FROM executed")
+    if last_slot is None:
+        yield from rows
+        return
+    yield from takewhile(lambda row: row[0] < LOG, rows)
+    yield from database.read("executed", "SELECT * FROM executed WHERE group_name > ?", LOG)
+
+
+def _slot_rows(database: Database, last_slot: int | None) -> Iterator[Row]:
+    """Yield the rows of all slots but those of the log up to `last_slot`."""
+    rows = database.read("slot_ids", "SELECT * FROM slot_ids")
+    if last_slot is None:
+        yield from rows
+        return
+    yield from takewhile(lambda row: row[0] < LOG, rows)
+    yield from database.read("slot_ids", "SELECT * FROM slot_ids WHERE (group_name, slot) > (?, ?)", LOG, last_slot)
+
+
+def _ids_of_slot(database: Database, slot: int) -> Pairs:
+    row = next(database.read("slot_ids", schema.READ_SLOT_IDS_AT, LOG, slot), None)
+    return _ids_in(database, row) if row else ()
+
+
+def _ids_in(database: Database, row: Row) -> Pairs:
+    """Return the ids of a row of `slot_ids`."""
+    group, slot, ids, _ = row
+    if ids != schema.IN_TOMBSTONES:
+        return _decode_ids(ids)
+    try:
+        learned = next(database.read("learned", schema.READ_LEARNED_AT, group, slot), None)
+    except DamagedValueError:
+        # A repair needs a running node, which cannot execute a command without these ids.
+        learned = None
+    if learned is None or not is_compacted(learned[6]):  # Column 6 is the value.
+        raise damaged(database.path, f"no intact ids of slot {slot} of {group}", "its tombstones")
+    return revisions_in(learned[6])
