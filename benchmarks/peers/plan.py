@@ -122,8 +122,8 @@ _LOCKS = [
 ]
 # The stores grow from round to round, and are checked 360 times as often as by default.
 _SCRUBBED = [
-    _beside(f"background check: {count:,} puts outstanding", _job("put", count), NO_SCRUB, ours=SCRUBBING)
-    for count in (1, 1000)
+    _beside("background check: lone put", _job("put", 1), NO_SCRUB, ours=SCRUBBING),
+    _beside("background check: 1,000 puts outstanding", _job("put", 1000), NO_SCRUB, ours=SCRUBBING),
 ]
 
 PLANS = {

@@ -100,6 +100,19 @@ def test_a_new_member_gets_the_state_of_a_node_with_latent_damage(cluster, node,
         assert values(client) == [OLD, *LATER, "new"]
 
 
+def test_a_node_that_cannot_replay_a_row_gets_its_state_back_after_the_repair(cluster):
+    fill(cluster, scrub_seconds=0)
+    assert cluster.terminate("n1") == 0
+    (cluster.data_directory("n1") / "log.sqlite3-snapshot").unlink()
+    flip(cluster, "n1", "log")
+    cluster.start("n1")
+    eventually(lambda: "is repaired" in cluster.log("n1").read_text())
+    with cluster.client() as client:
+        eventually(lambda: client.transfer_lead("n1"))
+        assert client.propose(OLD, id="old", timeout=20).value == OLD
+        assert values(client) == [OLD, *LATER]
+
+
 def test_damage_is_reported_until_a_node_with_a_copy_is_back(cluster):
     fill(cluster, scrub_seconds=2)
     cluster.kill("n2", "n3")
