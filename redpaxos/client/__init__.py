@@ -348,7 +348,7 @@ class Client(Described):
           fails with ConflictError.
         - It fails when a batch is not committed within `timeout` seconds. With `math.inf` it survives any outage.
         """
-        return Producer(self._thread, self._query_client, id, if_last_revision, self._thread.seconds(timeout))
+        return Producer(self._thread, self._query_client, id, if_last_revision, timeout)
 
     def _append(self, append: Append, timeout: float | timedelta) -> list[Decision]:
         """Have an append executed, and return its entries. Raises IdUsedError if its id has other values."""

@@ -3,6 +3,7 @@
 from concurrent.futures import Future
 from contextlib import suppress
 from copy import copy
+from datetime import timedelta
 from typing import Any, Self
 
 from redpaxos.decisions import Decision
@@ -43,7 +44,7 @@ class Producer(Described):
         query_client: QueryClient,
         producer_id: str | None,
         if_last_revision: int | None,
-        timeout: float,
+        timeout: float | timedelta,
     ) -> None:
         thread.check_process()
         self._id = checked_id(producer_id)
@@ -51,7 +52,8 @@ class Producer(Described):
             raise RejectedError(f"a producer's id has at most {ID_CHARACTERS} characters, found {len(self._id)}")
         self._thread = thread
         self._query_client = query_client  # The client is closed when nothing refers to this.
-        self._queue = ProducerQueue(thread.engine, self._id, checked_last_revision(if_last_revision), timeout)
+        seconds = thread.seconds(timeout)
+        self._queue = ProducerQueue(thread.engine, self._id, checked_last_revision(if_last_revision), seconds)
         self._refusal: BaseException | None = None  # The error of a value that never reached the queue.
         self._is_closed = False
 
