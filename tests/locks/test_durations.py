@@ -77,7 +77,7 @@ async def parts_of(client, name, work):
     item = await result_of(queue.get())
     locks = [lock, lock.lost, sides, sides.read, sides.write, client.semaphore(name, 2), client.lead(name + "s", work)]
     recipes = [queue, item, client.counter(name), client.ids(name), client.barrier(name, 2), client.party(name)]
-    return [client, client.kv, client.machine("none"), *locks, *recipes]
+    return [client, client.kv, client.machine("none"), client.producer(), *locks, *recipes]
 
 
 async def call_all_methods(subject, values):
@@ -111,7 +111,7 @@ class Empty:
 def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path):
     values = {"name": "n", "key": "k", "value": "v", "prefix": "p", "node": "n1", "conditions": [], "then": []}
     values |= dict.fromkeys(("token", "revision", "before", "permits", "parties"), 1)
-    values |= {"command": b"c", "question": b"q", "kind": Empty}
+    values |= {"command": b"c", "question": b"q", "kind": Empty, "values": ["v"]}
     called = {DropIn, AsyncDropIn, Redis}  # They have a test of their own.
 
     async def call(subjects, **more):

@@ -33,7 +33,7 @@ def test_every_envelope_comes_back_as_it_was(codec: Codec, envelope: Envelope) -
 
 
 def test_the_strategies_leave_no_message_out() -> None:
-    assert len({kind.__struct_config__.tag for kind in get_args(WireMessage)}) == len(get_args(WireMessage)) == 69
+    assert len({kind.__struct_config__.tag for kind in get_args(WireMessage)}) == len(get_args(WireMessage)) == 76
 
 
 @pytest.mark.parametrize("codec", CODECS, ids=["unsigned", "signed"])
