@@ -51,6 +51,8 @@ _KEYED_ITEM = struct.Struct(f">I{ITEM.size - 4}x")
 _WHOLE_ITEM = struct.Struct(f"{ITEM.size}s")
 # The buckets of a file have at most this many items on average.
 _BUCKET_ITEM_COUNT = 32
+# A table is distributed over up to so many times the buckets that it would fill.
+_SPARSE_FACTOR = 8
 # So many buckets are written at a time. Each write lets other threads run.
 _WRITE_BUCKET_COUNT = 256
 # A file is synced after so many buckets, so that the syncs of votes never wait behind much of it.
@@ -193,7 +195,8 @@ def _buckets_start(bits: int) -> int:
 def _buckets_of(source: IdFile | IdTable, bits: int, first_revision: int) -> Iterator[bytes]:
     """Return a source's items from `first_revision` on, as the buckets of a file with these bits."""
     if isinstance(source, IdTable):
-        source_bits = _bits_for(source.count)
+        # Most merges need no second distribution, and memory holds no more buckets than a fraction of the items.
+        source_bits = min(bits, _bits_for(source.count * _SPARSE_FACTOR))
         buckets = iter(_distribute(source.buckets, 0, source_bits))
     else:
         source_bits = source.bucket_count.bit_length() - 1
