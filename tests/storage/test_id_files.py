@@ -136,6 +136,26 @@ def test_an_older_store_gets_files_only_when_the_upgrade_is_finalized_and_does_n
     assert_has(open_store(path), range(10))
 
 
+@pytest.mark.parametrize("releases", [(ID_FILES_RELEASE,), (SLOT_IDS_RELEASE, ID_FILES_RELEASE)])
+@pytest.mark.parametrize("has_slot", [True, False])
+def test_a_store_that_had_no_rows_of_slots_opens_with_its_first_files(open_store, path, releases, has_slot):
+    store = open_store(path)
+    fill(store, range(3))
+    store.learned(LOG, 0, 0)  # With a journal, these slots are now in the database, and the next one waits.
+    fill(store, range(3, 4))
+    for release in releases:
+        slot = store.learned_end(LOG)[0]
+        slots = [learned(slot, slot * SLOT_ID_COUNT + 1, *names(slot))] if has_slot else []
+        store.write([*slots, *Releases().turn_to(release)], sync=True)
+        settle(store)
+    fill(store, range(store.learned_end(LOG)[0], 9))
+    store.close()
+    files = {file: file.read_bytes() for file in id_files(path)}
+    assert files
+    assert_has(open_store(path), range(9))
+    assert {file: file.read_bytes() for file in id_files(path)} == files
+
+
 def test_a_kill_at_any_step_of_a_merge_loses_no_id_and_leaves_no_file_behind(log, path, open_store):
     fill(log, range(3))
     (source,) = id_files(path)
