@@ -11,6 +11,7 @@ both. `simulate` is for custom state machines; docs/state-machines.md shows it.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +22,28 @@ if TYPE_CHECKING:
     from redpaxos.client import Client
     from redpaxos.simulation.runs.trials import Simulate
     from redpaxos.testing import LocalCluster
+
+# These get `redpaxos_settings` through the hooks below. As an argument it would break each conftest.py that imports
+# only the fixtures it uses, without loading the plugin.
+_CLUSTER_FIXTURES = frozenset(("redpaxos_cluster", "redpaxos_nodes"))
+_settings: ContextVar[Any] = ContextVar("settings", default=None)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Let a test with a cluster parametrize `redpaxos_settings` without naming it as an argument."""
+    names = metafunc.fixturenames
+    if _CLUSTER_FIXTURES.intersection(names) and "redpaxos_settings" not in names:
+        names.append("redpaxos_settings")
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest) -> Iterator[None]:
+    """Provide `redpaxos_settings` while a cluster's fixture starts."""
+    is_cluster = fixturedef.argname in _CLUSTER_FIXTURES and fixturedef.func.__module__ == __name__
+    token = _settings.set(request.getfixturevalue("redpaxos_settings") if is_cluster else None)
+    yield
+    _settings.reset(token)
 
 
 @pytest.fixture
@@ -38,12 +61,13 @@ def redpaxos_cluster() -> Iterator[Client]:
     from redpaxos.actors.storage.memory import MemoryStorage
     from redpaxos.client import Client
     from redpaxos.node import Node, NodeConfig
+    from redpaxos.paxos.settings import Settings
+    from redpaxos.testing.cluster import changed_settings
     from redpaxos.transport.memory import MemoryHub, MemoryTransport
 
     hub = MemoryHub()
-    node = Node(
-        NodeConfig("n1", "test", ("n1",)), MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1")
-    )
+    config = NodeConfig("n1", "test", ("n1",), settings=changed_settings(Settings(), _settings.get()))
+    node = Node(config, MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1"))
     node.start()
     try:
         with Client(MemoryTransport(hub), "test") as client:
@@ -64,7 +88,7 @@ def redpaxos_nodes(redpaxos_transport: Any, redpaxos_machines: Any) -> Iterator[
     """
     from redpaxos.testing import LocalCluster
 
-    with LocalCluster(redpaxos_transport, machines=redpaxos_machines) as nodes:
+    with LocalCluster(redpaxos_transport, machines=redpaxos_machines, settings=_settings.get()) as nodes:
         yield nodes
 
 
@@ -91,6 +115,18 @@ def redpaxos_machines() -> Any:
 
         @pytest.mark.parametrize("redpaxos_machines", [{"votes": Votes}])
         def test_votes(redpaxos_nodes): ...
+    """
+    return {}
+
+
+@pytest.fixture
+def redpaxos_settings() -> Any:
+    """Return the settings that `redpaxos_nodes` and `redpaxos_cluster` change; the default is none.
+
+    Override the fixture, or parametrize it::
+
+        @pytest.mark.parametrize("redpaxos_settings", [{"kept_entry_count": 3}])
+        def test_a_trimmed_log(redpaxos_nodes): ...
     """
     return {}
 

@@ -3,12 +3,14 @@
 import json
 import secrets
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from datetime import timedelta
 from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, Self, TypeVar
+
+import msgspec
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.admin.health import Health
@@ -17,6 +19,7 @@ from redpaxos.client import Client
 from redpaxos.client.environment import connect_over
 from redpaxos.errors import AddressError
 from redpaxos.node import Node, NodeConfig
+from redpaxos.node.config import settings_as_numbers
 from redpaxos.node.options import load_machines
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import Settings
@@ -60,14 +63,15 @@ class LocalCluster:
         machines: Any = (),
         members: Sequence[str] = ("n1", "n2", "n3"),
         name: str = "",
-        settings: Settings = _SETTINGS,
+        settings: Settings | Mapping[str, float | timedelta] | None = _SETTINGS,
     ) -> None:
         """Start the nodes, and wait until all of them vote and know the leader.
 
         - `transport` is "fakeredis", "memory", a URL, a client of redis-py or fakeredis, or a function that opens a
           transport.
         - `machines` are your own state machines by name, as in redpaxos.serve().
-        - `members`, `name` and `settings` replace the defaults.
+        - `members` and `name` replace the defaults.
+        - `settings` is a dictionary such as `{"kept_entry_count": 3}`, as in redpaxos.serve().
 
         Raises AddressError if an argument is invalid, or the server cannot be reached.
         """
@@ -80,7 +84,7 @@ class LocalCluster:
         self.name = name or default_name
         self.members = tuple(members)
         self._open = partial(MemoryTransport, MemoryHub()) if transport == "memory" else _opener(client)
-        self._settings = settings
+        self._settings = changed_settings(_SETTINGS, settings)
         self._nodes: dict[str, Node] = {}  # Those that have not been stopped.
         # By node and name of the store. They outlast their node's stop, as disks do.
         self._stores: dict[tuple[str, str], MemoryStorage] = {}
@@ -288,6 +292,25 @@ class _Cuttable:
 
     def close(self) -> None:
         self._transport.close()
+
+
+def changed_settings(defaults: Settings, given: Settings | Mapping[str, float | timedelta] | None) -> Settings:
+    """Return the defaults with the changes of a mapping. A Settings object replaces them all.
+
+    Raises AddressError if a name or value is invalid.
+    """
+    if given is None:
+        return defaults
+    if isinstance(given, Settings):
+        return given
+    if not isinstance(given, Mapping):
+        raise AddressError(f"settings must be a dictionary, found {type(given).__name__}")
+    if unknown := sorted(given.keys() - set(Settings.__struct_fields__), key=str):
+        raise AddressError(f"there is no setting {unknown[0]!r}")
+    try:
+        return msgspec.convert(msgspec.structs.asdict(defaults) | settings_as_numbers(given), Settings).checked()
+    except (msgspec.ValidationError, ConfigurationError) as error:
+        raise AddressError(f"invalid settings: {error}") from error
 
 
 def _new_fakeredis() -> tuple[Any, Any]:
