@@ -1,6 +1,6 @@
 """The Pykka actors, which run the roles: they write to disk before they send.
 
-actor           Pykka: start, serve, stop, fail
+actor           the Pykka actor of a node: start, serve, stop, fail
 cycle           take, dispatch, write, send; a plain class that the simulator calls too
 acceptor        the cycle of an acceptor
 learner         the cycle of a learner
@@ -21,6 +21,7 @@ incoming/       from a payload to a message for the roles
 metering/       request metrics: rate, latency and rejections
 outgoing/       from effects to frames
 storage/        what must survive a crash
+textbook/       Acceptor, Proposer and Learner, which applications start and subclass; read roles.py first
 
 A *transition* is an event that gets a line in the node's log. A decree is *open* while its roles work on it.
 """

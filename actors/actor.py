@@ -1,20 +1,27 @@
 """Run a cycle as a Pykka actor: start, serve, stop, fail.
 
-Pykka provides the thread and calls the four hooks. Its inbox carries two messages in an actor's life: serve, and stop.
-Protocol messages go through the mailbox, because the thread has to wait for sockets and timers too.
+Pykka provides the thread and calls the four hooks. Its inbox carries the orders to serve and to stop, and the questions
+of `node.actors`. Protocol messages go through the mailbox, because the thread has to wait for sockets and timers too.
+A question interrupts that wait, so the serving loop pays nothing for them.
 
-This is the only module that imports Pykka, and it uses only the public API. An application's `ActorRegistry.stop_all()`
-and `broadcast()` do not reach a node.
+This uses only Pykka's public API. An application's `ActorRegistry.stop_all()` and `broadcast()` do not reach a node.
 """
 
+import copy
+import logging
+from collections import deque
 from collections.abc import Callable
-from typing import Any, Self
+from functools import partial
+from typing import Any, cast
 
 import pykka
+from pykka.messages import ProxyCall, ProxyGetAttr
 
 from redpaxos.actors.cycle import Cycle
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.transport.threads import AdoptedThread
+
+_log = logging.getLogger("redpaxos")
 
 
 class RoleActor(pykka.ThreadingActor):
@@ -24,41 +31,58 @@ class RoleActor(pykka.ThreadingActor):
 
     def __init__(self, node: str, cycle: Cycle, mailbox: Mailbox) -> None:
         super().__init__()
+        self.node = node
+        self.kind = cycle.kind
         self._cycle = cycle
         self._mailbox = mailbox
         self._thread = AdoptedThread(f"{cycle.kind.title()}Actor-{node}")
         self._has_failed = False
-        self._inert_ref: pykka.ActorRef[Any] = _InertRef(self)
+        # One item for each stop of the mailbox that only interrupts the serving for a question.
+        self._interruptions: deque[None] = deque()
+        self._public_ref = NodeActorRef(self, partial(_interrupt, self._interruptions, mailbox))
         self._own_ref = pykka.ActorRef(self)
         self._own_ref.tell("serve")
 
     @classmethod
-    def start(cls, node: str, cycle: Cycle, mailbox: Mailbox) -> "pykka.ActorRef[Self]":
+    def start(cls, node: str, cycle: Cycle, mailbox: Mailbox) -> "NodeActorRef":
         """Start the actor, and remove it from Pykka's registry, which belongs to the application."""
         try:
-            return super().start(node, cycle, mailbox)
+            return cast("NodeActorRef", super().start(node, cycle, mailbox))
         finally:
             # Pykka also leaves an actor registered whose thread could not start.
             for ref in pykka.ActorRegistry.get_by_class(cls):
                 pykka.ActorRegistry.unregister(ref)
 
     @property
-    def actor_ref(self) -> "pykka.ActorRef[Self]":
-        """Return the reference that Pykka registers. It is inert, because stop_all() may run during start()."""
-        return self._inert_ref
+    def actor_ref(self) -> "NodeActorRef":
+        """Return the reference that Pykka registers. It is read-only, because stop_all() may run during start()."""
+        return self._public_ref
 
     def on_start(self) -> None:
         """Start the roles. Pykka calls no hook if that fails, so the cycle tells the node itself."""
         self._run(self._cycle.start)
 
-    def on_receive(self, message: Any) -> None:
-        """Serve, and then stop."""
+    def on_receive(self, message: Any) -> Any:
+        """Answer a question, or serve until the mailbox is stopped or the next question comes."""
+        if message == "report":
+            return self.report()
         try:
             self._run(self._serve)
         except MemoryError as error:
             # Pykka logs before it calls on_failure(). If that ran out of memory too, the node would never be told.
             self.on_failure(type(error), error, error.__traceback__)
-        self._own_ref.stop(block=False)
+        if self._interruptions and not self._has_failed:
+            self._interruptions.pop()
+            self._own_ref.tell("serve")  # This comes after the question.
+        else:
+            self._own_ref.stop(block=False)
+        return None
+
+    def report(self) -> dict[str, Any]:
+        """Return a copy of the actor's state, with the fields of `redpaxos status -o json`."""
+        if self._has_failed:
+            raise pykka.ActorDeadError(f"{self} has failed")
+        return copy.deepcopy(self._cycle.report())
 
     def on_stop(self) -> None:
         """Close the store."""
@@ -84,13 +108,44 @@ class RoleActor(pykka.ThreadingActor):
             raise RuntimeError(f"{error!r} was raised on the thread of its {self._cycle.kind}") from error
 
 
-class _InertRef(pykka.ActorRef[Any]):
-    """Ignores broadcast(), and answers stop_all() as an actor does that has stopped already."""
+class NodeActorRef(pykka.ActorRef[Any]):
+    """A read-only reference to an actor of a node. Only the node may stop that actor or call its hooks."""
+
+    def __init__(self, actor: RoleActor, interrupt: Callable[[], None]) -> None:
+        super().__init__(actor)
+        self._interrupt = interrupt
 
     def tell(self, message: Any) -> None:
-        pass
+        """Ignore the message. Raising would disturb a broadcast() that runs while the actor starts."""
+        _log.warning("%s belongs to a node, and answers only ask()", self, extra={"event": "unexpected_message"})
 
     def ask(self, message: Any, *, block: bool = True, timeout: float | None = None) -> Any:
-        answer: pykka.Future[Any] = pykka.ThreadingFuture()
-        answer.set_exception((pykka.ActorDeadError, pykka.ActorDeadError(f"{self} belongs to a node"), None))
+        """Ask for the "report", which the actor makes between two cycles. Anything else fails with TypeError."""
+        answer: pykka.Future[Any]
+        if _is_read(message):
+            answer = super().ask(message, block=False)
+            if self.is_alive():
+                self._interrupt()
+        else:
+            answer = pykka.ThreadingFuture()
+            error = TypeError(f'{self} belongs to a node, and answers only ask("report") and proxy().report()')
+            answer.set_exception((TypeError, error, None))
         return answer.get(timeout=timeout) if block else answer
+
+    def stop(self, *, block: bool = True, timeout: float | None = None) -> Any:
+        """Stop nothing, and return False. stop_all() may call this while the actor starts."""
+        answer: pykka.Future[bool] = pykka.ThreadingFuture()
+        answer.set(False)
+        return answer.get() if block else answer
+
+
+def _interrupt(interruptions: deque[None], mailbox: Mailbox) -> None:
+    """Make the actor return to Pykka's loop once. This does not refer to the actor, whose state may then be freed."""
+    interruptions.append(None)
+    mailbox.stop()
+
+
+def _is_read(message: Any) -> bool:
+    if isinstance(message, ProxyCall):
+        return tuple(message.attr_path) == ("report",)
+    return isinstance(message, ProxyGetAttr) or (isinstance(message, str) and message == "report")

@@ -22,7 +22,7 @@ For users
     decisions      the result of a proposal
     errors         the errors, by the outcome of the request
     node/          runs a node; serve() starts one inside your program
-    textbook       the three roles of Paxos, started by hand in one process
+    textbook       the three roles of Paxos, as Pykka actors
     testing/       a whole cluster inside a test, and the tests for a custom transport
     simulation/    simulated clusters, and fixtures for pytest
 

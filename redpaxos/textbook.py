@@ -1,11 +1,12 @@
-"""Start the proposers, acceptors and learners of textbook Paxos by hand, as Pykka actors in one process.
+"""Start the proposers, acceptors and learners of textbook Paxos by hand, as Pykka actors.
 
-They are the actors of real nodes, each with one role, on a network of your choice and with storage in memory. Together
-they decide one value, once. Use them for learning, teaching and tests. A cluster that must survive its processes needs
-nodes (redpaxos.node).
+They run the roles and the cycle of real nodes, each with one role, on a network of your choice. propose() decides one
+value, once, and append() adds to a log. Their state is in memory unless you pass `data_dir`.
 
 Start all acceptors first. They vote only after they have met each other, so that none can have lost an earlier vote.
-From then on any majority is enough.
+From then on any majority is enough. If they share a network object, the last start() waits until they have met.
+
+start() returns an ActorRef. You can also call the actor's methods on it directly, which runs them on your thread.
 
 A name is text or a number. A number gets the first letter of its role, so acceptor 1 is a1, and proposer 1 is p1.
 
@@ -25,24 +26,35 @@ True
 >>> bob.propose("Hello, Raft!").value, learner.value()
 ('Hello, Paxos!', 'Hello, Paxos!')
 >>> for actor in (alice, bob, learner, *acceptors):
-...     actor.stop()
+...     _ = actor.stop()
 """
 
+import math
 import secrets
 import threading
 import time
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
+from functools import partial
+from pathlib import Path
 from typing import Any, Self
 
+from msgspec.structs import replace
+
+from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.actors.textbook.interception import Interceptor
+from redpaxos.actors.textbook.member import Member
+from redpaxos.actors.textbook.messages import Accept, Accepted, Decided, Message, Nack, Prepare, Promise
+from redpaxos.actors.textbook.roles import Acceptor, Learner, Proposer
+from redpaxos.actors.textbook.runtime import Directory
 from redpaxos.channels.names import Channels
 from redpaxos.client import Client
 from redpaxos.decisions import Decision
-from redpaxos.errors import AddressError, NotDoneError, UndecidedError
-from redpaxos.node import Node, NodeConfig
+from redpaxos.errors import AddressError, NodeFailedError, NotDoneError, UndecidedError
+from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import decree_group
@@ -50,10 +62,28 @@ from redpaxos.rpc.futures import TimeBudget
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import EventKind, ProtocolEvent, draw_events
 from redpaxos.tracing.listener import Listener
-from redpaxos.transport.base import Transport
+from redpaxos.transport.base import Transport, TransportUrlError
 from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
+
+__all__ = [
+    "Accept",
+    "Accepted",
+    "Acceptor",
+    "Decided",
+    "Learner",
+    "Member",
+    "Message",
+    "Nack",
+    "Network",
+    "Prepare",
+    "Promise",
+    "Proposer",
+    "Recording",
+    "memory_network",
+    "redis_network",
+]
 
 _DECREE = "value"
 """The name under which the actors decide their one value."""
@@ -63,19 +93,26 @@ _ENDING_SECONDS = 2.0
 # How long a learner that has missed the decision waits for the acceptors' votes, and then for a new ballot.
 _CATCH_UP_SECONDS = 1.0
 _RECOVERY_SECONDS = 4.0
+# How long start() waits for an actor to subscribe, and for the acceptors to meet. The network may prevent either.
+_START_SECONDS = 5.0
+_REPORT_SECONDS = 10.0
+_POLL_SECONDS = 0.005
+# The clusters whose name is made up begin with this.
+_PRIVATE_PREFIX = "textbook-"
 
 
 @dataclass(frozen=True)
 class Network:
     """A network of members; each call returns one more endpoint.
 
-    Members of two networks never hear each other, even on one server.
+    Members of two networks never hear each other, even on one server, unless both are given the same `cluster`.
     """
 
     connect: Callable[[], Transport]
-    cluster: str = field(default_factory=lambda: f"textbook-{secrets.token_hex(6)}")
-    # The role of each member that runs, by its name.
-    _roles: dict[str, str] = field(default_factory=dict, init=False, repr=False, compare=False)
+    cluster: str = field(default_factory=lambda: f"{_PRIVATE_PREFIX}{secrets.token_hex(6)}")
+    secret: bytes = field(default=b"", repr=False)
+    # The node of each member that runs, by its name.
+    _nodes: dict[str, Node] = field(default_factory=dict, init=False, repr=False, compare=False)
     # Set once a propose() has returned. It tells learners that waiting is worthwhile; the value comes only in messages.
     _decided: threading.Event = field(default_factory=threading.Event, init=False, repr=False, compare=False)
 
@@ -88,6 +125,19 @@ class Network:
         Call stop() on the result when done, or use it in a `with`.
         """
         return Recording(self)
+
+    def make_node(self, role: str, name: str, acceptors: Sequence[str], data_dir: Directory | None) -> Node:
+        """Return a member's node, which has not started. Raises AddressError if an argument is invalid."""
+        try:
+            config = NodeConfig(name, self.cluster, tuple(acceptors), (role,), self.secret).checked()
+            stores = _MemoryStores(config) if data_dir is None else disk_stores(Path(data_dir), config)
+            return _MemberNode(config, self(), stores)
+        except (ConfigurationError, TransportUrlError) as error:
+            raise AddressError(str(error)) from error
+
+    def make_runtime(self, node: Node) -> "_Runtime":
+        """Return the runtime of a member with this node."""
+        return _Runtime(node, self)
 
 
 class Recording:
@@ -107,11 +157,12 @@ class Recording:
 
     def __init__(self, network: Network) -> None:
         self._transport = network()
-        self._listener = Listener(self._transport, Channels(network.cluster), EventDecoder(network.cluster))
+        decoder = EventDecoder(network.cluster, network.secret)
+        self._listener = Listener(self._transport, Channels(network.cluster), decoder)
         # An acceptor has its column even if it is so slow that the others decide without it.
         # One that starts later is heard when it greets the others.
-        roles = network._roles.copy()  # noqa: SLF001
-        self._listener.decoder.audiences[ACCEPTORS].update(name for name in roles if roles[name] == Acceptor.role)
+        nodes = network._nodes.copy()  # noqa: SLF001
+        decoder.audiences[ACCEPTORS].update(name for name in nodes if Acceptor.role in nodes[name].config.roles)
         self._events: list[ProtocolEvent] = []
         self._is_stopped = False
 
@@ -180,111 +231,132 @@ def memory_network() -> Network:
     return Network(lambda: MemoryTransport(hub))
 
 
-def redis_network(client: Any) -> Network:
-    """Return a network over the server of a `redis.Redis` or `fakeredis.FakeRedis` client.
+def redis_network(client: Any, *, cluster: str | None = None, secret: bytes = b"") -> Network:
+    """Return a network over the server of a URL, or of a `redis.Redis` or `fakeredis.FakeRedis` client.
+
+    With a `cluster` name, it includes the actors and nodes of other processes that use this name and `secret`.
+    Its actors then also receive the messages of the log in on_receive().
 
     >>> import fakeredis
     >>> network = redis_network(fakeredis.FakeRedis())
     >>> Acceptor.start(network, "a1", acceptors=["a1"]).stop()
+    True
     """
-    return Network(lambda: open_transport(client))
+    connect = partial(open_transport, client)
+    return Network(connect, secret=secret) if cluster is None else Network(connect, cluster, secret)
 
 
-class Member:
-    """An actor with one role. Call stop() when done, or use it in a `with`."""
+class _MemoryStores:
+    """Opens a node's store in memory. It keeps its content when the node restarts after a change of members."""
 
-    role = ""
+    def __init__(self, config: NodeConfig) -> None:
+        self._config = config
+        self._store: MemoryStorage | None = None
+
+    def __call__(self, name: str) -> MemoryStorage:
+        former = self._store
+        self._store = MemoryStorage(self._config.cluster, self._config.name) if former is None else former.reopened()
+        return self._store
+
+
+class _MemberNode(Node):
+    """A node that can pass its Paxos messages and its failure to a member."""
+
+    _interceptor: Interceptor | None = None
+
+    def intercept(self, interceptor: Interceptor) -> None:
+        """Connect the member. Call it before start()."""
+        self._interceptor = interceptor
+        self._make_incarnation = partial(self._make_incarnation, make_cycle=interceptor.make_cycle)
+
+    def _announce(self, failure: BaseException) -> None:
+        super()._announce(failure)
+        if self._interceptor is not None and self.last_failure is not None:
+            self._interceptor.fail(self.last_failure)
+
+
+class _Runtime:
+    """A member's node, and its client unless it is an acceptor; see actors/textbook/runtime.py."""
+
+    _client: Client
 
     def __init__(self, node: Node, network: Network) -> None:
         self.name = node.config.name
         self._node = node
-        self._roles = network._roles  # noqa: SLF001
-        self._roles[self.name] = self.role
+        self._network = network
+        self._nodes = network._nodes  # noqa: SLF001
+        self._decided = network._decided  # noqa: SLF001
+        self._held = ExitStack()
+        self._is_closing = threading.Event()
 
-    @classmethod
-    def start(cls, network: Network, name: str | int, acceptors: Iterable["str | int | Acceptor"]) -> Self:
-        """Start the actor `name`.
-
-        `acceptors` has all acceptors, or their names. Raises AddressError if a name is invalid.
-        """
-        members = tuple(each.name if isinstance(each, Acceptor) else _name(each, Acceptor.role) for each in acceptors)
-        config = NodeConfig(_name(name, cls.role), network.cluster, members, (cls.role,))
+    def start(self, interceptor: Interceptor | None = None) -> None:
+        node = self._node
+        network = self._network
+        if interceptor is not None and isinstance(node, _MemberNode):
+            # The nodes elect a leader for the log even if nobody uses it, which would confuse a study of one value.
+            interceptor.diverts_log = not network.cluster.startswith(_PRIVATE_PREFIX)
+            node.intercept(interceptor)
+            self._held.callback(interceptor.join)
+        self._held.callback(node.release_stores)
+        self._held.callback(node.stop)
         try:
-            node = Node(config, network(), lambda store: MemoryStorage(cluster=network.cluster, node=config.name))
+            node.start()
         except ConfigurationError as error:
             raise AddressError(str(error)) from error
-        node.start()
-        return cls(node, network)
+        except StorageError as error:
+            raise NodeFailedError(f"actor {self.name} cannot start: {error}") from error
+        self._nodes[self.name] = node
+        self._held.callback(self._nodes.pop, self.name, None)
+        _wait_until(lambda: node.is_ready or node.failure is not None)
+        if Acceptor.role in node.config.roles:
+            _wait_until(self._is_admission_over)
+        else:
+            client = Client(network(), network.cluster, secret=network.secret, node=self.name)
+            self._client = self._held.enter_context(client)
 
-    def __enter__(self) -> Self:
-        return self
+    def _is_admission_over(self) -> bool:
+        """Return whether all acceptors may vote, or one of them does not run on this network object."""
+        for name in self._node.config.members:
+            node = self._nodes.get(name)
+            if node is None or node.failure is not None:
+                return True
+        with suppress(KeyError, TimeoutError):  # An acceptor has stopped just now.
+            reports = [self._nodes[name].reports(_START_SECONDS) for name in self._node.config.members]
+            return all(each and each[0].get("admitted") for each in reports)
+        return False
 
-    def __exit__(self, *error: object) -> None:
-        self.stop()
+    def close(self) -> None:
+        self._is_closing.set()
+        self._held.close()
 
-    def stop(self) -> None:
-        """Stop the actor; idempotent."""
-        self._roles.pop(self.name, None)
-        self._node.stop()
+    def report(self) -> dict[str, Any]:
+        reports = self._node.reports(_REPORT_SECONDS)
+        if not reports:
+            raise NotDoneError(f"actor {self.name} is not running")
+        return reports[0]
 
-
-def _name(given: str | int, role: str) -> str:
-    """Return an actor's name. Textbooks number each role from 1, but no two actors may have the same name."""
-    return f"{role[0]}{given}" if isinstance(given, int) else given
-
-
-class Acceptor(Member):
-    """An acceptor: it votes for a proposal unless it has promised to refuse its ballot."""
-
-    role = "acceptor"
-
-
-class _MemberWithClient(Member):
-    """A member that callers can ask, through a client of its own."""
-
-    def __init__(self, node: Node, network: Network) -> None:
-        super().__init__(node, network)
-        self._network = network
-        self._decided = network._decided  # noqa: SLF001
-        self._client = Client(network(), network.cluster, node=self.name)
-
-    def stop(self) -> None:
-        """Stop the actor and its client; idempotent."""
-        self._client.close()
-        super().stop()
-
-
-class Proposer(_MemberWithClient):
-    """A proposer: it gets a value chosen, its own or an earlier one."""
-
-    role = "proposer"
-
-    def propose(self, value: Any, *, timeout: float | timedelta = 10.0) -> Decision:
-        """Propose a JSON value, and return the value that was chosen. `mine` of the result says whether it is this one.
-
-        Raises NotDoneError if the proposal failed, mostly for lack of a quorum, and OutcomeUnknownError if the value
-        may still be chosen.
-        """
+    def decide(self, value: Any, timeout: float | timedelta) -> Decision:
         decision = self._client.decide(_DECREE, value, timeout=timeout)
         self._decided.set()
         return decision
 
+    def append(self, value: Any, timeout: float | timedelta) -> Decision:
+        return self._client.propose(value, timeout=timeout)
 
-class Learner(_MemberWithClient):
-    """A learner: it knows the chosen value once a quorum of acceptors has voted for it."""
+    def follow_decision(self) -> Iterator[Decision]:
+        decision = None
+        while decision is None:
+            try:
+                decision = self.decision(_REPORT_SECONDS)
+            except (UndecidedError, NotDoneError):  # The feed outlasts an outage of the network.
+                if self._is_closing.wait(_POLL_SECONDS):
+                    return
+        yield replace(decision, revision=0)
 
-    role = "learner"
+    def follow_log(self, from_revision: int | None) -> Iterator[Decision]:
+        return self._client.log(from_revision, follow=True, node=self.name, timeout=math.inf)
 
-    def value(self, *, timeout: float | timedelta = 0.0) -> Any:
-        """Return the chosen value. Raises UndecidedError if this learner knows none within `timeout` seconds.
-
-        No timeout is needed once a propose() on the same network object has returned: a learner that started late or
-        lost messages then catches up first. If it cannot reach a quorum, it gives up after one to five seconds.
-        """
-        return self.decision(timeout=timeout).value
-
-    def decision(self, *, timeout: float | timedelta = 0.0) -> Decision:
-        """Return the chosen value with its ballot. Raises UndecidedError as value() does."""
+    def decision(self, timeout: float | timedelta) -> Decision:
         budget = TimeBudget(timeout)
         decision = self._catch_up() if self._decided.is_set() else None
         if decision is None:
@@ -299,13 +371,22 @@ class Learner(_MemberWithClient):
         # While a client waits, the learner asks the acceptors for their votes.
         decision = self._client.learned(_DECREE, timeout=_CATCH_UP_SECONDS)
         acceptors = self._node.config.members
-        is_quorum_running = 2 * sum(name in self._roles for name in acceptors) > len(acceptors)
+        is_quorum_running = 2 * sum(name in self._nodes for name in acceptors) > len(acceptors)
         if decision is not None or not is_quorum_running:
             return decision
         # If a voter has stopped, the remaining votes may prove nothing. A new ballot then chooses the same value again
         # ("Paxos Made Simple", section 2.3). Its proposer has a new name, so that no ballot is used twice.
-        with Proposer.start(self._network, f"recovery-{secrets.token_hex(4)}", acceptors) as proposer:
+        node = self._network.make_node(Proposer.role, f"recovery-{secrets.token_hex(4)}", acceptors, None)
+        with closing(_Runtime(node, self._network)) as proposer:
+            proposer.start()
             budget = TimeBudget(_RECOVERY_SECONDS)
             with suppress(NotDoneError):
                 proposer._client.decision(_DECREE, timeout=budget.left)  # noqa: SLF001
             return self._client.learned(_DECREE, timeout=budget.left)
+
+
+def _wait_until(condition: Callable[[], bool]) -> None:
+    """Wait until the condition holds, or for as long as a start may take."""
+    deadline = time.monotonic() + _START_SECONDS
+    while not condition() and time.monotonic() < deadline:
+        time.sleep(_POLL_SECONDS)

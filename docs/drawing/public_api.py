@@ -54,7 +54,12 @@ API_PAGES = (
     Page("redpaxos.simulation.pytest_plugin", "pytest fixtures"),
     Page("redpaxos.testing", "Test clusters", "LocalCluster", shows_docstring=False),
     Page("redpaxos.simulation", "Simulation", "Simulate TrialError", shows_docstring=False),
-    Page("redpaxos.textbook", "Textbook Paxos", "memory_network redis_network Acceptor Proposer Learner Recording"),
+    Page(
+        "redpaxos.textbook",
+        "Textbook Paxos",
+        "memory_network redis_network Acceptor Proposer Learner Recording "
+        "Message Prepare Promise Accept Accepted Nack Decided",
+    ),
     Page("redpaxos.node", "Embedded nodes", "NodeOptions Node NodeConfig disk_stores", shows_docstring=False),
     Page("redpaxos.transport.custom", "Transport interface", "PubSub", shows_docstring=False),
     Page("redpaxos.transport.open", "Opening a transport", "open_transport", shows_docstring=False),

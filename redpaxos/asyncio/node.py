@@ -53,6 +53,11 @@ class Node(Generic[Connecting]):
         """Return whether the node is waiting for a data directory that another process holds."""
         return self._node.is_standing_by
 
+    @property
+    def actors(self) -> dict[str, Any]:
+        """Return a read-only Pykka ActorRef for each running actor. Waiting for their answers blocks the event loop."""
+        return self._node.actors
+
     def connect(self, *, timeout: float | timedelta | None = None) -> Connecting:
         """Connect to the node's cluster: `await node.connect()` or `async with node.connect() as cluster`."""
         return self._connecting(partial(self._node.connect, timeout=timeout))

@@ -20,6 +20,7 @@ from functools import partial
 from random import Random
 from typing import Any, Self
 
+from redpaxos.actors.actor import NodeActorRef
 from redpaxos.actors.storage.base import Storage, StorageError
 from redpaxos.actors.storage.guard import NOT_INHERITED
 from redpaxos.client import Client
@@ -214,6 +215,16 @@ class Node:
     def is_standing_by(self) -> bool:
         """Return whether the node is waiting for a data directory that another process has locked."""
         return bool(self._standby.reason) and not self._is_forked
+
+    @property
+    def actors(self) -> dict[str, NodeActorRef]:
+        """Return a read-only Pykka ActorRef for each running actor: "acceptor", and "proposer" or "learner".
+
+        `ref.ask("report")` and `ref.proxy().report()` give the actor's fields of `redpaxos status -o json`. The
+        references are not in Pykka's registry, and cannot stop an actor. They die when the node stops or restarts.
+        """
+        incarnation = self._running()
+        return incarnation.actors if incarnation else {}
 
     def reports(self, timeout_seconds: float | timedelta) -> list[dict[str, Any]]:
         """Return what `status` would get from each actor, without Redis; nothing while none runs.

@@ -14,6 +14,7 @@ from redpaxos.transport.threads import OWN_FLAG
 
 ROOT = Path(__file__).resolve().parents[2]
 ACTOR = ROOT / "actors/actor.py"
+TEXTBOOK = ROOT / "actors/textbook"
 DEADLINE_SECONDS = 30
 
 
@@ -105,10 +106,12 @@ def private_names(source):
 def test_no_private_name_of_pykka_is_used():
     private = {name for file in Path(pykka.__file__).parent.glob("*.py") for name in private_names(file.read_text())}
     assert private & private_names("from pykka._envelope import Envelope")
-    assert private & private_names(ACTOR.read_text()) == set()
+    for file in (ACTOR, *TEXTBOOK.glob("*.py")):
+        assert private & private_names(file.read_text()) == set(), file
 
 
-def test_only_one_file_imports_pykka():
+def test_only_the_actors_import_pykka():
     folders = ("redpaxos", "actors", "paxos", "transport")
     sources = {file.resolve(): file.read_text() for folder in folders for file in (ROOT / folder).rglob("*.py")}
-    assert [file for file, source in sources.items() if "import pykka" in source or "from pykka" in source] == [ACTOR]
+    importers = [file for file, source in sources.items() if "import pykka" in source or "from pykka" in source]
+    assert [file for file in importers if file.parent != TEXTBOOK] == [ACTOR]

@@ -82,7 +82,7 @@ async def parts_of(client, name, work):
 
 async def call_all_methods(subject, values):
     """Call each method that has durations with timedeltas. Only the cluster's state may make a call fail."""
-    for name, method in methods_of(type(subject)):
+    for name, method in methods_of(subject.__class__):
         durations = durations_in(method.__annotations__)
         if name == "__init__" or not durations:
             continue
@@ -116,7 +116,7 @@ def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path):
 
     async def call(subjects, **more):
         for subject in subjects:
-            called.update(type(subject).__mro__)
+            called.update(subject.__class__.__mro__)
             is_store = type(subject).__name__ == "KeyValueStore"
             await call_all_methods(subject, values | more | ({"command": Put("k", b"v")} if is_store else {}))
 

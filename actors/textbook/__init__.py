@@ -1,0 +1,18 @@
+"""The acceptor, proposer and learner that an application starts, subclasses and calls as Pykka actors.
+
+roles         Acceptor, Proposer and Learner
+member        what they share: start, on_receive, stop
+messages      Prepare, Accept and the other messages that arrive in on_receive
+inbox         Pykka's inbox, with a limit for messages from the network
+interception  diverts the Paxos messages of a node's cycle to that inbox, and takes them back
+feed          tells an application's actor the chosen values
+reference     the ActorRef that start() returns
+runtime       what a member needs from the layers above
+
+A *member* is one of these actors. Its *runtime* is a node with one role, and a client of that node. A message takes
+this path, so nothing that a subclass does can send a vote before it is stored:
+
+    transport -> cycle: decode, check the sender -> inbox -> on_receive -> cycle: roles, persist, send
+
+redpaxos.textbook exports the public names.
+"""

@@ -1,0 +1,70 @@
+"""Tell an application's actor the chosen values, no faster than it handles them."""
+
+import logging
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any
+
+import pykka
+from pykka.messages import ProxyGetAttr
+
+from redpaxos.decisions import Decision
+from redpaxos.transport.threads import start_thread
+
+_log = logging.getLogger("redpaxos")
+
+# After this many values or bytes, a feed waits until its receiver has handled them.
+WINDOW_COUNT = 100
+_WINDOW_BYTES = 1024 * 1024
+# How often a feed that waits checks whether either actor has stopped.
+_CHECK_SECONDS = 0.05
+
+
+class Feed:
+    """A thread that passes decisions to one receiver. Those that it has not read yet stay in the learner's store."""
+
+    def __init__(
+        self,
+        decisions: Iterator[Decision],
+        receiver: pykka.ActorRef[Any],
+        closing: threading.Event,
+        fail: Callable[[Exception], None],
+    ) -> None:
+        """Start the thread. It ends when `closing` is set, and calls `fail` if it cannot continue without a gap."""
+        self._decisions = decisions
+        self._receiver = receiver
+        self._closing = closing
+        self._fail = fail
+        self.thread = start_thread("redpaxos-feed", self._run)
+
+    def _run(self) -> None:
+        try:
+            self._tell_all()
+        except pykka.ActorDeadError:
+            _log.info("%s has stopped, and gets no more chosen values", self._receiver, extra={"event": "feed_ended"})
+        except Exception as error:
+            if not self._closing.is_set():
+                self._fail(error)
+
+    def _tell_all(self) -> None:
+        told_count = 0
+        told_bytes = 0
+        for decision in self._decisions:
+            if self._closing.is_set():
+                return
+            self._receiver.tell(decision)
+            told_count += 1
+            told_bytes += len(decision.json)
+            if told_count >= WINDOW_COUNT or told_bytes >= _WINDOW_BYTES:
+                self._await_receiver()
+                told_count = 0
+                told_bytes = 0
+
+    def _await_receiver(self) -> None:
+        """Wait until the receiver has handled all that it was told. Pykka answers this request without on_receive()."""
+        answer = self._receiver.ask(ProxyGetAttr(attr_path=("actor_urn",)), block=False)
+        while self._receiver.is_alive() and not self._closing.is_set():
+            with suppress(pykka.Timeout):
+                answer.get(timeout=_CHECK_SECONDS)
+                return

@@ -1,0 +1,78 @@
+"""Hold a member's messages in place of Pykka's queue, which has no limit and can only be read in order."""
+
+import logging
+import threading
+from collections import deque
+from collections.abc import Callable
+from itertools import count
+from typing import Any
+
+from redpaxos.actors.textbook.messages import Message, receipt_of
+
+_log = logging.getLogger("redpaxos")
+
+LIMIT_BYTES = 16 * 1024 * 1024
+
+
+class Inbox:
+    """A queue of Pykka's envelopes. Paxos messages that exceed the limit are dropped, as on a network.
+
+    The application's own messages and calls are never dropped.
+    """
+
+    def __init__(self, name: str) -> None:
+        self.dropped_count = 0
+        self._name = name
+        self._changed = threading.Condition()
+        # Each envelope has a number, by which get() keeps the order across the two queues.
+        self._numbers = count()
+        self._paxos: deque[tuple[int, Any]] = deque()
+        self._others: deque[tuple[int, Any]] = deque()
+        self._paxos_bytes = 0
+
+    def put(self, envelope: Any, /) -> None:
+        """Add an envelope, unless it has a Paxos message and the inbox is full."""
+        receipt = receipt_of(envelope.message)
+        with self._changed:
+            if receipt is None or envelope.reply_to is not None:
+                self._others.append((next(self._numbers), envelope))
+            elif self._paxos_bytes < LIMIT_BYTES:
+                self._paxos_bytes += receipt.size_bytes
+                self._paxos.append((next(self._numbers), envelope))
+            else:
+                self._note_drop()
+            self._changed.notify()
+
+    def get(self) -> Any:
+        """Wait for the oldest envelope, and return it."""
+        with self._changed:
+            self._changed.wait_for(lambda: not self.empty())
+            is_paxos_first = self._paxos and (not self._others or self._paxos[0][0] < self._others[0][0])
+            return self._take_paxos() if is_paxos_first else self._others.popleft()[1]
+
+    def empty(self) -> bool:
+        """Return whether nothing waits."""
+        return not self._paxos and not self._others
+
+    def next_paxos_message(self, is_done: Callable[[], bool]) -> Message | None:
+        """Wait for the oldest Paxos message, and leave all others queued. Return None once `is_done()` is true."""
+        with self._changed:
+            self._changed.wait_for(lambda: is_done() or self._paxos)
+            return None if is_done() else self._take_paxos().message
+
+    def wake(self) -> None:
+        """Let next_paxos_message() check its condition again."""
+        with self._changed:
+            self._changed.notify()
+
+    def _take_paxos(self) -> Any:
+        _, envelope = self._paxos.popleft()
+        receipt = receipt_of(envelope.message)
+        self._paxos_bytes -= receipt.size_bytes if receipt else 0
+        return envelope
+
+    def _note_drop(self) -> None:
+        if not self.dropped_count:
+            line = "actor %s is dropping Paxos messages, because its inbox is full"
+            _log.warning(line, self._name, extra={"event": "inbox_full"})
+        self.dropped_count += 1

@@ -1,0 +1,116 @@
+"""Divert the Paxos messages of a node's cycle to a member, and dispatch those that the member passes on.
+
+The diversion comes after the checks of the sender, and before the roles. To the roles it is one more stretch of a
+network that may lose, delay, reorder and duplicate messages. Heartbeats, admission, catch-up and client requests are
+not diverted.
+"""
+
+import threading
+from collections import Counter, deque
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.incoming.mailbox import Item
+from redpaxos.actors.learner import LearnerCycle
+from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.textbook import messages
+from redpaxos.actors.wiring import Wiring
+from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.groups import LOG, decree_name
+from redpaxos.paxos.messages.local import Doubted, Message
+
+# What a waiting message counts as, beside its values.
+_MESSAGE_BYTES = 1024
+
+
+class Interceptor:
+    """Connects a member to its node, through all restarts of that node."""
+
+    def __init__(self, receive: Callable[[messages.Message], None], fail: Callable[[Exception], None]) -> None:
+        """Both functions are called on threads of the node, and must not block."""
+        self.receive = receive
+        self.fail = fail
+        self.diverts_log = False
+        # The thread of the latest cycle.
+        self.thread: threading.Thread | None = None
+
+    def join(self) -> None:
+        """Wait for the end of the cycle's thread. Call it after the node has stopped."""
+        if self.thread is not None:
+            self.thread.join()
+
+    def make_cycle(self, kind: type[Cycle], wiring: Wiring) -> Cycle:
+        """Return a cycle of this kind that diverts its messages."""
+        return _DIVERTING[kind](wiring, self)
+
+
+class _DivertingCycle(Cycle):
+    """The changes to a cycle. A message returns to the cycle that checked it, so it does not outlive a restart."""
+
+    def __init__(self, wiring: Wiring, interceptor: Interceptor) -> None:
+        super().__init__(wiring)
+        self._interceptor = interceptor
+        # No frame takes the fast path, which would bypass _dispatch().
+        self.entrance.offer = wiring.mailbox.deliver  # type: ignore[method-assign]
+        # The messages that the member has passed on: group, sender, message, and the sender's suspicion count.
+        self._returned: deque[tuple[str, str, Message, int]] = deque()
+        # The returned message that is being dispatched. Opening a decree dispatches it a second time.
+        self._current: Message | None = None
+        # How often each acceptor was suspected of having a stale store.
+        self._suspicions: Counter[str] = Counter()
+
+    def start(self) -> None:
+        self._interceptor.thread = threading.current_thread()
+        super().start()
+
+    def _dispatch(self, group: str, source: str, message: Message) -> None:
+        if isinstance(message, Doubted):
+            self._suspicions[message.member] += 1
+        is_diverted_group = self._interceptor.diverts_log if group == LOG else bool(decree_name(group))
+        if not is_diverted_group or message is self._current or not isinstance(message, messages.WirePaxos):
+            super()._dispatch(group, source, message)
+            return
+        deliver = partial(self._take_back, (group, source, message, self._suspicions[source]))
+        receipt = messages.Receipt(self._interceptor, _MESSAGE_BYTES + messages.value_bytes(message), deliver)
+        self._interceptor.receive(messages.public_message(group, source, message, receipt))
+
+    def _take_back(self, returned: tuple[str, str, Message, int]) -> None:
+        """Queue a message for the next cycle. Any thread may call this."""
+        self._returned.append(returned)
+        self._wiring.mailbox.wake()
+
+    def _handle(self, items: Iterable[Item]) -> None:
+        # These come first, so that a report includes every message that was passed on before it was requested.
+        for _ in range(len(self._returned)):
+            group, source, message, suspicion_count = self._returned.popleft()
+            # The roles have discarded the answers of a suspected acceptor. A delayed one must not count after that.
+            if suspicion_count != self._suspicions[source]:
+                continue
+            self._current = message
+            try:
+                self._dispatch(group, source, message)
+            except MalformedError as error:
+                self._rejections.refuse(error.kind, source, str(error))
+        self._current = None
+        super()._handle(items)
+
+
+class _DivertingAcceptor(_DivertingCycle, AcceptorCycle):
+    pass
+
+
+class _DivertingLearner(_DivertingCycle, LearnerCycle):
+    pass
+
+
+class _DivertingProposer(_DivertingCycle, ProposerCycle):
+    pass
+
+
+_DIVERTING: dict[type[Cycle], type[_DivertingCycle]] = {
+    AcceptorCycle: _DivertingAcceptor,
+    LearnerCycle: _DivertingLearner,
+    ProposerCycle: _DivertingProposer,
+}

@@ -1,0 +1,174 @@
+"""The messages of Paxos as on_receive() gets them.
+
+Each is a read-only view of a message that the cycle has decoded and authenticated. The roles get the original, so a
+subclass can decide whether and when a message arrives, but cannot change it or its sender.
+"""
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, assert_never
+
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.batch import decode_batch
+from redpaxos.paxos.errors import InvariantViolation
+from redpaxos.paxos.groups import decree_name
+from redpaxos.paxos.messages import wire
+from redpaxos.paxos.values import LogCommand
+
+WirePaxos = wire.Prepare | wire.Promise | wire.Accept | wire.Accepted | wire.Nack | wire.Decided
+
+
+class Receipt(NamedTuple):
+    """Shows that a message came from the network, and leads back to the cycle that received it."""
+
+    recipient: object
+    size_bytes: int
+    deliver: Callable[[], None]
+
+
+@dataclass(frozen=True)
+class Message:
+    """A Paxos message from the actor named `sender`. Its `ballot` is a named tuple of `round` and `node`.
+
+    `decree` is "value" for the value of propose(), and empty for the log. To drop all messages of one sender::
+
+        def on_receive(self, message):
+            if not (isinstance(message, Message) and message.sender == "p1"):
+                super().on_receive(message)
+    """
+
+    sender: str
+    ballot: Ballot
+    decree: str
+    # Not an argument, so that neither a new message nor a changed copy has one.
+    _receipt: Receipt | None = field(default=None, init=False, repr=False, compare=False)
+
+
+class Vote(NamedTuple):
+    """An acceptor's last vote in a slot. `value` is as in Accept."""
+
+    slot: int
+    ballot: Ballot
+    value: Any
+
+
+@dataclass(frozen=True)
+class Prepare(Message):
+    """Phase 1a: a proposer asks an acceptor to promise its ballot.
+
+    For example::
+
+        Prepare(sender="p1", ballot=(1, "p1"), decree="value")
+    """
+
+
+@dataclass(frozen=True)
+class Promise(Message):
+    """Phase 1b: an acceptor promises to refuse lower ballots. Each of its `votes` has `slot`, `ballot` and `value`.
+
+    For example::
+
+        Promise(sender="a1", ballot=(1, "p1"), decree="value", votes=())
+    """
+
+    votes: tuple[Vote, ...]
+
+
+@dataclass(frozen=True)
+class Accept(Message):
+    """Phase 2a: a proposer asks an acceptor to vote for `value`. For the log, that is a list of the slot's values.
+
+    For example::
+
+        Accept("p1", (1, "p1"), "value", slot=0, value="blue")
+    """
+
+    slot: int
+    value: Any
+
+
+@dataclass(frozen=True)
+class Accepted(Message):
+    """Phase 2b: an acceptor has voted in these slots.
+
+    For example::
+
+        Accepted("a1", (1, "p1"), "value", slots=range(0, 1))
+    """
+
+    slots: range
+
+
+@dataclass(frozen=True)
+class Nack(Message):
+    """An acceptor refuses the ballot, because it has promised a higher one.
+
+    For example::
+
+        Nack("a1", (1, "p1"), "value", promised=(1, "p2"))
+    """
+
+    promised: Ballot
+
+
+@dataclass(frozen=True)
+class Decided(Message):
+    """A proposer announces that a majority has voted for `value`, which is as in Accept.
+
+    For example::
+
+        Decided("p1", (1, "p1"), "value", slot=0, value="blue")
+    """
+
+    slot: int
+    value: Any
+
+
+def public_message(group: str, sender: str, original: WirePaxos, receipt: Receipt) -> Message:
+    """Return the view of a message that has passed the cycle's checks."""
+    message = _view(sender, decree_name(group), original)
+    object.__setattr__(message, "_receipt", receipt)
+    return message
+
+
+def receipt_of(message: object) -> Receipt | None:
+    """Return the receipt of a message from the network, and None for anything else."""
+    return message._receipt if isinstance(message, Message) else None  # noqa: SLF001
+
+
+def value_bytes(original: WirePaxos) -> int:
+    """Return the size of the values in a message."""
+    if isinstance(original, wire.Promise):
+        return sum(len(vote.value) for vote in original.votes)
+    return len(original.value) if isinstance(original, wire.Accept | wire.Decided) else 0
+
+
+def _view(sender: str, decree: str, original: WirePaxos) -> Message:
+    header = sender, original.ballot, decree
+    match original:
+        case wire.Prepare():
+            return Prepare(*header)
+        case wire.Promise():
+            votes = (Vote(vote.slot, vote.ballot, _decoded(vote.value, decree)) for vote in original.votes)
+            return Promise(*header, tuple(votes))
+        case wire.Accept():
+            return Accept(*header, original.slot, _decoded(original.value, decree))
+        case wire.Accepted():
+            return Accepted(*header, range(original.first_slot, original.last_slot + 1))
+        case wire.Nack():
+            return Nack(*header, original.promised)
+        case wire.Decided():
+            return Decided(*header, original.slot, _decoded(original.value, decree))
+        case _:
+            assert_never(original)
+
+
+def _decoded(batch: bytes, decree: str) -> Any:
+    """Return a decree's value, or a list of a slot's values. What Python cannot decode stays bytes."""
+    try:
+        commands = [action for action in decode_batch(batch).actions if isinstance(action, LogCommand)]
+        values = [json.loads(text) for command in commands for text in command.values]
+    except (InvariantViolation, ValueError, RecursionError):
+        return batch
+    return values[0] if decree and values else values

@@ -1,0 +1,86 @@
+"""The three roles of Paxos as Pykka actors."""
+
+from datetime import timedelta
+from functools import partial
+from typing import Any
+
+import pykka
+
+from redpaxos.actors.textbook.feed import Feed
+from redpaxos.actors.textbook.member import Member
+from redpaxos.decisions import Decision
+
+
+class Acceptor(Member):
+    """An acceptor: it votes for a proposal unless it has promised to refuse its ballot.
+
+    It receives Prepare and Accept::
+
+        acceptor = Acceptor.start(network, 1, acceptors=[1, 2, 3])
+    """
+
+    role = "acceptor"
+
+
+class Proposer(Member):
+    """A proposer: it gets a value chosen, its own or an earlier one.
+
+    It receives Promise, Accepted, Nack and Decided, also while it waits in one of its methods::
+
+        proposer = Proposer.start(network, 1, acceptors=[1, 2, 3])
+        future = proposer.proxy().propose("blue")
+    """
+
+    role = "proposer"
+
+    def propose(self, value: Any, *, timeout: float | timedelta = 10.0) -> Decision:
+        """Propose a JSON value, and return the value that was chosen. `mine` of the result says whether it is this one.
+
+        Raises NotDoneError if the proposal failed, mostly for lack of a quorum, and OutcomeUnknownError if the value
+        may still be chosen.
+        """
+        return self._call_while_receiving(partial(self._paxos_runtime.decide, value, timeout))
+
+    def append(self, value: Any, *, timeout: float | timedelta = 10.0) -> Decision:
+        """Append a JSON value to the log, through the proposer that leads. Raises as propose() does."""
+        return self._call_while_receiving(partial(self._paxos_runtime.append, value, timeout))
+
+
+class Learner(Member):
+    """A learner: it knows the chosen value once a quorum of acceptors has voted for it.
+
+    It receives Decided. If it misses one, it asks the other actors::
+
+        learner = Learner.start(network, 1, acceptors=[1, 2, 3])
+        learner.subscribe(my_actor_ref)
+    """
+
+    role = "learner"
+
+    def value(self, *, timeout: float | timedelta = 0.0) -> Any:
+        """Return the chosen value. Raises UndecidedError if this learner knows none within `timeout` seconds.
+
+        No timeout is needed once a propose() on the same network object has returned: a learner that started late or
+        lost messages then catches up first. If it cannot reach a quorum, it gives up after one to five seconds.
+        """
+        return self.decision(timeout=timeout).value
+
+    def decision(self, *, timeout: float | timedelta = 0.0) -> Decision:
+        """Return the chosen value with its ballot. Raises UndecidedError as value() does."""
+        return self._call_while_receiving(partial(self._paxos_runtime.decision, timeout), may_nest=False)
+
+    def subscribe(self, receiver: pykka.ActorRef[Any], *, from_revision: int | None = None) -> None:
+        """Tell an actor a Decision for each chosen value, past and future, until either actor stops.
+
+        The log's entries come once and in order, from `from_revision` or else from the oldest one. The value of
+        propose() is not part of the log, and has the revision 0. About 100 values or 1 MiB wait in the receiver's
+        inbox at most. If the log is trimmed past a slow receiver, the learner fails with TrimmedError.
+        """
+        if not isinstance(receiver, pykka.ActorRef):
+            raise TypeError(f"the receiver must be an ActorRef, found {type(receiver).__name__}")
+        if from_revision is not None and from_revision < 1:
+            raise ValueError(f"from_revision must be 1 or more, found {from_revision!r}")
+        if self._paxos_closing.is_set():
+            raise pykka.ActorDeadError(f"learner {self.name} has stopped")
+        for decisions in (self._paxos_runtime.follow_decision(), self._paxos_runtime.follow_log(from_revision)):
+            self._join_at_close(Feed(decisions, receiver, self._paxos_closing, self._fail_actor).thread)

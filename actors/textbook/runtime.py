@@ -1,0 +1,51 @@
+"""Define what a member needs from its node and its network. redpaxos.textbook implements both."""
+
+import os
+from collections.abc import Iterator, Sequence
+from datetime import timedelta
+from typing import Any, Protocol
+
+from redpaxos.actors.textbook.interception import Interceptor
+from redpaxos.decisions import Decision
+
+Directory = str | os.PathLike[str]
+
+
+class Runtime(Protocol):
+    """A node with one role, and its client. Any thread may call these methods."""
+
+    name: str
+
+    def start(self, interceptor: Interceptor) -> None:
+        """Start the node, which passes its Paxos messages and its failure to the interceptor."""
+
+    def close(self) -> None:
+        """Close the client, the node and its store, and wait for their threads; idempotent."""
+
+    def report(self) -> dict[str, Any]:
+        """Return the state of the roles."""
+
+    def decide(self, value: Any, timeout: float | timedelta) -> Decision:
+        """Propose the network's one value, and return the one that was chosen."""
+
+    def append(self, value: Any, timeout: float | timedelta) -> Decision:
+        """Append a value to the log."""
+
+    def decision(self, timeout: float | timedelta) -> Decision:
+        """Return the network's one value. Raises UndecidedError if the node learns none in time."""
+
+    def follow_decision(self) -> Iterator[Decision]:
+        """Yield the network's one value as soon as the node has learned it."""
+
+    def follow_log(self, from_revision: int | None) -> Iterator[Decision]:
+        """Yield the entries of the log as the node learns them, reading one page at a time."""
+
+
+class Network(Protocol):
+    """Makes the runtimes of its members."""
+
+    def make_node(self, role: str, name: str, acceptors: Sequence[str], data_dir: Directory | None) -> Any:
+        """Return a node that has not started. Raises AddressError if an argument is invalid."""
+
+    def make_runtime(self, node: Any) -> Runtime:
+        """Return the runtime for a node of make_node()."""

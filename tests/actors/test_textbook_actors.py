@@ -1,0 +1,414 @@
+"""The textbook's acceptors, proposers and learners are Pykka actors, and stay safe whatever a subclass does."""
+
+import random
+import subprocess
+import sys
+import threading
+from contextlib import ExitStack
+from dataclasses import replace
+from queue import SimpleQueue
+
+import fakeredis
+import pykka
+import pytest
+
+import redpaxos
+from redpaxos.actors.incoming.mailbox import LocalDelivery
+from redpaxos.actors.storage.base import StorageError
+from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.actors.textbook.feed import WINDOW_COUNT
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Doubted
+from redpaxos.paxos.storage.records import Voted
+from redpaxos.textbook import (
+    Accept,
+    Accepted,
+    Acceptor,
+    Decided,
+    Learner,
+    Message,
+    Nack,
+    Prepare,
+    Promise,
+    Proposer,
+    memory_network,
+    redis_network,
+)
+from tests.transport.inbox import wait_until
+
+SECONDS = 30
+THREE = [1, 2, 3]
+
+
+@pytest.fixture(autouse=True)
+def stop_all_leaves_no_thread():
+    before = set(threading.enumerate())
+    yield
+    pykka.ActorRegistry.stop_all()
+    assert pykka.ActorRegistry.get_all() == []
+    wait_until(lambda: set(threading.enumerate()) <= before, "all threads have ended", 5)
+
+
+@pytest.fixture
+def network():
+    return memory_network()
+
+
+def scripted(role, receive):
+    """Return a subclass whose on_receive() calls `receive(message, pass_on)`."""
+
+    class Scripted(role):
+        def on_receive(self, message):
+            receive(message, super().on_receive)
+
+    return Scripted
+
+
+def logging_to(seen, role):
+    return scripted(role, lambda message, pass_on: (seen.put(message), pass_on(message)))
+
+
+class Collector(pykka.ThreadingActor):
+    def __init__(self, seen, may_work=None):
+        super().__init__()
+        self._seen = seen
+        self._may_work = may_work
+
+    def on_receive(self, message):
+        if self._may_work is not None:
+            self._may_work.wait(SECONDS)
+            self._may_work.set()  # A failed test must not wait for each message.
+        self._seen.put(message)
+
+
+def test_proxies_work_and_stop_all_ends_every_thread_before_it_returns(network):
+    before = set(threading.enumerate())
+    refs = [role.start(network, 1, [1]) for role in (Acceptor, Proposer, Learner)]
+    assert pykka.ActorRegistry.get_all() == refs
+    assert all(isinstance(ref, pykka.ActorRef) for ref in refs)
+    learned = refs[2].proxy().value(timeout=SECONDS)
+    assert refs[1].proxy().propose("blue", timeout=SECONDS).get().mine
+    assert (learned.get(), refs[0].proxy().report().get()["admitted"]) == ("blue", True)
+    assert pykka.ActorRegistry.stop_all() == [True, True, True]
+    assert not any(ref.is_alive() or ref.stop() for ref in refs)
+    assert set(threading.enumerate()) <= before
+
+
+def test_an_actor_stops_without_blocking(network):
+    acceptor = Acceptor.start(network, 1, [1])
+    assert acceptor.stop(block=False).get(timeout=SECONDS)
+    assert (acceptor.is_alive(), acceptor.stop(timeout=SECONDS)) == (False, False)
+
+
+def test_each_role_receives_its_messages_decoded(network):
+    acceptor, proposer, learner = seen = SimpleQueue(), SimpleQueue(), SimpleQueue()
+    refs = [
+        logging_to(queue, role).start(network, 1, [1])
+        for queue, role in zip(seen, (Acceptor, Proposer, Learner), strict=True)
+    ]
+    ballot = refs[1].propose({"a": 1}, timeout=SECONDS).ballot
+    assert acceptor.get() == Prepare("p1", ballot, "value")
+    assert Accept("p1", ballot, "value", 0, {"a": 1}) in [acceptor.get() for _ in range(acceptor.qsize())]
+    assert proposer.get() == Promise("a1", ballot, "value", ())
+    assert Accepted("a1", ballot, "value", range(1)) in [proposer.get() for _ in range(proposer.qsize())]
+    assert learner.get(timeout=SECONDS) == Decided("p1", ballot, "value", 0, {"a": 1})
+
+
+def test_a_delayed_accept_keeps_its_sender_and_is_refused_after_a_higher_ballot(network):
+    held, answers = SimpleQueue(), SimpleQueue()
+
+    def hold_first_proposer(message, pass_on):
+        if isinstance(message, Accept) and message.sender == "p1":
+            held.put(lambda: pass_on(message))
+        else:
+            pass_on(message)
+
+    scripted(Acceptor, hold_first_proposer).start(network, 1, [1])
+    first = logging_to(answers, Proposer).start(network, 1, [1]).proxy().propose("blue", timeout=SECONDS)
+    release = held.get(timeout=SECONDS)
+    assert Proposer.start(network, 2, [1]).propose("red", timeout=SECONDS).mine
+    release()
+    while not isinstance(refusal := answers.get(timeout=SECONDS), Nack):
+        assert not isinstance(refusal, Accepted)
+    assert (refusal.sender, refusal.promised.node, first.get().value) == ("a1", "p2", "red")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+def test_proposers_agree_while_every_actor_drops_duplicates_and_replays(network, seed):
+    def unreliable(role, number):
+        chance = random.Random(f"{seed}{role.role}{number}")
+        history = []
+
+        def receive(message, pass_on):
+            history.append(message)
+            for each in chance.choices(history, k=2) + [message] * chance.randrange(3):
+                pass_on(each)
+
+        return scripted(role, receive).start(network, number, THREE)
+
+    for number in THREE:
+        unreliable(Acceptor, number)
+    learner = unreliable(Learner, 1)
+    proposers = [unreliable(Proposer, number).proxy() for number in THREE]
+    decisions = pykka.get_all([each.propose(number, timeout=120) for number, each in enumerate(proposers)])
+    assert {decision.value for decision in decisions} == {learner.value(timeout=SECONDS)}
+    assert sum(decision.mine for decision in decisions) == 1
+
+
+def test_a_repeated_promise_is_no_majority(network):
+    received = SimpleQueue()
+    repeating = scripted(Proposer, lambda message, pass_on: (pass_on(message), pass_on(message)))
+    logging_to(received, Acceptor).start(network, 1, THREE)
+    for number in (2, 3):
+        scripted(Acceptor, lambda *_: None).start(network, number, THREE)
+    with pytest.raises((redpaxos.NotDoneError, redpaxos.OutcomeUnknownError)):
+        repeating.start(network, 1, THREE).propose("blue", timeout=0.3)
+    assert Accept not in {type(received.get()) for _ in range(received.qsize())}
+
+
+def test_a_promise_that_was_delayed_past_a_suspicion_of_its_sender_does_not_count(network):
+    held, received = SimpleQueue(), SimpleQueue()
+    logging_to(received, Acceptor).start(network, 1, [1])
+    proposer = scripted(Proposer, lambda message, pass_on: held.put((message, pass_on))).start(network, 1, [1])
+    threading.Thread(target=pytest.raises, args=(redpaxos.RedpaxosError, proposer.propose, "blue")).start()
+    promise, pass_on = held.get(timeout=SECONDS)
+    (host,) = network._nodes["p1"]._incarnation._hosts  # noqa: SLF001
+    host.mailbox.put_local(LocalDelivery(LOG, Doubted("a1")))
+    proposer.report()
+    pass_on(promise)
+    # The second report comes after the end of the cycle that would have sent an Accept.
+    proposer.report()
+    proposer.report()
+    assert Proposer.start(network, 2, [1]).propose("red", timeout=SECONDS).mine
+    messages = [received.get() for _ in range(received.qsize())]
+    assert {message.value for message in messages if isinstance(message, Accept)} == {"red"}
+
+
+def test_a_made_up_changed_or_forwarded_message_reaches_no_role(network, caplog):
+    held = SimpleQueue()
+    first = scripted(Acceptor, lambda message, _: held.put(message)).start(network, 1, [1, 2])
+    second = Acceptor.start(network, 2, [1, 2])
+    with pytest.raises(redpaxos.RedpaxosError):
+        Proposer.start(network, 1, [1, 2]).propose("blue", timeout=0.2)
+    prepare = held.get(timeout=SECONDS)
+    for message in (prepare, replace(prepare, sender="p2"), Prepare("p1", (9, "p1"), "value"), "hello"):
+        second.ask(message)
+    assert caplog.text.count("actor a2 ignores a message") == 4
+    assert first.is_alive()
+
+
+def test_a_vote_that_cannot_be_stored_is_not_sent_and_fails_the_actor(network, monkeypatch):
+    failures, answers = SimpleQueue(), SimpleQueue()
+    write = MemoryStorage.write
+
+    def fail_votes(store, records, *, sync):
+        if any(isinstance(record, Voted) and record.group == "decree:value" for record in records):
+            raise StorageError("the disk is full")
+        write(store, records, sync=sync)
+
+    class Watched(Acceptor):
+        def on_failure(self, kind, error, traceback):
+            failures.put(error)
+
+    monkeypatch.setattr(MemoryStorage, "write", fail_votes)
+    acceptor = Watched.start(network, 1, [1])
+    proposer = logging_to(answers, Proposer).start(network, 1, [1])
+    threading.Thread(target=pytest.raises, args=(redpaxos.RedpaxosError, proposer.propose, "blue")).start()
+    assert "the disk is full" in str(failures.get(timeout=SECONDS))
+    assert not acceptor.is_alive()
+    proposer.stop()
+    assert {type(answers.get()) for _ in range(answers.qsize())} == {Promise}
+
+
+def test_a_full_inbox_drops_paxos_messages_and_keeps_calls(network, monkeypatch):
+    monkeypatch.setattr("redpaxos.actors.textbook.inbox.LIMIT_BYTES", 10 * 1024)
+    may_work, seen = threading.Event(), SimpleQueue()
+    slow = scripted(Acceptor, lambda message, _: (seen.put(message), may_work.wait(SECONDS)))
+    acceptor = slow.start(network, 1, [1])
+    with Proposer.start(network, 1, [1]) as proposer:
+        threading.Thread(target=pytest.raises, args=(redpaxos.RedpaxosError, proposer.propose, "blue")).start()
+        prepare = seen.get(timeout=SECONDS)
+    for _ in range(100):
+        acceptor.tell(prepare)
+    report = acceptor.proxy().report()
+    may_work.set()
+    assert report.get(timeout=SECONDS)["dropped"] >= 90
+    assert seen.qsize() == 10
+
+
+def test_a_subclass_has_its_own_arguments_methods_and_hooks(network):
+    class Eager(Proposer):
+        def __init__(self, network, wish, *, calls):
+            super().__init__(network, "eager", acceptors=[1])
+            self.wish = wish
+            self.calls = calls
+
+        def on_start(self):
+            self.calls.append(self.propose(self.wish, timeout=SECONDS).value)
+
+        def on_stop(self):
+            self.calls.append("stop")
+
+        def shout(self):
+            return self.propose("other", timeout=SECONDS).value.upper()
+
+    calls = []
+    Acceptor.start(network, 1, [1])
+    eager = Eager.start(network, "tea", calls=calls)
+    assert (eager.proxy().shout().get(), eager.shout()) == ("TEA", "TEA")
+    eager.stop()
+    assert calls == ["tea", "stop"]
+
+
+@pytest.mark.parametrize("place", ["__init__", "on_start", "on_receive", "on_stop", "on_failure"])
+def test_an_exception_anywhere_in_a_subclass_frees_the_directory(network, tmp_path, place):
+    def fail(self, *args, **kwargs):
+        if place == "__init__":
+            Acceptor.__init__(self, *args, **kwargs)
+        raise ValueError(place)
+
+    broken = type("Broken", (Acceptor,), {place: fail} | ({"on_receive": fail} if place == "on_failure" else {}))
+    if place == "__init__":
+        with pytest.raises(ValueError, match=place):
+            broken.start(network, 1, [1], data_dir=tmp_path)
+    else:
+        acceptor = broken.start(network, 1, [1], data_dir=tmp_path)
+        if place in ("on_receive", "on_failure"):
+            acceptor.tell("hello")
+        acceptor.stop()
+    assert Acceptor.start(network, 1, [1], data_dir=tmp_path).is_alive()
+
+
+def test_a_directory_keeps_the_vote_and_has_one_user(network, tmp_path):
+    with Acceptor.start(network, 1, [1], data_dir=tmp_path), Proposer.start(network, 1, [1]) as proposer:
+        proposer.propose("blue", timeout=SECONDS)
+        with pytest.raises(redpaxos.NodeFailedError, match="cannot start"):
+            Acceptor.start(memory_network(), 1, [1], data_dir=tmp_path)
+    Acceptor.start(network, 1, [1], data_dir=tmp_path)
+    assert Proposer.start(network, 2, [1]).propose("red", timeout=SECONDS).value == "blue"
+
+
+def test_a_subclass_for_release_6_keeps_its_constructor_attributes_and_stop(network):
+    class Counting(Proposer):
+        def __init__(self, node, network):
+            super().__init__(node, network)
+            self.count = 0
+
+        def propose(self, value):
+            self.count += 1
+            return super().propose(value, timeout=SECONDS)
+
+        def stop(self):
+            super().stop()
+            self.count = -self.count
+
+    acceptor = Acceptor.start(network=network, name=1, acceptors=[1])
+    with Counting.start(network, 1, [acceptor]) as proposer:
+        assert isinstance(proposer, Counting)
+        assert not isinstance(proposer, Acceptor)
+        proposer.count = 10
+        assert proposer.propose("blue").mine
+        assert Proposer.propose(proposer, "red").value == "blue"
+    assert (proposer.name, proposer.role, proposer.count, proposer.is_alive()) == ("p1", "proposer", -11, False)
+    with pytest.raises(redpaxos.NotDoneError):
+        proposer.propose("green")
+
+
+@pytest.mark.parametrize(
+    ("make_network", "count", "stopped"),
+    [
+        (memory_network, 3, [2]),
+        (memory_network, 3, [0]),
+        pytest.param(memory_network, 5, [0, 4], marks=pytest.mark.slow),
+        pytest.param(lambda: redis_network(fakeredis.FakeRedis()), 3, [2], marks=pytest.mark.slow),
+    ],
+)
+def test_a_minority_may_stop_as_soon_as_all_acceptors_have_started(make_network, count, stopped):
+    network = make_network()
+    acceptors = [Acceptor.start(network, number, range(count)) for number in range(count)]
+    for number in stopped:
+        acceptors[number].stop()
+    assert Proposer.start(network, 1, acceptors).propose("blue", timeout=SECONDS).mine
+
+
+@pytest.mark.slow
+def test_a_slow_receiver_holds_back_the_learner_and_then_gets_every_value_in_order(network):
+    seen, may_work = SimpleQueue(), threading.Event()
+    Acceptor.start(network, 1, [1])
+    proposer, learner = Proposer.start(network, 1, [1]), Learner.start(network, 1, [1])
+    receiver = Collector.start(seen, may_work)
+    learner.proxy().subscribe(receiver).get()
+    count = 3 * WINDOW_COUNT
+    for number in range(count):
+        proposer.append(number, timeout=SECONDS)
+    wait_until(lambda: learner.report()["revision"] == count, "the learner has all values")
+    wait_until(lambda: receiver.actor_inbox.qsize() >= WINDOW_COUNT, "the window is full")
+    assert receiver.actor_inbox.qsize() == WINDOW_COUNT
+    may_work.set()
+    assert [seen.get(timeout=SECONDS).value for _ in range(count)] == list(range(count))
+    proposer.propose("blue", timeout=SECONDS)
+    decision = seen.get(timeout=SECONDS)
+    assert (decision.revision, decision.value) == (0, "blue")
+
+    receiver.stop()
+    proposer.append("last", timeout=SECONDS)
+    learner.subscribe(Collector.start(seen), from_revision=count + 1)
+    assert {seen.get(timeout=SECONDS).value for _ in range(2)} == {"blue", "last"}
+    assert learner.is_alive()
+
+
+def test_subscribe_refuses_bad_arguments(network):
+    learner = Learner.start(network, 1, [1])
+    receiver = Collector.start(SimpleQueue())
+    with pytest.raises(TypeError, match="ActorRef"):
+        learner.subscribe(receiver.proxy())
+    with pytest.raises(ValueError, match="from_revision"):
+        learner.subscribe(receiver, from_revision=0)
+
+
+ACCEPTOR_PROGRAM = """
+import sys, threading
+from redpaxos.textbook import Acceptor, redis_network
+network = redis_network(sys.argv[1], cluster=sys.argv[2])
+Acceptor.start(network, 1, [1, 2, 3], data_dir="a1")
+threading.Event().wait()
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.server
+def test_actors_in_separate_processes_work_with_nodes_and_published_proposals(redis_server, tmp_path):
+    url, cluster = redis_server.url, "roles"
+    node = [sys.executable, "-m", "redpaxos", "node", "run", "a2", "--roles", "acceptor", "--members", "a1,a2,a3"]
+    node += ["--data-dir", "a2", "--redis", url, "--cluster", cluster]
+    program = [sys.executable, "-c", ACCEPTOR_PROGRAM, url, cluster]
+    with ExitStack() as running:
+
+        def run(command):
+            process = running.enter_context(subprocess.Popen(command, cwd=tmp_path))
+            running.callback(process.kill)
+            return process
+
+        first = run(program)
+        run(node)
+        seen, messages = SimpleQueue(), SimpleQueue()
+        network = redis_network(url, cluster=cluster)
+        third = logging_to(messages, Acceptor).start(network, 3, THREE)
+        proposer, learner = Proposer.start(network, 1, THREE), Learner.start(network, 1, THREE)
+        learner.subscribe(Collector.start(seen))
+        proposer.append("first", timeout=90)
+        transport = network()
+        running.callback(transport.close)
+        transport.publish(f"redpaxos:{cluster}:propose", b'{"value": "published"}')
+        assert [seen.get(timeout=SECONDS).value for _ in range(2)] == ["first", "published"]
+        assert isinstance(messages.get(timeout=SECONDS), Message)
+
+        with redpaxos.connect(url, cluster=cluster) as client:
+            wait_until(lambda: sum(report.get("admitted", False) for report in client.status()) == 3, "admission")
+        first.kill()
+        first.wait()
+        third.stop()
+        run(program)
+        assert proposer.propose("blue", timeout=90).mine
+        assert learner.value(timeout=SECONDS) == "blue"
