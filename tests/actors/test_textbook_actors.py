@@ -397,6 +397,12 @@ def test_actors_in_separate_processes_work_with_nodes_and_published_proposals(re
         third = logging_to(messages, Acceptor).start(network, 3, THREE)
         proposer, learner = Proposer.start(network, 1, THREE), Learner.start(network, 1, THREE)
         learner.subscribe(Collector.start(seen))
+        client = running.enter_context(redpaxos.connect(url, cluster=cluster))
+
+        def await_acceptors(count):
+            wait_until(lambda: sum(each.get("admitted", False) for each in client.status()) == count, "admission")
+
+        await_acceptors(3)
         proposer.append("first", timeout=90)
         transport = network()
         running.callback(transport.close)
@@ -404,11 +410,10 @@ def test_actors_in_separate_processes_work_with_nodes_and_published_proposals(re
         assert [seen.get(timeout=SECONDS).value for _ in range(2)] == ["first", "published"]
         assert isinstance(messages.get(timeout=SECONDS), Message)
 
-        with redpaxos.connect(url, cluster=cluster) as client:
-            wait_until(lambda: sum(report.get("admitted", False) for report in client.status()) == 3, "admission")
         first.kill()
         first.wait()
         third.stop()
         run(program)
+        await_acceptors(2)
         assert proposer.propose("blue", timeout=90).mine
         assert learner.value(timeout=SECONDS) == "blue"
