@@ -11,6 +11,7 @@ from operator import itemgetter
 import msgspec
 
 from redpaxos.actors.storage import schema
+from redpaxos.actors.storage.base import StoreDamagedError
 from redpaxos.actors.storage.database import Database
 from redpaxos.actors.storage.error_messages import damaged
 from redpaxos.actors.storage.id_index import Pairs
@@ -46,7 +47,10 @@ def load_ids(database: Database) -> None:
         database.checks.require_whole("slot_ids")
         index.slot_sum = database.checks.removed_slot_sum()
     for row in _slot_rows(database, last_slot):
-        index.load(row[0], row[1], _ids_in(database, row))
+        pairs = _ids_in(database, row)
+        if pairs is None:
+            _require_expired(database, row[1])
+        index.load(row[0], row[1], pairs or ())
         if uses_files:
             index.maintain()
     database.checks.require_slot_sum(index.slot_sum)
@@ -72,21 +76,35 @@ def _slot_rows(database: Database, last_slot: int | None) -> Iterator[Row]:
     yield from database.read("slot_ids", "SELECT * FROM slot_ids WHERE (group_name, slot) > (?, ?)", LOG, last_slot)
 
 
-def _ids_of_slot(database: Database, slot: int) -> Pairs:
+def _ids_of_slot(database: Database, slot: int) -> Pairs | None:
     row = next(database.read("slot_ids", schema.READ_SLOT_IDS_AT, LOG, slot), None)
     return _ids_in(database, row) if row else ()
 
 
-def _ids_in(database: Database, row: Row) -> Pairs:
-    """Return the ids of a row of `slot_ids`."""
+def _ids_in(database: Database, row: Row) -> Pairs | None:
+    """Return the ids of a row of `slot_ids`, or None if they are in tombstones that are damaged."""
     group, slot, ids, _ = row
     if ids != schema.IN_TOMBSTONES:
         return _decode_ids(ids)
     try:
         learned = next(database.read("learned", schema.READ_LEARNED_AT, group, slot), None)
     except DamagedValueError:
-        # A repair needs a running node, which cannot execute a command without these ids.
-        learned = None
+        return None
     if learned is None or not is_compacted(learned[6]):  # Column 6 is the value.
-        raise damaged(database.path, f"no intact ids of slot {slot} of {group}", "its tombstones")
+        raise _without_ids(database, slot)
     return revisions_in(learned[6])
+
+
+def _require_expired(database: Database, slot: int) -> None:
+    """Raise StoreDamagedError unless all ids of this slot of the log have expired.
+
+    A repair needs a running node, which cannot execute a command without the ids.
+    """
+    first_id_revision = database.ids.horizon(LOG).first_id_revision
+    place = next(database.read("revision", schema.READ_REVISION, LOG, first_id_revision), None)
+    if place is None or place[2] <= slot:  # Column 2 is the slot that has the revision.
+        raise _without_ids(database, slot)
+
+
+def _without_ids(database: Database, slot: int) -> StoreDamagedError:
+    return damaged(database.path, f"no intact ids of slot {slot} of {LOG}", "its tombstones")

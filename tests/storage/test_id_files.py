@@ -11,6 +11,7 @@ from random import Random
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from redpaxos.actors.storage import id_file, id_index
 from redpaxos.actors.storage.base import StorageError, StoreDamagedError
@@ -18,7 +19,7 @@ from redpaxos.actors.storage.id_file import Coverage, IdFile, IdFileDamagedError
 from redpaxos.actors.storage.id_table import IdTable
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.releases import ID_FILES_RELEASE, SLOT_IDS_RELEASE
-from redpaxos.paxos.storage.records import Horizon, KnownChosen, Purged, Removed, Repaired
+from redpaxos.paxos.storage.records import Horizon, KnownChosen, Purged, Removed, Repaired, Truncated
 from redpaxos.paxos.storage.releases import Releases
 from redpaxos.paxos.tombstones import CompactedSlot, Tombstone, encode_compacted
 from tests.storage.kinds import ON_DISK
@@ -308,15 +309,59 @@ def test_the_ids_of_a_compacted_slot_are_stored_once_and_still_rebuild_the_index
     fill(log, range(5))
     log.write([*(Purged(LOG, slot, tombstones(slot)) for slot in (0, 3, 4)), Purged(LOG, 1, tombstones(2))], sync=True)
     log.close()
-    assert execute(path, "SELECT slot FROM slot_ids WHERE length(ids)") == [(1,), (2,)]
+    assert execute(path, "SELECT slot FROM slot_ids WHERE length(ids)") == [(1,), (2,), (4,)]
     for _ in ("with files", "without"):
         with closing(open_store(path)) as store:
             assert_has(store, range(5))
             settle(store)
         id_files(path)[0].unlink()
-    execute(path, "UPDATE learned SET value = x'c400' WHERE slot = 4")
-    with pytest.raises(StoreDamagedError, match="no intact ids of slot 4"):
+    execute(path, "UPDATE learned SET value = x'c400' WHERE slot = 3")
+    with pytest.raises(StoreDamagedError, match="no intact ids of slot 3"):
         open_store(path)
+
+
+@pytest.mark.parametrize("slot", [0, 3, 4], ids=["in a file", "last of a file", "in no file"])
+def test_a_store_with_damaged_tombstones_opens_with_all_ids_and_is_repaired(log, path, open_store, slot):
+    fill(log, range(5))
+    log.write([Purged(LOG, number, tombstones(number)) for number in range(5)], sync=True)
+    log.close()
+    execute(path, f"UPDATE learned SET value = x'c400' WHERE slot = {slot}")
+    store = open_store(path)
+    assert_has(store, range(5))
+    assert [damage.slot for damage in check_all(store)] == [slot]
+    store.write([Repaired(LOG, slot, ballot(1), tombstones(slot), slot * SLOT_ID_COUNT + 1, SLOT_ID_COUNT)], sync=True)
+    assert not check_all(store)
+
+
+@pytest.mark.parametrize(
+    ("first_id_revision", "is_needed"), [(2 * SLOT_ID_COUNT, True), (2 * SLOT_ID_COUNT + 1, False)]
+)
+def test_damaged_tombstones_need_no_file_once_they_have_expired(log, path, open_store, first_id_revision, is_needed):
+    fill(log, range(3))
+    log.write([Purged(LOG, 1, tombstones(1)), Horizon(LOG, 3, first_id_revision, first_id_revision)], sync=True)
+    log.close()
+    for file in id_files(path):
+        file.unlink()
+    execute(path, "UPDATE learned SET value = x'c400' WHERE slot = 1")
+    if is_needed:
+        with pytest.raises(StoreDamagedError, match="no intact ids of slot 1"):
+            open_store(path)
+    else:
+        assert_has(open_store(path), range(2, 3))
+
+
+@pytest.mark.parametrize("restarts", [True, False])
+def test_slots_that_arrive_compacted_are_stored_once_when_a_file_has_their_ids(log, path, open_store, restarts):
+    for slot in range(5):
+        record = replace(learned(slot, slot * SLOT_ID_COUNT + 1, *names(slot)), value=tombstones(slot))
+        log.write([record, Horizon(LOG, purged_slot=slot + 1), Truncated(LOG, slot + 1)], sync=True)
+        settle(log)
+        if restarts:
+            log.close()
+            log = open_store(path)
+    log.close()
+    assert execute(path, "SELECT slot FROM slot_ids WHERE length(ids)") == [(4,)]
+    assert_has(open_store(path), range(5))
 
 
 def test_only_tombstones_repair_a_slot_whose_ids_were_in_its_tombstones(log, path, open_store):
