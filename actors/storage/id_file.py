@@ -197,7 +197,7 @@ def _buckets_of(source: IdFile | IdTable, bits: int, first_revision: int) -> Ite
     if isinstance(source, IdTable):
         # Most merges need no second distribution, and memory holds no more buckets than a fraction of the items.
         source_bits = min(bits, _bits_for(source.count * _SPARSE_FACTOR))
-        buckets = iter(_distribute(source.buckets, 0, source_bits))
+        buckets = iter(_distribute_table(source, source_bits))
     else:
         source_bits = source.bucket_count.bit_length() - 1
         buckets = source.buckets()
@@ -208,6 +208,16 @@ def _buckets_of(source: IdFile | IdTable, bits: int, first_revision: int) -> Ite
     if source_bits > bits:
         return (b"".join(islice(buckets, 1 << (source_bits - bits))) for _ in range(1 << bits))
     return buckets
+
+
+def _distribute_table(table: IdTable, bits: int) -> list[bytes]:
+    """Sort a table's items into buckets by `bits` leading bits."""
+    parts = _distribute(table.buckets, 0, bits)
+    shift = 8 * DIGEST_BYTES - bits
+    items = map(ITEM.pack, table.quick, table.quick.values())
+    for number, item in zip(map(int.from_bytes, table.quick), items, strict=True):
+        parts[number >> shift] += item
+    return parts
 
 
 def _distribute(buckets: Iterable[bytes], common_bits: int, bits: int) -> list[bytes]:

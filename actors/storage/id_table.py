@@ -1,4 +1,4 @@
-"""Map the digests of command ids to revisions in memory, in 20 bytes for each id, whatever its length."""
+"""Map the digests of command ids to revisions in memory."""
 
 import struct
 from collections.abc import Iterable, Sequence
@@ -22,21 +22,31 @@ def revision_in(bucket: bytes, digest: bytes) -> int | None:
 class IdTable:
     """A hash table that grows by one bucket at a time (Litwin, "Linear hashing", 1980), so it never pauses to rehash.
 
-    It takes `expected_count` items before it grows.
+    An item in a bucket takes 20 bytes. The first `quick_count` items go to a dictionary instead, which is several times
+    as fast, and takes about 120 bytes for each.
     """
 
-    def __init__(self, expected_count: int = 0) -> None:
+    def __init__(self, quick_count: int = 0) -> None:
+        self._quick_count = quick_count
+        self.quick: dict[bytes, int] = {}
         # The low bits of a hash that name a bucket. If that bucket does not exist yet, one bit fewer does.
-        self._mask = (1 << (expected_count // _BUCKET_ITEM_COUNT).bit_length()) - 1
-        self.buckets = [b""] * (self._mask + 1)
+        self._mask = 0
+        self.buckets = [b""]
         self.count = 0
 
     def get(self, digest: bytes) -> int | None:
         """Return the digest's revision, or None."""
+        revision = self.quick.get(digest)
+        if revision is not None or self.count == len(self.quick):
+            return revision
         return revision_in(self.buckets[self._bucket_of(digest)], digest)
 
     def has_any(self, digests: Sequence[bytes]) -> bool:
         """Return whether get() would find any of these digests."""
+        if not self.quick.keys().isdisjoint(digests):
+            return True
+        if self.count == len(self.quick):
+            return False
         buckets = self.buckets
         count = len(buckets)
         mask = self._mask
@@ -48,18 +58,25 @@ class IdTable:
 
     def add(self, digests: Sequence[bytes], revisions: Iterable[int]) -> None:
         """Add distinct digests that the table lacks."""
+        self.count += len(digests)
+        if len(self.quick) < self._quick_count:
+            self.quick.update(zip(digests, revisions, strict=True))
+            return
         buckets = self.buckets
         count = len(buckets)
         mask = self._mask
         for digest, item in zip(digests, map(ITEM.pack, digests, revisions), strict=True):
             number = hash(digest) & mask
             buckets[number if number < count else number & (mask >> 1)] += item
-        self.count += len(digests)
-        while self.count > _BUCKET_ITEM_COUNT * len(buckets):
+        while self.count - len(self.quick) > _BUCKET_ITEM_COUNT * len(buckets):
             self._split()
 
     def remove(self, digest: bytes, end_revision: int) -> None:
         """Remove a digest if its revision is below `end_revision`."""
+        if self.quick.get(digest, end_revision) < end_revision:
+            del self.quick[digest]
+            self.count -= 1
+            return
         number = self._bucket_of(digest)
         bucket = self.buckets[number]
         offset = bucket.rfind(digest)

@@ -215,6 +215,24 @@ def test_a_file_that_is_ahead_of_the_log_is_not_used(log, path, open_store):
     assert_has(open_store(behind), range(3))
 
 
+@pytest.mark.parametrize("quick_count", [0, 100, 300])
+def test_a_table_and_its_file_have_the_same_ids_in_the_dictionary_as_in_buckets(quick_path, quick_count):
+    random = Random(1)
+    revisions = {random.randbytes(12): revision for revision in range(1, 301)}
+    table = IdTable(quick_count)
+    for digest, revision in revisions.items():
+        table.add([digest], [revision])
+    for digest, revision in revisions.items():
+        table.remove(digest, revision + (revision % 3 == 0))
+    expected = [revision if revision % 3 else None for revision in revisions.values()]
+    coverage = Coverage(bytes(32), bytes(16), 1, 300, 0, bytes(12), 0)
+    with closing(IdFile.write(quick_path / "ids", coverage, [table], threading.Event())) as file:
+        for source in (table, file):
+            assert source.count == 200
+            assert list(map(source.get, revisions)) == expected
+            assert [source.has_any([digest]) for digest in revisions] == list(map(bool, expected))
+
+
 def test_a_bucket_with_more_ids_than_its_summary_holds_hides_none(quick_path):
     digests = [bytes(4) + bytes([number]) * 8 for number in range(1, 101)]
     table = IdTable()
