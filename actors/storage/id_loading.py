@@ -47,10 +47,10 @@ def load_ids(database: Database) -> None:
         database.checks.require_whole("slot_ids")
         index.slot_sum = database.checks.removed_slot_sum()
     for row in _slot_rows(database, last_slot):
-        pairs = _ids_in(database, row)
-        if pairs is None:
+        ids = _ids_in(database, row)
+        if ids is None:
             _require_expired(database, row[1])
-        index.load(row[0], row[1], pairs or ())
+        index.load(row[0], row[1], ids or ())
         if uses_files:
             index.maintain()
     database.checks.require_slot_sum(index.slot_sum)
