@@ -14,6 +14,7 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     FLIPPED,
     FOUNDER,
     KEY_FLIPPED,
+    LATENT,
     PAGE_LOST,
     REMOVED,
     RETURNED,
@@ -65,7 +66,8 @@ def damaging(plan: Plan, chance: Random) -> Plan:
     victim = chance.choice(names)
     chaos_seconds = plan.chaos_seconds + 1.0
     faults = list(plan.faults)
-    kinds = chance.choice(((ROW_FLIPPED,), (KEY_FLIPPED,), (PAGE_LOST,), (ROW_FLIPPED, KEY_FLIPPED, PAGE_LOST)))
+    # A lost page ends the victim's part in the run, so most runs have none.
+    kinds = chance.choice((*[(ROW_FLIPPED,)] * 3, (KEY_FLIPPED,), (ROW_FLIPPED, KEY_FLIPPED), (PAGE_LOST,), LATENT))
     for kind in chance.choices(kinds, k=chance.choice((1, 3, 6))):
         target = chance.choice(names) if kind == KEY_FLIPPED else victim
         at = chance.uniform(0.5, 1.0) * chaos_seconds
