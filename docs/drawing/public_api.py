@@ -51,7 +51,11 @@ API_PAGES = (
         "Low-level state machines",
         "Machine BatchMachine SessionMachine WatchableMachine WatchRegistry",
     ),
-    Page("redpaxos.simulation.pytest_plugin", "pytest fixtures"),
+    Page(
+        "redpaxos.simulation.pytest_plugin",
+        "pytest fixtures",
+        "redpaxos_cluster redpaxos_nodes redpaxos_transport redpaxos_machines redpaxos_settings simulate",
+    ),
     Page("redpaxos.testing", "Test clusters", "LocalCluster", shows_docstring=False),
     Page("redpaxos.simulation", "Simulation", "Simulate TrialError", shows_docstring=False),
     Page(

@@ -11,7 +11,6 @@ both. `simulate` is for custom state machines; docs/state-machines.md shows it.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,28 +21,6 @@ if TYPE_CHECKING:
     from redpaxos.client import Client
     from redpaxos.simulation.runs.trials import Simulate
     from redpaxos.testing import LocalCluster
-
-# These get `redpaxos_settings` through the hooks below. As an argument it would break each conftest.py that imports
-# only the fixtures it uses, without loading the plugin.
-_CLUSTER_FIXTURES = frozenset(("redpaxos_cluster", "redpaxos_nodes"))
-_settings: ContextVar[Any] = ContextVar("settings", default=None)
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """Let a test with a cluster parametrize `redpaxos_settings` without naming it as an argument."""
-    names = metafunc.fixturenames
-    if _CLUSTER_FIXTURES.intersection(names) and "redpaxos_settings" not in names:
-        names.append("redpaxos_settings")
-
-
-@pytest.hookimpl(hookwrapper=True)
-def pytest_fixture_setup(fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest) -> Iterator[None]:
-    """Provide `redpaxos_settings` while a cluster's fixture starts."""
-    is_cluster = fixturedef.argname in _CLUSTER_FIXTURES and fixturedef.func.__module__ == __name__
-    token = _settings.set(request.getfixturevalue("redpaxos_settings") if is_cluster else None)
-    yield
-    _settings.reset(token)
 
 
 @pytest.fixture
@@ -58,22 +35,7 @@ def redpaxos_cluster() -> Iterator[Client]:
             redpaxos_cluster.kv.put("colour", "blue")
             assert redpaxos_cluster.kv.get("colour").value == b"blue"
     """
-    from redpaxos.actors.storage.memory import MemoryStorage
-    from redpaxos.client import Client
-    from redpaxos.node import Node, NodeConfig
-    from redpaxos.paxos.settings import Settings
-    from redpaxos.testing.cluster import changed_settings
-    from redpaxos.transport.memory import MemoryHub, MemoryTransport
-
-    hub = MemoryHub()
-    config = NodeConfig("n1", "test", ("n1",), settings=changed_settings(Settings(), _settings.get()))
-    node = Node(config, MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1"))
-    node.start()
-    try:
-        with Client(MemoryTransport(hub), "test") as client:
-            yield client
-    finally:
-        node.stop()
+    yield from _single_node({})
 
 
 @pytest.fixture
@@ -88,7 +50,7 @@ def redpaxos_nodes(redpaxos_transport: Any, redpaxos_machines: Any) -> Iterator[
     """
     from redpaxos.testing import LocalCluster
 
-    with LocalCluster(redpaxos_transport, machines=redpaxos_machines, settings=_settings.get()) as nodes:
+    with LocalCluster(redpaxos_transport, machines=redpaxos_machines) as nodes:
         yield nodes
 
 
@@ -143,3 +105,43 @@ def simulate(tmp_path: Path) -> Simulate:
     from redpaxos.simulation.runs.trials import Simulate
 
     return Simulate(tmp_path)
+
+
+# When the plugin is loaded, these two override the fixtures of the same name, because pytest finds them later. The
+# originals do not depend on `redpaxos_settings`, so that a conftest.py that imports only them keeps working.
+
+
+@pytest.fixture(name="redpaxos_cluster")
+def redpaxos_cluster_with_settings(redpaxos_settings: Any) -> Iterator[Client]:
+    """Yield a client of a single-node, in-process cluster with `redpaxos_settings`."""
+    yield from _single_node(redpaxos_settings)
+
+
+@pytest.fixture(name="redpaxos_nodes")
+def redpaxos_nodes_with_settings(
+    redpaxos_transport: Any, redpaxos_machines: Any, redpaxos_settings: Any
+) -> Iterator[LocalCluster]:
+    """Yield three in-process nodes with `redpaxos_settings`."""
+    from redpaxos.testing import LocalCluster
+
+    with LocalCluster(redpaxos_transport, machines=redpaxos_machines, settings=redpaxos_settings) as nodes:
+        yield nodes
+
+
+def _single_node(settings: Any) -> Iterator[Client]:
+    from redpaxos.actors.storage.memory import MemoryStorage
+    from redpaxos.client import Client
+    from redpaxos.node import Node, NodeConfig
+    from redpaxos.paxos.settings import Settings
+    from redpaxos.testing.cluster import changed_settings
+    from redpaxos.transport.memory import MemoryHub, MemoryTransport
+
+    hub = MemoryHub()
+    config = NodeConfig("n1", "test", ("n1",), settings=changed_settings(Settings(), settings))
+    node = Node(config, MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1"))
+    node.start()
+    try:
+        with Client(MemoryTransport(hub), "test") as client:
+            yield client
+    finally:
+        node.stop()
