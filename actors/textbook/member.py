@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from functools import partial, wraps
-from typing import Any, Self, TypeVar
+from typing import Any, Self, TypeVar, cast
 
 import pykka
 from pykka.messages import ProxyCall
@@ -27,6 +27,11 @@ _log = logging.getLogger("redpaxos")
 _OMITTED: Any = object()
 # What the running start() has to undo if it fails. Pykka gives it no access to the actor in that case.
 _undo: ContextVar[ExitStack] = ContextVar("undo")
+
+
+def _shows_arguments_of(method: Any) -> Callable[[T], T]:
+    """Return a decorator by which help() shows the parameters of this class method in place of `*args`."""
+    return cast("Callable[[T], T]", wraps(method.__func__, assigned=()))
 
 
 class Member(pykka.ThreadingActor):
@@ -71,8 +76,8 @@ class Member(pykka.ThreadingActor):
         return network.make_node(cls.role, full_name(name, cls.role), names, data_dir), network
 
     @classmethod
-    @wraps(__make_node.__func__, assigned=())  # type: ignore[attr-defined]
-    def start(cls, *args: Any, **kwargs: Any) -> MemberRef[Self]:
+    @_shows_arguments_of(__make_node)
+    def start(cls, *args: Any, **kwargs: Any) -> MemberRef[Any]:
         """Start the actor `name`, and return its ActorRef. As in Pykka, the arguments go to the constructor.
 
         `acceptors` has all acceptors, or their names. With `data_dir` the actor keeps its state on disk, and can be

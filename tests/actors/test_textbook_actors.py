@@ -358,6 +358,25 @@ def test_a_slow_receiver_holds_back_the_learner_and_then_gets_every_value_in_ord
     assert learner.is_alive()
 
 
+@pytest.mark.slow
+def test_a_learner_fails_rather_than_skip_trimmed_values(network):
+    failures = SimpleQueue()
+
+    class Watched(Learner):
+        def on_failure(self, kind, error, traceback):
+            failures.put(error)
+
+    Acceptor.start(network, 1, [1])
+    proposer, learner = Proposer.start(network, 1, [1]), Watched.start(network, 1, [1])
+    for number in range(3):
+        proposer.append(number, timeout=SECONDS)
+    with redpaxos.connect(transport=network, cluster=network.cluster, timeout=SECONDS) as client:
+        client.trim(before=3)
+    wait_until(lambda: learner.report()["first_revision"] == 3, "the learner has trimmed its log")
+    learner.subscribe(Collector.start(SimpleQueue()), from_revision=1)
+    assert isinstance(failures.get(timeout=SECONDS), redpaxos.TrimmedError)
+
+
 def test_subscribe_refuses_bad_arguments(network):
     learner = Learner.start(network, 1, [1])
     receiver = Collector.start(SimpleQueue())
