@@ -127,12 +127,14 @@ class IdFile:
         key, _ = _KEY_AND_TAG.unpack(digest)
         return revision_in(self._bucket(key >> (_KEY_BITS - self._bits)), digest)
 
-    def has_any(self, digests: Sequence[bytes]) -> bool:
+    def has_any(self, digests: Iterable[bytes]) -> bool:
         """Return whether get() would find any of these digests. Every new id comes here."""
         content = self._content
         seed = self._seed
         shift = _KEY_BITS - self._bits
-        for digest, (key, tag) in zip(digests, map(_KEY_AND_TAG.unpack, digests), strict=True):
+        unpack = _KEY_AND_TAG.unpack
+        for digest in digests:
+            key, tag = unpack(digest)
             number = key >> shift
             start = _SUMMARIES_START + number * _SUMMARY_BYTES
             summary = content[start : start + _SUMMARY_BYTES]

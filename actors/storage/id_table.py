@@ -1,7 +1,7 @@
 """Map the digests of command ids to revisions in memory."""
 
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Mapping
 
 DIGEST_BYTES = 12
 ITEM = struct.Struct(f"<{DIGEST_BYTES}sq")
@@ -41,7 +41,7 @@ class IdTable:
             return revision
         return revision_in(self.buckets[self._bucket_of(digest)], digest)
 
-    def has_any(self, digests: Sequence[bytes]) -> bool:
+    def has_any(self, digests: Collection[bytes]) -> bool:
         """Return whether get() would find any of these digests."""
         if not self.quick.keys().isdisjoint(digests):
             return True
@@ -56,18 +56,18 @@ class IdTable:
                 return True
         return False
 
-    def add(self, digests: Sequence[bytes], revisions: Iterable[int]) -> None:
-        """Add distinct digests that the table lacks."""
-        self.count += len(digests)
+    def add(self, revisions: Mapping[bytes, int]) -> None:
+        """Add digests that the table lacks."""
+        self.count += len(revisions)
         if len(self.quick) < self._quick_count:
-            self.quick.update(zip(digests, revisions, strict=True))
+            self.quick.update(revisions)
             return
         buckets = self.buckets
         count = len(buckets)
         mask = self._mask
-        for digest, item in zip(digests, map(ITEM.pack, digests, revisions), strict=True):
+        for digest, revision in revisions.items():
             number = hash(digest) & mask
-            buckets[number if number < count else number & (mask >> 1)] += item
+            buckets[number if number < count else number & (mask >> 1)] += ITEM.pack(digest, revision)
         while self.count - len(self.quick) > _BUCKET_ITEM_COUNT * len(buckets):
             self._split()
 

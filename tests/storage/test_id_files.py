@@ -221,7 +221,7 @@ def test_a_table_and_its_file_have_the_same_ids_in_the_dictionary_as_in_buckets(
     revisions = {random.randbytes(12): revision for revision in range(1, 301)}
     table = IdTable(quick_count)
     for digest, revision in revisions.items():
-        table.add([digest], [revision])
+        table.add({digest: revision})
     for digest, revision in revisions.items():
         table.remove(digest, revision + (revision % 3 == 0))
     expected = [revision if revision % 3 else None for revision in revisions.values()]
@@ -236,7 +236,7 @@ def test_a_table_and_its_file_have_the_same_ids_in_the_dictionary_as_in_buckets(
 def test_a_bucket_with_more_ids_than_its_summary_holds_hides_none(quick_path):
     digests = [bytes(4) + bytes([number]) * 8 for number in range(1, 101)]
     table = IdTable()
-    table.add(digests, range(1, 101))
+    table.add(dict(zip(digests, range(1, 101), strict=True)))
     coverage = Coverage(bytes(32), bytes(16), 1, 100, 0, digests[-1], 0)
     with closing(IdFile.write(quick_path / "ids", coverage, [table], threading.Event())) as file:
         assert all(file.has_any([digest]) for digest in digests)
@@ -248,7 +248,7 @@ def test_no_flipped_bit_and_no_block_of_an_earlier_file_hides_an_id(quick_path):
     random = Random(1)
     digests = [random.randbytes(12) for _ in range(70)]
     table = IdTable()
-    table.add(digests, range(1, 71))
+    table.add(dict(zip(digests, range(1, 71), strict=True)))
     coverage = Coverage(bytes(32), bytes(16), 1, 70, 0, digests[-1], 0)
     path = quick_path / "ids"
     contents = []
