@@ -18,6 +18,6 @@ from tests.actors.stage import Stage
     ],
 )
 def test_the_report_gives_the_cause_of_the_last_change(leaders, cause):
-    events = NodeEvents("n2", Stage().wiring, rejections=None)
+    events = NodeEvents("n2", Stage().wiring, rejections=None, note_damage=None)
     events.collect(LOG, map(Following, leaders))
     assert events.report()["leader_changes"][-1]["cause"] == cause

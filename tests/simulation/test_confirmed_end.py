@@ -10,7 +10,7 @@ NAMES = ("n1", "n2", "n3")
 
 DEPOSED_LEADER = Plan(
     seed=1,
-    nodes=(NodePlan("n1", priority=2), NodePlan("n2"), NodePlan("n3")),
+    nodes=(NodePlan("n1", priority=2), NodePlan("n2"), NodePlan("n3", priority=0)),
     members=NAMES,
     core=NAMES,
     clients=(
@@ -21,7 +21,7 @@ DEPOSED_LEADER = Plan(
     faults=(Fault(2.0, "isolated", NAMES, 9.0),),
     chaos_seconds=6.0,
 )
-"""n1 is cut off from the other nodes, which choose a second value. Clients still reach it."""
+"""n1 is cut off from the other nodes, which choose a second value with n2 as their leader. Clients still reach n1."""
 
 
 def test_a_deposed_leader_does_not_tell_the_end_of_the_log():

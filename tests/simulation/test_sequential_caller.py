@@ -100,7 +100,9 @@ def test_a_voter_may_fail_between_two_operations_of_the_lane(kind, name):
 
 def test_a_slow_disk_keeps_the_own_vote_off_the_leaders_thread():
     """An unsynced write is fast on any disk, so it must not re-enable inline voting."""
-    fired = checked_run(replace(HEALTHY, faults=(Fault(0.0, "slow disk", (LEADING,), 9.0, 0.004),))).fired
+    # Another node, whose disk is fast, must not lead even for a while.
+    nodes = tuple(replace(node, priority=int(node.name == LEADING)) for node in HEALTHY.nodes)
+    fired = checked_run(replace(HEALTHY, nodes=nodes, faults=(Fault(0.0, "slow disk", (LEADING,), 9.0, 0.004),))).fired
     assert fired[ON_FAST_PATH] > 20
     assert not fired[OWN_VOTE]
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from redpaxos.paxos.batch import action_size, decode_batch, encode_batch, entries_of, entry_at, in_pages
+from redpaxos.paxos.batch import action_size, chosen_slot, decode_batch, encode_batch, entries_of, entry_at, in_pages
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.records import Learned
-from redpaxos.paxos.values import Batch, CloseSession, Command, Entry, OpenSession, Operations
+from redpaxos.paxos.values import Batch, ClassChange, CloseSession, Command, Entry, OpenSession, Operations
 from tests.unit.node_context import BLUE, FIRST, GREEN, RED, batch, empty_store
 
 HUGE = Command("huge", b'"' + b"x" * 1_000_000 + b'"')
@@ -81,3 +81,9 @@ def test_a_page_takes_what_fits_and_a_larger_thing_is_a_page_of_its_own():
         ("large",),
         ("dd", "e"),
     ]
+
+
+def test_a_client_sees_a_change_of_a_class_as_the_call_that_made_it() -> None:
+    call = Operations(1, 0, 0, "hotel", (b"book",))
+    learned = Learned(LOG, 0, FIRST, encode_batch(FIRST, (ClassChange(call, b"change"),)), 1, 0, ())
+    assert decode_batch(chosen_slot(learned, empty_store()).value).actions == (call,)

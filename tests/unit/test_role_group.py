@@ -36,6 +36,7 @@ from redpaxos.paxos.requests.queries import Demand, QueryHandler
 from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.scrub.chosen_mark import ChosenMark
 from redpaxos.paxos.storage.records import RoundUsed
 from tests.unit.node_context import FIRST, context, empty_store
 
@@ -141,6 +142,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         DecreeLister,
         DecreeSource,
         VoteSource,
+        ChosenMark,
     ]
     assert kinds(assemble_acceptor(context(), DECREE, empty_store())) == [Acceptor]
     assert kinds(assemble_learner(context(), LOG, empty_store())) == [
@@ -193,3 +195,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         JsonAnnouncer,
         DecreeHandler,
     ]
+
+
+def test_a_group_without_a_worker_has_no_work() -> None:
+    assert RoleGroup("n1", []).work() == NOTHING
