@@ -128,9 +128,15 @@ class Repair:
         if is_compacted(row.value) and not self._is_truncated(copy):
             return NOTHING
         # The purge does not come back to a slot, so the trimmed values of this copy would stay on the disk.
-        if copy.horizon.purged_slot <= copy.slot < self._store_reader.horizon(copy.group).purged_slot:
+        purged_slot = self._store_reader.horizon(copy.group).purged_slot
+        if copy.horizon.purged_slot <= copy.slot < purged_slot:
             return NOTHING
         repaired = Repaired(copy.group, copy.slot, row.ballot, row.value, row.first_revision, row.command_count)
+        # If the row was compacted here, the store may take only a compacted copy, which the sender will have later.
+        # So the attempt stays open for other answers, and does not count as failed.
+        may_be_compacted_here = copy.slot < purged_slot and self._is_truncated(copy)
+        if may_be_compacted_here and not is_compacted(row.value):
+            return Effects(persist=(repaired,))
         return self._replace(attempt, repaired)
 
     def _has_discarded_as_much(self, copy: LearnedCopy) -> bool:

@@ -192,3 +192,17 @@ def test_a_store_sends_its_intact_rows_and_never_a_damaged_one():
 def test_the_log_lines_name_the_row():
     assert str(DamageFound(VOTE)) == "the vote in slot 0 of 'log' is damaged"
     assert str(DamageRepaired(LEARNED)).startswith("the value in slot 0 of 'log' was damaged, and is repaired")
+
+
+def test_a_row_that_is_compacted_here_waits_for_a_compacted_copy():
+    own = replace(TRIMMED, purged_slot=1)
+    repair, store = asking(LEARNED, own, Truncated(LOG, 1))
+    for _ in range(2 * FAILED_ATTEMPT_COUNT):
+        # The record is not kept, as in a store that has the slot's ids only in its tombstones.
+        effects = repair.take("a2", replace(PURGED_COPY, horizon=own))
+        assert (len(effects.persist), effects.timers) == (1, ())
+        repair.take("a3", DAMAGED_COPY)
+        repair.expired()
+    repair.take("a2", replace(PURGED_COPY, horizon=own))
+    keep(store, repair.take("a3", replace(COMPACTED_COPY, horizon=own)))
+    assert repair.expired().send_local == (DamageRepaired(LEARNED),)
