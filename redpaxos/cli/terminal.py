@@ -17,7 +17,7 @@ from redpaxos.text import printable
 
 _PAUSE_SECONDS = 1.0
 _ROW_COUNT = 20
-# A smaller screen gets no notes, fewer columns, and only the last changes of leader.
+# A smaller screen gets no notes, no table of the log, fewer columns, and only the last changes of leader.
 _LARGE_WIDTH = 120
 _LARGE_HEIGHT = 40
 _WIDE_COLUMNS = ("release", "Redis")
@@ -60,7 +60,10 @@ def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableTy
     yield _text(f"{overview['cluster']}: {overview['line']}", "bold green" if is_writable else "bold red")
     yield _text("; ".join((time.strftime("%X"), *overview["facts"])), "dim")
     yield from (_text(warning, "yellow") for warning in overview["warnings"])
-    for found in overview["tables"]:
+    tables = list(overview["tables"])
+    if "log" in overview and not is_small:
+        tables.insert(1, overview["log"])  # Below the nodes.
+    for found in tables:
         note = "" if is_small and found["rows"] else found["note"]  # An empty table keeps its note on any screen.
         yield Text.assemble("\n", (found["title"], "bold"), "  ", _text(note, "dim"))
         if found["rows"]:

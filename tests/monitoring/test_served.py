@@ -133,6 +133,7 @@ def test_page_and_terminal_show_a_lock_by_its_very_name(served):
                     [row[0] for row in json.loads(ask(cluster, "n2", "/overview")[1])["tables"][-1]["rows"]] == [name]
                 )
             )
+            assert any(line.startswith("Log  ") for line in islice(watch.stdout, 200))
             assert any(line.startswith(name) for line in watch.stdout)
         finally:
             watch.kill()
