@@ -213,8 +213,10 @@ class Cycle:
         if not isinstance(error, StateDiffersError):
             return
         storage = self._wiring.storage
-        # If no digest has a majority and the log is truncated, no other copy of the state may exist.
-        may_be_only_copy = isinstance(error, NoMajorityDigestError) and storage.truncated(LOG)
+        # Once the log is truncated, no other copy of the state may exist if no digest has a majority. The same holds
+        # for the only member, because the learners that have outvoted it may be gone.
+        is_only_member = self._wiring.context.quorum.members == {self._node}
+        may_be_only_copy = (is_only_member or isinstance(error, NoMajorityDigestError)) and storage.truncated(LOG)
         # A snapshot is verified while it is saved, so damage in memory has not reached it.
         if not may_be_only_copy and not isinstance(error, DamagedStateError):
             storage.snapshot_file.set_aside()

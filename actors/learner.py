@@ -26,7 +26,7 @@ from redpaxos.paxos.requests.classes import ClassHandler
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.scrub.damaged_replay import DamagedReplay
 from redpaxos.paxos.storage.damage import DamagedValueError
-from redpaxos.paxos.storage.snapshot import SnapshotPart
+from redpaxos.paxos.storage.snapshot import SnapshotPart, verify_in_steps
 
 _FINAL_SNAPSHOT_MILLISECONDS = 300
 # A report has the revisions of the last multiple of each of these, so that nodes at different slots have one in common.
@@ -154,7 +154,12 @@ class LearnerCycle(Cycle):
         self._wiring.storage.snapshot_file.save(part, test)
 
     def _can_restore(self, parts: Iterable[SnapshotPart]) -> bool:
-        """Return whether users' state machines can be restored from a snapshot. Runs on the snapshot file's thread."""
+        """Return whether a new snapshot can be restored. Runs on the snapshot file's thread."""
+        # The only member truncates on its own snapshot alone, so it first reads all of it back.
+        if len(self._wiring.context.quorum.members) == 1 and not all(verify_in_steps(parts)):
+            line = f"{self._node} cannot truncate its log, because its new snapshot is damaged: check the disk"
+            self._wiring.host.warn("snapshot_damaged", line)
+            return False
         standard = dict(STANDARD_MACHINES)
         try:
             machines = {

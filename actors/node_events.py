@@ -38,7 +38,7 @@ _CHANGE_COUNT = 10
 _DamageEvent = local.DamageFound | local.DamageRepaired
 NODE_EVENTS = frozenset(
     (*_TRANSITIONS, local.ReadyToStop, local.ConflictingVotes, local.MembersDecided, local.IdDrawn, local.RunJob)
-) | {local.DamageFound, local.DamageRepaired}
+) | {local.DamageFound, local.DamageRepaired, local.SnapshotDamaged}
 """The types of the local messages that concern the node."""
 
 
@@ -74,6 +74,8 @@ class NodeEvents:
                 self.class_threads.run(message)
             elif isinstance(message, _DamageEvent):
                 self._note_damage(message)
+            elif isinstance(message, local.SnapshotDamaged):
+                self._wiring.host.warn("snapshot_damaged", f"{self._actor_name}: {message}")
             elif isinstance(message, local.ReadyToStop):
                 self._has_retired = True
             elif isinstance(message, local.MembersDecided):

@@ -8,6 +8,7 @@ from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import DamageFound, DamageRepaired
 from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, RepairMessage, VoteCopy
+from redpaxos.paxos.scrub import snapshot_check
 from redpaxos.paxos.scrub.copies import send_learned, send_vote
 from redpaxos.paxos.scrub.repair import REPAIR, Repair
 from redpaxos.paxos.scrub.scrubber import SCRUB, Scrubber
@@ -36,7 +37,9 @@ class ScrubDriver:
         self._collect(LOG, self._scrubber.begin())
 
     def expired(self, timer: str) -> None:
-        """Take the next step of the check or of the repair."""
+        """Take the next step of the check or of the repair. A learner checks its snapshot with each pass."""
+        if timer == SCRUB and self._store == "log" and self._scrubber.is_between_passes:
+            self._collect(LOG, snapshot_check.NEXT_STEP)
         self._collect(LOG, self._scrubber.step() if timer == SCRUB else self._repair.expired())
 
     def receive(self, source: str, message: RepairMessage) -> None:

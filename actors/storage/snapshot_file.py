@@ -52,6 +52,10 @@ class MemorySnapshotFile:
         """Return the snapshot's parts."""
         return list(self._saved)
 
+    def read_back(self) -> Iterable[SnapshotPart]:
+        """Return the snapshot's parts."""
+        return self.saved()
+
     def set_aside(self) -> None:
         """Remove the snapshot and the draft."""
         self._draft = []
@@ -105,6 +109,10 @@ class DiskSnapshotFile:
         """Return the snapshot's parts. Each iteration reads the file again."""
         return _Parts(self._path)
 
+    def read_back(self) -> Iterable[SnapshotPart]:
+        """Return the parts as the disk has them. A read error counts as damage."""
+        return _PartsOnDisk(self._path)
+
     def close(self) -> None:
         """Wait until the last snapshot is on disk, and end the thread; idempotent."""
         try:
@@ -119,8 +127,12 @@ class DiskSnapshotFile:
 
     def _install_draft(self, can_restore: RestoreCheck | None) -> bool:
         """Replace the snapshot by the draft, unless the draft cannot be restored. Return whether it was replaced."""
-        if can_restore is not None and not can_restore(_Parts(self._draft)):
-            return False
+        if can_restore is not None:
+            # Only pages that are on disk can be dropped from the cache, and so be read back.
+            with self._draft.open("ab") as draft:
+                os.fsync(draft.fileno())
+            if not can_restore(_PartsOnDisk(self._draft)):
+                return False
         move_durably(self._draft, self._path)
         return True
 
@@ -178,3 +190,17 @@ class _Parts:
                 except (msgspec.MsgspecError, UnicodeDecodeError):
                     yield SnapshotPart(slot=0, number=0, content=b"")
                     return
+
+
+class _PartsOnDisk(_Parts):
+    """The parts as the disk has them, which may differ from the operating system's cache. A read error is damage."""
+
+    def __iter__(self) -> Iterator[SnapshotPart]:
+        try:
+            # macOS has no way to drop a file from the cache.
+            if hasattr(os, "posix_fadvise"):
+                with self._path.open("rb") as file:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            yield from self._read()
+        except OSError:
+            yield SnapshotPart(slot=0, number=0, content=b"")

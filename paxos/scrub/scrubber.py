@@ -60,6 +60,11 @@ class Scrubber:
         return found + _step_after(max(pause_seconds, _SHORTEST_PAUSE_SECONDS))
 
     @property
+    def is_between_passes(self) -> bool:
+        """Whether the next step begins a pass."""
+        return self._began_seconds is None
+
+    @property
     def age_seconds(self) -> float | None:
         """How long ago the last complete pass ended; None before the first."""
         return self._now_seconds() - self._ended_seconds if self._has_completed else None

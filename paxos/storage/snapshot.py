@@ -80,6 +80,10 @@ class SnapshotReader(Protocol):
         """
         ...
 
+    def read_back(self) -> Iterable[SnapshotPart]:
+        """Return the parts as the disk has them, bypassing caches if possible. A read error counts as damage."""
+        ...
+
 
 class _Digests:
     """The digest of a snapshot's contents in the format of each of these releases.
@@ -178,6 +182,22 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
     if last.slot > end_slot:
         return Verdict(problem=f"the snapshot is of slot {last.slot}, and the log ends at {end_slot}")
     return Verdict(last.slot, saved_bytes, origin=saved)
+
+
+def verify_in_steps(parts: Iterable[SnapshotPart], from_slot: int = 0) -> Iterator[bool]:
+    """Yield a value for each part, and one at the end.
+
+    All are True if this is a complete and undamaged snapshot of `from_slot` or of a later slot.
+    """
+    digest = _Digests()
+    slot = 0
+    is_complete = False
+    for number, part in enumerate(parts):
+        digest.update(part.content)
+        slot = part.slot if number == 0 else slot
+        is_complete = bool(part.digest and digest.release_of(part.digest))
+        yield (part.slot, part.number) == (slot, number) and (is_complete or not part.digest)
+    yield is_complete and slot >= from_slot
 
 
 class SnapshotCopier:

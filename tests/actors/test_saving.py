@@ -8,6 +8,7 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import DamagedStateError, LogDiffersError, NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.members import first_members
 from redpaxos.paxos.messages.wire import Decided
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
@@ -128,6 +129,15 @@ def test_the_log_is_synced_before_a_snapshot_is_complete() -> None:
         assert synced == []
         expire_last_timer(stage)
     assert synced == [True]
+
+
+@pytest.mark.parametrize(("member", "is_kept"), [("n1", True), ("n2", False)])
+def test_the_only_member_keeps_its_snapshot_even_if_learners_outvote_it(member: str, is_kept: bool) -> None:
+    stage = Stage(LearnerCycle, membership=first_members((member,)))
+    stage.storage.write([Truncated(LOG, 1)], sync=True)
+    stage.storage.snapshot_file.save(SnapshotPart(1, 0, b"what was saved", b"its digest"))
+    stage.actor.fail(StateDiffersError("two learners agree, this node does not"))
+    assert bool(list(stage.storage.snapshot_file.saved())) == is_kept
 
 
 def _fail(part: object, can_restore: object = None) -> None:

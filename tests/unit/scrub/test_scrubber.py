@@ -42,6 +42,7 @@ def test_damage_is_found_within_the_setting_in_every_pass(step_count, scrub_seco
 def test_a_pass_is_spread_over_half_of_the_setting():
     scrubber, _, _ = scrubber_of(100, 10)
     assert started(scrubber.step())[SCRUB].after_seconds == pytest.approx(0.05, rel=0.05)
+    assert not scrubber.is_between_passes
 
 
 def test_a_check_that_has_not_ended_in_time_is_overdue():
