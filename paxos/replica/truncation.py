@@ -7,6 +7,9 @@ kept behind the snapshot, for nodes that were away for a moment; a node that was
 without a replica follows the leader. Chandra, Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5.
 docs/internals/protocol.md#snapshots-and-truncation says why nothing is lost.
 
+A node that is no member may leave for good at any time. Where its snapshot counts at all, it counts only for a moment
+after each report, so such a node repeats its report while the log grows.
+
 Another version of a replicated class would give its old calls other results. So they are deleted right after the
 conversion, also in a quiet cluster: each node saves a snapshot, and tells the others until it may truncate. A new
 member then gets the state, and runs no old call.
@@ -33,6 +36,10 @@ OBSOLETE = "truncate obsolete slots"
 _FIRST_PAUSE_SECONDS = 0.1
 _LONGEST_PAUSE_SECONDS = 10.0
 
+# How often a node that is no member repeats its report at most, and how long such a report counts.
+_REPEAT_MILLISECONDS = 1000
+_FRESH_MILLISECONDS = 3000
+
 _MAX_POSITIONS = 4
 """At most this many positions are truncated at a time, so that the store need not delete too much at once."""
 
@@ -45,6 +52,7 @@ class Truncation:
 
     def __init__(self, context: NodeContext, store_reader: StoreReader, replica: Replica) -> None:
         self._node = context.node
+        self._time = context.time
         self._group = replica.group
         self._replica = replica
         self._snapshots = replica.snapshots
@@ -63,8 +71,11 @@ class Truncation:
         self._truncated_slot = store_reader.truncated(replica.group)
         # What this node last told the others; a lost message is made up for by the next one.
         self._last_sent = SnapshotSaved(0, 0)
+        self._sent_at_milliseconds = context.time.milliseconds
         # The slot of the snapshot that each other node has on disk.
         self._saved_slots: dict[str, int] = {}
+        # When each of these nodes that is no member last reported.
+        self._reported_at_milliseconds: dict[str, int] = {}
         # Whether this role may miss slots (paxos/role_group.py). It may not after a step that truncated _MAX_POSITIONS,
         # because more may be left, and one step for many slots would not keep up.
         self.is_idle = True
@@ -89,30 +100,45 @@ class Truncation:
             effects = self._try_after(_FIRST_PAUSE_SECONDS)
         # The node has begun, or a slot was executed. Truncation is considered only once for each new position.
         if self._snapshots.log_positions[-1] == self._last_position:
-            return effects
+            return effects + self._repeat_report() if self._is_repeat_due() else effects
         self._last_position = self._snapshots.log_positions[-1]
         return effects + self._truncate()
+
+    def _is_repeat_due(self) -> bool:
+        """Return whether this node is no member, and has not reported its snapshot lately."""
+        if self._node in self._members or not self._snapshots.durable_slot:
+            return False
+        return self._time.milliseconds >= self._sent_at_milliseconds + _REPEAT_MILLISECONDS
+
+    def _repeat_report(self) -> Effects:
+        """Truncate if possible, and report the snapshot even if nothing has changed."""
+        self._last_sent = SnapshotSaved(0, 0)
+        return self._truncate()
 
     def _note_saved(self, source: str, message: SnapshotSaved) -> Effects:
         """Note another node's snapshot. Answer a node that has obsolete slots, if this one has stopped telling."""
         self._without_replica.discard(source)
+        effects = NOTHING
         if source != self._node:
             self._saved_slots[source] = message.saved_slot
+            if source not in self._members:
+                self._reported_at_milliseconds[source] = self._time.milliseconds
+                # By the next position, the report may be too old.
+                effects = self._truncate() if self._counts_all() else NOTHING
         # The sender still has obsolete slots, and waits to hear of snapshots. This node has truncated them, so its
         # timer has stopped, and it would not tell of its snapshot again.
         is_awaited = message.truncated_end < self._obsolete_end <= self._truncated_slot
         if not is_awaited:
-            return NOTHING
-        return sending(source, SnapshotSaved(self._snapshots.durable_slot, self._truncated_slot))
+            return effects
+        return effects + sending(source, SnapshotSaved(self._snapshots.durable_slot, self._truncated_slot))
 
     def _truncate_obsolete(self) -> Effects:
         """Save a snapshot that covers the obsolete slots, and truncate them once enough nodes have one."""
         end_slot = self._obsolete_end
         saving = self._replica.begin_saving() if self._snapshots.saved_slot < end_slot else NOTHING
-        # Forget the last `SnapshotSaved`, so that _truncate() sends it again: it may have been lost.
-        self._last_sent = SnapshotSaved(0, 0)
         truncated_slot = self._truncated_slot
-        effects = saving + self._truncate()
+        # The last report may have been lost.
+        effects = saving + self._repeat_report()
         # A cluster with too few replicas never truncates. So after a compaction, a node that has its snapshot stops
         # telling the others at the longest pause, until the next slot.
         has_done_its_part = self._snapshots.saved_slot >= end_slot and self._pause_seconds == _LONGEST_PAUSE_SECONDS
@@ -133,12 +159,24 @@ class Truncation:
         # A cluster of one member survives no lost disk anyway, so a node relies on its own snapshot.
         if len(self._members) == 1 and self._replica.executor.release >= LONE_TRUNCATION_RELEASE:
             return self._snapshots.durable_slot
-        # Other nodes may leave at any time, so a member relies only on members, if enough of them have a replica.
-        replica_count = len(self._members - self._without_replica)
-        lacks_replicas = bool(self._without_replica) and replica_count <= self._needed_snapshots
-        counts_all = self._node not in self._members or lacks_replicas
+        self._forget_old_reports()
+        counts_all = self._counts_all()
         saved = sorted(slot for node, slot in self._saved_slots.items() if counts_all or node in self._members)
         return saved[-self._needed_snapshots] if len(saved) >= self._needed_snapshots else 0
+
+    def _counts_all(self) -> bool:
+        """Return whether the snapshots of nodes that are no members count."""
+        # Such nodes may leave at any time, so a member relies only on members, if enough of them have a replica.
+        replica_count = len(self._members - self._without_replica)
+        lacks_replicas = bool(self._without_replica) and replica_count <= self._needed_snapshots
+        return self._node not in self._members or lacks_replicas
+
+    def _forget_old_reports(self) -> None:
+        """Forget the snapshots of nodes that are no members, and may have gone."""
+        for node, reported_at in list(self._reported_at_milliseconds.items()):
+            if self._time.milliseconds > reported_at + _FRESH_MILLISECONDS:
+                del self._reported_at_milliseconds[node]
+                del self._saved_slots[node]
 
     def _truncate(self) -> Effects:
         """Truncate the log as far as possible, and tell the other nodes about this node's snapshot."""
@@ -168,6 +206,7 @@ class Truncation:
         # Neither the snapshot nor the truncation has advanced, so there is nothing to write or to tell.
         if former == self._last_sent:
             return NOTHING
+        self._sent_at_milliseconds = self._time.milliseconds
         return Effects(
             persist=(Truncated(self._group, slot),) if is_shorter else (),
             send=(Send(EVERYONE, self._last_sent),),

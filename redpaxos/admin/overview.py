@@ -14,6 +14,7 @@ from msgspec import to_builtins
 
 from redpaxos.admin.health import Health, without_superseded
 from redpaxos.admin.members.waiting import waiting_stores, waiting_troubles
+from redpaxos.admin.replicas import replica_troubles
 from redpaxos.admin.report import Report, Syncs
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError
@@ -85,7 +86,7 @@ class Observer:
         health = Health(client.reports(timeout=timeout))
         names = sorted({*health.members, *health.nodes})
         waiting = waiting_stores(client, _WAITING_SECONDS)
-        troubles = health.troubles() + waiting_troubles(health, waiting)
+        troubles = health.troubles() + waiting_troubles(health, waiting) + replica_troubles(health)
         figures: dict[str, float] = {}
         locks = _table("Locks", "Locks cannot be listed while the cluster is unavailable.", columns=(), rows=[])
         if health.well:

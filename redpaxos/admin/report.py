@@ -225,6 +225,8 @@ class Report(Struct, frozen=True):
     """The size of the data files."""
     snapshot_bytes: int | None = None
     """The size of the snapshot."""
+    relies_on_replicas: bool = False
+    """Whether the node only accepts, and has deleted votes because other nodes have the data. It is absent if false."""
     scrub_age_seconds: float | None = None
     """The time since the actor last finished checking all rows of its store. It is absent before the first time."""
     is_scrub_overdue: bool = False

@@ -2,6 +2,8 @@
 
 import io
 import sqlite3
+import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -20,6 +22,11 @@ ACCEPTORS = ("a1", "a2", "a3")
 def vote_count(cluster: Cluster, node: str) -> int:
     with closing(sqlite3.connect(cluster.data_directory(node) / "acceptor.sqlite3")) as database:
         return database.execute("SELECT count(*) FROM voted WHERE group_name = 'log'").fetchone()[0]
+
+
+def warnings_of_status(cluster: Cluster) -> str:
+    command = [sys.executable, "-m", "redpaxos", "status", "--cluster", cluster.name, "--redis", cluster.url]
+    return subprocess.run(command, capture_output=True, text=True, check=False).stderr
 
 
 @pytest.mark.slow
@@ -41,10 +48,12 @@ def test_a_new_proposer_takes_over_from_a_learner_after_the_acceptors_have_dropp
         assert max(vote_count(cluster, node) for node in ACCEPTORS) < 150
         cluster.kill("p1")
         cluster.start(roles="acceptor")
+        eventually(lambda: "only 1 of the 2 needed nodes with that data" in warnings_of_status(cluster))
         cluster.start("p2", roles="proposer")
         assert client.propose("next", timeout=40).revision == last.revision + 1
         assert client.propose("first", id="first").revision == first.revision
         assert client.kv.get("key").value == b"value"
+        eventually(lambda: "needed nodes" not in warnings_of_status(cluster))
 
 
 @pytest.mark.slow

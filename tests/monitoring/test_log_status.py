@@ -3,7 +3,8 @@
 import pytest
 
 from redpaxos.admin.health import Health
-from tests.monitoring.reports import answers
+from redpaxos.admin.replicas import replica_troubles
+from tests.monitoring.reports import MEMBERS, answer, answers
 
 
 def health_with(**of_n2):
@@ -44,3 +45,12 @@ def test_the_check_of_a_node_is_as_old_as_that_of_its_slower_actor():
     acceptor, proposer = answers("n1", scrub_age_seconds=5)
     assert Health([acceptor, proposer]).nodes["n1"].scrub_age_seconds is None
     assert Health([acceptor | {"scrub_age_seconds": 9}, proposer]).nodes["n1"].scrub_age_seconds == 9
+
+
+@pytest.mark.parametrize(
+    ("has_deleted", "has_state", "kinds"), [(True, False, ["replicas_few"]), (True, True, []), (False, False, [])]
+)
+def test_too_few_copies_of_deleted_votes_are_a_warning(has_deleted, has_state, kinds):
+    acceptors = [answer(name, relies_on_replicas=has_deleted) for name in MEMBERS]
+    replicas = [answer("p1", "proposer", has_state=True), answer("l1", "learner", has_state=has_state)]
+    assert [trouble.kind for trouble in replica_troubles(Health(acceptors + replicas))] == kinds

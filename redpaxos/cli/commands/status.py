@@ -82,11 +82,15 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
     from redpaxos.admin.health import Health
     from redpaxos.admin.members.waiting import waiting_stores, waiting_troubles
     from redpaxos.admin.quota import usage_in
+    from redpaxos.admin.replicas import replica_troubles
 
     with cluster.connect() as client:
         health = Health(client.status(timeout=timeout))
+        if replica_troubles(health):
+            # status() does not wait for nodes that are no members.
+            health = Health(client.reports(timeout=timeout))
         waiting = waiting_stores(client, _WAITING_SECONDS)
-    of_waiting = waiting_troubles(health, waiting)
+    of_cluster = waiting_troubles(health, waiting) + replica_troubles(health)
     advice = priority_advice(health)
     if as_json:
         fields: ClusterStatus = {
@@ -102,7 +106,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             "silent": [name for name in health.members if name not in health.nodes],
             "missing": health.missing(waiting),
             "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
-            "warnings": [trouble._asdict() for trouble in health.troubles() + of_waiting],
+            "warnings": [trouble._asdict() for trouble in health.troubles() + of_cluster],
             "advice": advice,
             "release": health.release if health.has_begun else None,
             "nodes": [report.as_json() for report in health.reports],
@@ -122,7 +126,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             print_line(f"advice: {advice}")
         print_line((health.line, "green" if health.well and not health.is_full else "red"))
     if not as_json:
-        _print_warnings(of_waiting)
+        _print_warnings(of_cluster)
     is_verdict_printed = bool(health.reports) and not as_json
     if not health.well and not is_verdict_printed:
         say(f"cluster {cluster.name}: {health.line}")

@@ -53,11 +53,27 @@ MISTAKES = (
     ),
     Mistake(
         "a member relies on a visiting learner though another member has a replica",
-        "Truncation._shared_slot",
+        "Truncation._counts_all",
         "replica_count <= self._needed_snapshots",
         "True",
         _KNOWN,
         _TRUNCATION + "test_a_member_relies_on_other_nodes_only_while_too_few_members_have_a_replica",
+    ),
+    Mistake(
+        "a node relies on the snapshot of a learner that has gone",
+        "Truncation._shared_slot",
+        "self._forget_old_reports()",
+        "pass",
+        _KNOWN,
+        _TRUNCATION + "test_the_snapshot_of_a_learner_that_has_gone_does_not_count",
+    ),
+    Mistake(
+        "the only member truncates on a snapshot that it has not read back",
+        "LearnerCycle._can_restore",
+        "not all(verify_in_steps(parts))",
+        "False",
+        _KNOWN,
+        "tests/actors/test_snapshot_damage.py::test_a_draft_that_is_damaged_on_disk_does_not_become_the_snapshot",
     ),
     Mistake(
         "a replica executes a compacted slot",
@@ -94,7 +110,7 @@ MISTAKES = (
     Mistake(
         "the log is cut behind a snapshot that proves to be none",
         "DiskSnapshotFile._install_draft",
-        "not can_restore(_Parts(self._draft))",
+        "not can_restore(_PartsOnDisk(self._draft))",
         "False",
         _KNOWN,
         "tests/storage/test_snapshot_file.py::test_a_draft_that_cannot_be_restored_does_not_replace_the_snapshot",

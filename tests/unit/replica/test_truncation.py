@@ -20,7 +20,7 @@ SLOT_BYTES = 1000
 class Node:
     """A replica that executes slots of one size, and its truncation."""
 
-    def __init__(self, *, begins_at: int = 0, kept_slots: int = 0, members: int = 3) -> None:
+    def __init__(self, *, begins_at: int = 0, kept_slots: int = 0, members: int = 3, name: str = "a1") -> None:
         self.snapshots = SimpleNamespace(
             durable_slot=begins_at, executed_bytes=0, saved_bytes=0, log_positions=[LogPosition(begins_at)]
         )
@@ -31,7 +31,9 @@ class Node:
         names = tuple(f"a{number}" for number in range(1, members + 1))
         store_reader = empty_store("a1")
         store_reader.write([Truncated(LOG, begins_at)], sync=True)
-        self.truncation = Truncation(context("a1", names, settings), store_reader, cast("Replica", self.state))
+        node_context = context(name, names, settings)
+        self.time = node_context.time
+        self.truncation = Truncation(node_context, store_reader, cast("Replica", self.state))
 
     def report(self, source: str, saved_slot: int) -> None:
         """Another node reports a snapshot of this slot."""
@@ -188,3 +190,38 @@ def test_a_member_relies_on_other_nodes_only_while_too_few_members_have_a_replic
     assert node.execute() == [truncates(2, 2)]
     node.report("a3", 2)
     assert node.execute() == [reports(3, 2)]
+
+
+def test_the_snapshot_of_a_learner_that_has_gone_does_not_count() -> None:
+    proposer = Node(name="p1")
+    member = Node()
+    for acceptor in ("a2", "a3"):
+        member.truncation.handle(acceptor, NoReplica())
+    for node in (proposer, member):
+        node.report("visitor", 9)
+        node.time.milliseconds += 60_000
+        assert not any(effects.persist for effects in node.execute(3))
+
+
+def test_a_members_snapshot_counts_however_old_its_report_is() -> None:
+    node = Node(name="p1")
+    node.report("a2", 9)
+    node.time.milliseconds += 60_000
+    assert node.execute(2) == [NOTHING, truncates(1, 1)]
+
+
+def test_a_slow_log_is_truncated_when_enough_learners_have_just_reported() -> None:
+    node = Node(name="p1", members=5)
+    node.report("l1", 9)
+    node.time.milliseconds += 60_000
+    node.execute(3)
+    node.report("l2", 9)
+    assert node.truncation.handle("l1", SnapshotSaved(9, 0)) == truncates(2, 2)
+
+
+def test_a_node_that_is_no_member_repeats_its_report_while_the_log_grows() -> None:
+    for name, repeated in (("l1", reports(2, 0)), ("a1", NOTHING)):
+        node = Node(name=name, kept_slots=3 * 32)
+        assert node.execute(3)[-1] == reports(2, 0)
+        node.time.milliseconds += 1000
+        assert node.execute(2, saves=False) == [repeated, NOTHING]

@@ -1,0 +1,19 @@
+"""Warn when acceptors have deleted votes, and too few of the nodes that keep that data are running."""
+
+from redpaxos.admin.health import Health, Trouble
+
+
+def replica_troubles(health: Health) -> list[Trouble]:
+    """Return at most one warning. `health` needs the reports of all nodes, also of those that are no members."""
+    relying = [report.node for report in health.reports if report.relies_on_replicas]
+    member_count = len(health.members)
+    # As many as paxos/replica/truncation.py has waited for.
+    needed_count = 1 if member_count == 1 else max(1, (member_count - 1) // 2) + 1
+    replicas = [report.node for report in health.reports if report.has_state]
+    if not relying or len(replicas) >= needed_count:
+        return []
+    text = (
+        f"it has deleted old votes, and only {len(replicas)} of the {needed_count} needed nodes with that data are "
+        f"running ({', '.join(replicas) or 'none'}): start a proposer or learner on a lasting disk"
+    )
+    return [Trouble(relying[0], "replicas_few", text)]
