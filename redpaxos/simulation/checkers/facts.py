@@ -123,7 +123,9 @@ class Group:
             if command.id:
                 with_ids.append((command.id, revision))
                 right = self.appended.get(revision)
-                if right is None or (command.count, command.values) != (right.count, trimmed_values(right.values)):
+                if right is None or _count_of(command) != right.count:
+                    return False
+                if command.values != trimmed_values(right.values):
                     return False
             revision += len(command.values)
         same = Execution(execution.first_revision, revision - execution.first_revision, tuple(with_ids))
@@ -241,3 +243,7 @@ def shown(value: bytes) -> str:
         return f"{describe_value(value)} of {decode_batch(value).ballot.shown}"
     except InvariantViolation:
         return render(value)
+
+
+def _count_of(command: LogCommand) -> int:
+    return command.count if isinstance(command, Append) else 0
