@@ -100,6 +100,13 @@ KEY_FINDERS = {name: finder for text, finder in _COMPUTED.items() for name in _a
 """The computed commands, each with the function that returns its keys."""
 ARITIES = _arities(" ".join([*_COMPUTED, _OWN]))
 SCRIPT_COMMANDS = frozenset(_arities(_SCRIPTS))
+READS = frozenset(
+    b"PING ECHO TIME TYPE TTL PTTL EXPIRETIME PEXPIRETIME EXISTS GET GETRANGE SUBSTR STRLEN MGET LCS HGET HMGET "
+    b"HGETALL HKEYS HVALS HLEN HSTRLEN HEXISTS HSCAN SCARD SISMEMBER SMISMEMBER SMEMBERS SSCAN SDIFF SINTER SUNION "
+    b"SINTERCARD ZCARD ZCOUNT ZLEXCOUNT ZSCORE ZMSCORE ZRANK ZREVRANK ZSCAN ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZREVRANGE "
+    b"ZREVRANGEBYLEX ZREVRANGEBYSCORE ZDIFF ZINTER ZUNION ZINTERCARD EVAL_RO EVALSHA_RO".split()
+)
+"""The computed commands that never change anything."""
 IN_SCRIPTS = sorted(KEY_FINDERS.keys() - SCRIPT_COMMANDS)
 """The commands that a script may call."""
 _REASONS = {name.encode(): reason for reason, names in _REFUSED.items() for name in names.split()}

@@ -27,6 +27,8 @@ PATTERN_BYTES = 8 * _KIB
 
 ANSWER_SECONDS = 3.8
 """A command is answered within 4 s, because redis-py sends it again after 5 s."""
+DRAIN_SECONDS = 2.0
+"""A gateway that stops runs the commands that it has received for so long, and then refuses the rest."""
 COMMAND_BYTES = _MIB
 WORD_COUNT = 25_000
 """The size of one command, and of all that MULTI queues. A command is a flat list of words, so nothing nests."""

@@ -107,7 +107,9 @@ def test_a_gateway_that_stops_answers_what_has_begun_and_its_waiters_leave(start
     replies = [busy.read()]
     gateway.stop()
     replies += iter(busy.read, b"")
-    assert replies[-1] == b":%d\r\n" % len(replies) == b":%b\r\n" % python.kv.get("redis/0/n").value
+    done = [reply for reply in replies if not reply.startswith(b"-TRYAGAIN ")]
+    assert len(replies) == 2000
+    assert done[-1] == b":%d\r\n" % len(done) == b":%b\r\n" % python.kv.get("redis/0/n").value
     assert (waiter.read()[:10], idle.read()) == (b"-TRYAGAIN ", b"")
     assert [claim.holder for claim in python.lock("job").claims()] == ["holder"]
 

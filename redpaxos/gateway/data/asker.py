@@ -18,7 +18,7 @@ class Asker(Struct, frozen=True):
     user: User
     protocol: int
     database: int
-    ending: asyncio.Future[None]  # Is done when LOCK has to stop waiting: a command follows, or the connection ends.
+    ending: asyncio.Future[None]  # Is done when LOCK has to stop waiting: it blocks a holder, or the connection ends.
     gone: asyncio.Future[None]  # Is done when the client has left, and may have resent the command.
     began_at: float  # By the monotonic clock.
 

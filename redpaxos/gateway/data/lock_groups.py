@@ -91,7 +91,7 @@ class LockGroups:
                 break
             commands.append(_LockCommand(words[0], prefix, words[2], seconds, would_wait))
         if commands and commands[-1].would_wait:
-            commands.pop()  # It may be the connection's last command, which does wait.
+            commands.pop()  # Alone, it also waits after losing a race.
         return commands
 
     async def _attempt(self, asker: Asker, commands: list[_LockCommand]) -> list[RedpaxosError | bytes] | None:
@@ -101,7 +101,7 @@ class LockGroups:
             read = await self._store.transact(asker, Transaction((), reads, ()))
         except OutcomeUnknownError as error:
             raise NotDoneError(_NO_ANSWER) from error
-        plans = _plans(commands, [expect(result, Found) for result in read.results])
+        plans = _plans(commands, [expect(result, Found) for result in read.results], may_wait=not asker.ending.done())
         operations = tuple(operation for plan in plans for operation in plan.operations)
         if not operations:
             return [_denial(asker, plan.command) for plan in plans]
@@ -139,7 +139,7 @@ class LockGroups:
         return results
 
 
-def _plans(commands: list[_LockCommand], queues: list[Found]) -> list[_LockPlan]:
+def _plans(commands: list[_LockCommand], queues: list[Found], *, may_wait: bool) -> list[_LockPlan]:
     """Return what the first commands do, as far as the first claim to each lock tells."""
     plans = []
     written: set[str] = set()
@@ -150,6 +150,8 @@ def _plans(commands: list[_LockCommand], queues: list[Found]) -> list[_LockPlan]
         # No condition says that a lock is still free, so such a reply holds only at the read, before all writes.
         is_unguarded = holder is None and not operations and bool(written)
         if operations is None or command.prefix in written or is_unread or is_unguarded:
+            break
+        if may_wait and command.would_wait and not operations:
             break
         if operations:
             written.add(command.prefix)

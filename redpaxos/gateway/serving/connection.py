@@ -5,16 +5,16 @@ has neither a task nor a buffer.
 """
 
 import asyncio
-from collections import deque
 from typing import cast
 
-from redpaxos.gateway import limits, resp
-from redpaxos.gateway.commands import checked_command
-from redpaxos.gateway.refusals import RefusalError
-from redpaxos.gateway.serving.dialogue import Dialogue, ParsedRequest
+from redpaxos.gateway import limits
+from redpaxos.gateway.serving.backlog import Backlog
+from redpaxos.gateway.serving.dialogue import Dialogue
+from redpaxos.gateway.serving.pipelines import PipelineGuard
 from redpaxos.gateway.serving.shared import GatewayParts
 
 CHUNK_BYTES = 64 * 1024
+_POLL_SECONDS = 0.01
 _CLOSE_SECONDS = 5.0
 """How long a client has to read the last replies of a connection that the gateway closes."""
 
@@ -31,15 +31,16 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self.answering: asyncio.Task[None] | None = None  # While there are requests.
         self._ending: asyncio.Future[None] = self._loop.create_future()  # Once it is done, no further command begins.
         self._gone: asyncio.Future[None] = self._loop.create_future()  # Once it is done, only releases are written.
-        self._wait_ended: asyncio.Future[None] = self._loop.create_future()  # For the present command.
-        self._dialogue = Dialogue(parts, self, ending=self._ending, gone=self._gone)
-        self._requests: deque[ParsedRequest] = deque()  # Parsed, and not begun.
+        self._backlog = Backlog()
+        self._guard = PipelineGuard(self._backlog)
+        self._dialogue = Dialogue(parts, self, self._guard, ending=self._ending, gone=self._gone)
+        self._requests = self._backlog.requests
+        self._parser = self._backlog.parser
         self._progress_at = 0.0  # When the present group began.
         self._has_left = False  # Whether the client sends no more.
         self._is_lost = False
-        self._is_broken = False  # After a protocol error.
+        self._is_draining = False  # Whether the gateway stops.
         self._drain_timer: asyncio.TimerHandle | None = None
-        self._parser = resp.RequestParser(most_bytes=limits.LOGIN_COMMAND_BYTES, skips=False)
         self._transport: asyncio.Transport | None = None  # None during the handshake of TLS.
         self._timer: asyncio.TimerHandle | None = None  # For the login, or for the closing.
         self._anonymous_count = 0  # The commands that have come without a login.
@@ -59,13 +60,16 @@ class GatewayConnection(asyncio.BufferedProtocol):
         assert self._transport is not None
         if self._ending.done():
             return
-        self._parser.buffer += self._chunk[:nbytes]
+        if self.answering is None:
+            self._guard.note_idle()
+        self._backlog.add(self._chunk[:nbytes])
         if self.answering is None:
             self.answering = self._loop.create_task(self._answer_all())
             return
-        _set_done(self._wait_ended)
+        self._guard.note_arrival()
         if len(self._parser.buffer) > min(limits.READ_AHEAD_BYTES, self._parser.most_bytes):
             self._transport.pause_reading()
+            self._backlog.note_reading(is_paused=True)
 
     def eof_received(self) -> bool:
         assert self._transport is not None
@@ -106,6 +110,14 @@ class GatewayConnection(asyncio.BufferedProtocol):
         if self.answering is None and self._transport is not None:
             self._close()
 
+    def drain(self) -> None:
+        """Close the connection once all its requests are answered. A client would repeat a half-answered pipeline."""
+        self._is_draining = True
+        self._guard.end_waits()
+        self._loop.call_later(limits.DRAIN_SECONDS, self._guard.refuse_all)
+        if self.answering is None:
+            self.end()
+
     def follow_users(self) -> None:
         """Take the rights that the user has now, or end the connection if its login holds no longer."""
         if not self._dialogue.greeting.follow_users():
@@ -119,50 +131,40 @@ class GatewayConnection(asyncio.BufferedProtocol):
         assert self._transport is not None
         while not self._ending.done() and self._parse():
             self._progress_at = self._loop.time()
-            if self._wait_ended.done():
-                self._wait_ended = self._loop.create_future()
-            if len(self._requests) > 1 or self._parser.has_begun or self._has_left:
-                _set_done(self._wait_ended)
-            await self._dialogue.answer(self._requests, self._wait_ended)
-            if self._dialogue.has_quit or (self._is_broken and not self._requests):
+            await self._dialogue.answer(self._requests)
+            if self._dialogue.has_quit or (self._backlog.is_broken and not self._requests):
                 self._begin_no_command()
             self._follow_login()
             if self._requests or self._parser.buffer:
                 await asyncio.sleep(0)  # The other connections get their turn.
+            if self._is_draining:
+                await self._await_rest()
         self.answering = None
         if self._is_lost:
             self._clean_up()
-        elif self._ending.done() or self._has_left:
+        elif self._ending.done() or self._has_left or self._is_draining:
             self.end()
+
+    async def _await_rest(self) -> None:
+        """Give the rest of a long pipeline time to arrive."""
+        while not self._ending.done() and not self._parse() and self._backlog.may_continue and not self._has_left:
+            await asyncio.sleep(_POLL_SECONDS)
 
     def _parse(self) -> bool:
         """Parse as many requests as a group may have, unless some are left. Return whether there are any."""
         assert self._transport is not None
         if self._requests:
             return True
-        buffer = self._parser.buffer
-        least_bytes = len(buffer) - limits.GROUP_BYTES
-        most_count = limits.GROUP_COUNT if self._parser.skips else 1  # A login changes the parser's limits.
-        while buffer and len(self._requests) < most_count and len(buffer) > least_bytes and not self._is_broken:
-            try:
-                words = self._parser.next_request()
-                if words is None:
-                    break
-                words[0] = checked_command(words)
-                self._requests.append(words)
-                if words[0] == b"RESET":
-                    break  # So does the end of a login.
-            except RefusalError as error:
-                self._requests.append(error)
-                self._is_broken = isinstance(error, resp.ProtocolError)
-                self._counts.cuts["protocol"] += self._is_broken
-        if not self._has_left and not (self._requests and buffer):
+        self._backlog.parse_group()
+        self._counts.cuts["protocol"] += self._backlog.is_broken and bool(self._requests)
+        if not self._has_left and not (self._requests and self._parser.buffer):
             self._transport.resume_reading()
+            self._backlog.note_reading(is_paused=False)
         return bool(self._requests)
 
     def _note_leaving(self) -> None:
         """Go on with the requests that have arrived whole, as Redis does, but wait for no lock."""
-        _set_done(self._wait_ended)
+        self._guard.end_waits()
         if not self._has_left and self.answering is not None:
             self._drain_timer = self._loop.call_later(0, self._check_progress)
         self._has_left = True
@@ -205,7 +207,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
 
     def _begin_no_command(self) -> None:
         _set_done(self._ending)
-        _set_done(self._wait_ended)
+        self._guard.end_waits()
 
     def _close(self) -> None:
         assert self._transport is not None

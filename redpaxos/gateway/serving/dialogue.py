@@ -6,6 +6,7 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
+from itertools import dropwhile, takewhile
 from typing import TypeAlias
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
@@ -16,7 +17,9 @@ from redpaxos.gateway.data.asker import Asker
 from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS, WAIT_ENDED
 from redpaxos.gateway.refusals import RefusalError, error_reply, outcome_of
 from redpaxos.gateway.serving import greetings
+from redpaxos.gateway.serving.backlog import ParsedRequest
 from redpaxos.gateway.serving.greetings import Greeting
+from redpaxos.gateway.serving.pipelines import BEHIND_FAILURE, PipelineGuard, Result, may_wait
 from redpaxos.gateway.serving.shared import GatewayParts
 from redpaxos.gateway.serving.subscriptions import Topics, Wire
 from redpaxos.gateway.serving.transactions import PreparedCommand, Transactions
@@ -24,8 +27,6 @@ from redpaxos.gateway.users import User
 
 _Handler: TypeAlias = Callable[[Asker, list[bytes]], Awaitable[PreparedCommand | bytes]]
 _Step: TypeAlias = PreparedCommand | RedpaxosError | bytes
-ParsedRequest: TypeAlias = list[bytes] | RefusalError
-"""The words of a request, with its command in capitals; or why it is refused."""
 
 _log = logging.getLogger("redpaxos.gateway")
 
@@ -42,13 +43,20 @@ class Dialogue:
     """The state of one connection, and its commands."""
 
     def __init__(
-        self, parts: GatewayParts, wire: Wire, *, ending: asyncio.Future[None], gone: asyncio.Future[None]
+        self,
+        parts: GatewayParts,
+        wire: Wire,
+        guard: PipelineGuard,
+        *,
+        ending: asyncio.Future[None],
+        gone: asyncio.Future[None],
     ) -> None:
         self.greeting = Greeting(parts)
         self.has_quit = False
         self._counts = parts.counts
         self._parts = parts
         self._wire = wire
+        self._guard = guard
         self._ending = ending
         self._gone = gone
         self._transactions = Transactions(parts)
@@ -84,18 +92,22 @@ class Dialogue:
             b"UNLOCK": self._unlock,
         }
 
-    async def answer(self, requests: deque[ParsedRequest], wait_ended: asyncio.Future[None]) -> None:
-        """Take the first request, or the first group of them, and send the replies. `wait_ended` stops a LOCK's wait.
+    async def answer(self, requests: deque[ParsedRequest]) -> None:
+        """Take the first request, or the first group of them, and send the replies.
 
         This raises nothing: a client that lost its connection would repeat its commands.
         """
         greeting = self.greeting
         user = greeting.user or _NOBODY
-        asker = Asker(user, greeting.protocol, greeting.database, wait_ended, self._gone, time.monotonic())
+        asker = Asker(user, greeting.protocol, greeting.database, self._guard.begin(), self._gone, time.monotonic())
         if len(requests) > 1 and await self._answer_lock_group(asker, requests):
             return
+        is_refusing = self._guard.is_refusing
         first = requests.popleft()
-        is_group = bool(requests) and self._is_grouped(first)
+        if is_refusing and (refusal := self._refusal_of(first)):
+            self._send(asker, self._guard.safe_to_retry([refusal], is_new_failure=False))
+            return
+        is_group = bool(requests) and not is_refusing and self._is_grouped(first)
         step = await self._begin(asker, first)
         scripts = self._transactions.group_scripts
         if not is_group:  # The fast path of a lone command.
@@ -106,11 +118,13 @@ class Dialogue:
                     step = outcome if isinstance(outcome, RedpaxosError) else step.reply_from(outcome)
                 except Exception as failure:
                     step = _error_from(failure)
-            is_timed = isinstance(first, RefusalError) or first[0] != b"LOCK"  # LOCK may be asked to wait.
-            self._wire.send(self._counted_reply(asker, step, is_timed=is_timed))
+            if isinstance(first, list) and first[0] in LOCK_COMMANDS:
+                self._send_lock_results(asker, [first], [step])
+            else:
+                self._send(asker, [step] if isinstance(step, bytes) else self._safe_to_retry([step]))
             return
         steps = deque([step])
-        while requests and self._is_grouped(requests[0]):
+        while requests and self._is_grouped(requests[0]) and not isinstance(steps[-1], NotDoneError):
             if sum(map(len, filter(None, scripts.values()))) > limits.GROUP_BYTES:
                 break
             steps.append(await self._begin(asker, requests.popleft()))
@@ -135,16 +149,49 @@ class Dialogue:
             if isinstance(request, RefusalError) or request[0] not in LOCK_COMMANDS:
                 break
             group.append(request)
+        if not group or not self._guard.allows_lock_commands:
+            return False
+        if len(group) < len(requests) and not asker.ending.done():
+            # In a group, a LOCK that loses a race cannot wait, and the work behind it would be refused.
+            group = list(takewhile(lambda words: not may_wait(words), group))
         try:
             results = await self._parts.lock_groups.run(asker, group)
         except Exception as failure:
             results = [_error_from(failure)] * len(group)
-        replies = []
-        for words, result in zip(group, results, strict=False):
+        for _ in results:
             requests.popleft()
-            replies.append(self._counted_reply(asker, result, is_timed=words[0] != b"LOCK"))
+        self._send_lock_results(asker, group[: len(results)], results)
+        return bool(results)
+
+    def _send_lock_results(self, asker: Asker, group: list[list[bytes]], results: list[Result]) -> None:
+        self._guard.note_locks(group, results)
+        # The guard has dealt with what follows a LOCK that was asked to wait: a holder's commands must still run.
+        pairs = zip(group, results, strict=True)
+        is_new_failure = any(isinstance(result, NotDoneError) and not may_wait(words) for words, result in pairs)
+        pairs = zip(group, self._safe_to_retry(results, is_new_failure=is_new_failure), strict=True)
+        replies = [self._counted_reply(asker, result, is_timed=words[0] != b"LOCK") for words, result in pairs]
         self._wire.send(b"".join(replies))
-        return bool(replies)
+
+    def _send(self, asker: Asker, results: list[Result]) -> None:
+        self._wire.send(b"".join([self._counted_reply(asker, result, is_timed=True) for result in results]))
+
+    def _safe_to_retry(
+        self, results: list[Result], *, is_new_failure: bool = True, is_overtaken: bool = False
+    ) -> list[Result]:
+        if self._gone.done():
+            return results  # The releases behind a failure still have to run.
+        return self._guard.safe_to_retry(results, is_new_failure=is_new_failure, is_overtaken=is_overtaken)
+
+    def _refusal_of(self, request: ParsedRequest) -> NotDoneError | None:
+        """Return why a request must not run. MULTI queues as usual, so that EXEC is refused as a whole."""
+        if isinstance(request, RefusalError) or self.greeting.user is None:
+            return None
+        if self._transactions.is_queueing != (request[0] == b"EXEC"):
+            return None
+        refusal = self._guard.refusal_of(request[0])
+        if refusal is not None and request[0] == b"EXEC":
+            self._transactions.reset()
+        return refusal
 
     def _is_grouped(self, request: ParsedRequest) -> bool:
         if self.greeting.user is None or self._transactions.is_watching:
@@ -157,6 +204,7 @@ class Dialogue:
         if isinstance(request, RefusalError):
             error = request
         else:
+            self._guard.note_command(request)
             try:
                 return await self._handler_for(request[0])(asker, request)
             except Exception as failure:
@@ -178,12 +226,15 @@ class Dialogue:
                     results = []
                     most_count = 1  # Only the command that is to blame gets the error.
             del waiting[: len(results)]
-            replies = []
+            from_failure = list(dropwhile(lambda result: not isinstance(result, NotDoneError), results))
+            if from_failure and not self._gone.done():
+                results += [NotDoneError(BEHIND_FAILURE)] * len(waiting)
+            replies: list[Result] = []
             while steps and (results or not isinstance(steps[0], PreparedCommand)):
                 step = steps.popleft()
-                result = results.pop(0) if isinstance(step, PreparedCommand) else step
-                replies.append(self._counted_reply(asker, result, is_timed=True))
-            self._wire.send(b"".join(replies))
+                replies.append(results.pop(0) if isinstance(step, PreparedCommand) else step)
+            is_overtaken = any(isinstance(result, bytes) for result in from_failure)
+            self._send(asker, self._safe_to_retry(replies, is_overtaken=is_overtaken))
             if self._ending.done():
                 return
             if replies and steps:
@@ -218,12 +269,15 @@ class Dialogue:
         return self._handlers.get(command, self._transactions.run)
 
     async def _lock(self, asker: Asker, words: list[bytes]) -> bytes:
+        self._guard.watch(words if may_wait(words) else None)
         try:
             return await self._parts.locks.lock(asker, words)
         except NotDoneError as error:
-            if words[4:] and asker.ending.done() and not self._ending.done():
+            if words[4:] and asker.ending.done() and self._guard.allows_waits:
                 raise NotDoneError(WAIT_ENDED) from error
             raise
+        finally:
+            self._guard.watch(None)
 
     async def _unlock(self, asker: Asker, words: list[bytes]) -> bytes:
         return await self._parts.locks.unlock(asker.detached(), words)

@@ -30,7 +30,7 @@ _CONTACT_SECONDS = 1.0
 _SILENT_COUNT = 5
 """A gateway is cut off after so many intervals of this length without an answer. A failover takes less."""
 _PAUSE_SECONDS = 0.1
-_END_SECONDS = limits.ANSWER_SECONDS + 0.5
+_END_SECONDS = limits.DRAIN_SECONDS + limits.ANSWER_SECONDS + 0.5
 _TLS_BUFFER_BYTES = 16 * 1024
 _TOO_MANY = b"-ERR max number of clients reached\r\n"
 
@@ -207,9 +207,9 @@ class Gateway:
             connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
 
     async def _finish_commands(self) -> None:
-        """Answer the commands that have begun, and close all connections. A client that gets no answer would repeat."""
+        """Answer the commands that have arrived, and close all connections. A client without an answer would repeat."""
         for connection in self._connections:
-            connection.end()
+            connection.drain()
         answering = [connection.answering for connection in self._connections if connection.answering is not None]
         if unfinished := [*answering, *self.parts.locks.removals]:
             await asyncio.wait(unfinished, timeout=_END_SECONDS)

@@ -1,0 +1,124 @@
+"""The requests of one connection that have arrived and are not answered yet.
+
+The protocol does not mark where a pipeline ends, so the backlog also notes how the bytes arrived. An *offset* counts
+the bytes that the connection has received.
+"""
+
+import copy
+import time
+from collections import deque
+from collections.abc import Iterator
+from typing import TypeAlias
+
+from redpaxos.gateway import limits, resp
+from redpaxos.gateway.commands import checked_command
+from redpaxos.gateway.refusals import RefusalError
+
+ParsedRequest: TypeAlias = list[bytes] | RefusalError
+"""The words of a request, with its command in capitals; or why it is refused."""
+
+_SEGMENT_BYTES = 1024
+"""Clients and networks cut a pipeline into pieces of at least this size."""
+_PAUSE_SECONDS = 0.25
+"""The pieces of a pipeline follow each other within this time."""
+
+
+class Backlog:
+    """Parses requests, a group at a time, and tells which were sent together."""
+
+    def __init__(self) -> None:
+        self.parser = resp.RequestParser(most_bytes=limits.LOGIN_COMMAND_BYTES, skips=False)
+        self.requests: deque[ParsedRequest] = deque()  # Parsed, and not begun.
+        self.received = 0  # The offset of the next byte.
+        self.is_broken = False  # After a protocol error.
+        self.is_inline = False  # Whether the client sends lines of text, as a shell script does.
+        self._ends: list[int] = []  # The offset before the latest group, and that after each of its requests.
+        self._breaks: deque[int] = deque()  # The offsets at which the client seems to have begun a separate write.
+        self.is_paused = False  # Whether the gateway has stopped reading from the socket.
+        self._read_at = 0.0
+        self._read_bytes = 0
+
+    @property
+    def taken(self) -> int:
+        """The offset after the last request that has begun."""
+        return self._ends[-1 - len(self.requests)]
+
+    @property
+    def next_end(self) -> int:
+        """The offset after the first of `requests`."""
+        return self._ends[-len(self.requests)]
+
+    @property
+    def may_continue(self) -> bool:
+        """Whether more of the latest pipeline may be on its way."""
+        is_recent = time.monotonic() - self._read_at < _PAUSE_SECONDS
+        return self.is_paused or (is_recent and self._read_bytes >= _SEGMENT_BYTES)
+
+    @property
+    def is_cut(self) -> bool:
+        """Whether the last request has arrived only in part."""
+        return self.parser.has_begun and max((end for _, end in self._unbegun()), default=self.taken) < self.received
+
+    def add(self, data: memoryview) -> None:
+        """Take bytes that have arrived."""
+        if not self.received:
+            self.is_inline = data[:1] != b"*"
+        if not self.may_continue:
+            self._breaks.append(self.received)
+        self.parser.buffer += data
+        self.received += len(data)
+        self._read_at = time.monotonic()
+        self._read_bytes = len(data)
+
+    def note_reading(self, *, is_paused: bool) -> None:
+        """Note whether the gateway reads from the socket. Its own pause is not one of the client."""
+        if self.is_paused:
+            self._read_at = time.monotonic()
+        self.is_paused = is_paused
+
+    def parse_group(self) -> None:
+        """Parse as many requests as a group may have."""
+        buffer = self.parser.buffer
+        least_bytes = len(buffer) - limits.GROUP_BYTES
+        most_count = limits.GROUP_COUNT if self.parser.skips else 1  # A login changes the parser's limits.
+        self._ends = [self.received - len(buffer)]
+        while self._breaks and self._breaks[0] <= self._ends[0]:
+            self._breaks.popleft()
+        while buffer and len(self.requests) < most_count and len(buffer) > least_bytes and not self.is_broken:
+            request = _next_request(self.parser)
+            if request is None:
+                break
+            self.requests.append(request)
+            self._ends.append(self.received - len(buffer))
+            if isinstance(request, RefusalError):
+                self.is_broken = isinstance(request, resp.ProtocolError)
+            elif request[0] == b"RESET":
+                break  # So does the end of a login.
+
+    def look_ahead(self) -> Iterator[tuple[list[bytes], int, bool]]:
+        """Yield each valid request that has not begun, the offset after it, and whether it was sent separately.
+
+        A request is separate if it did not come in one write with the last request that has begun.
+        """
+        breaks = set(self._breaks)
+        is_separate = self.taken in breaks
+        for request, end in self._unbegun():
+            if not isinstance(request, RefusalError):
+                yield request, end, is_separate
+            is_separate = is_separate or end in breaks
+
+    def _unbegun(self) -> Iterator[tuple[ParsedRequest, int]]:
+        yield from zip(self.requests, self._ends[len(self._ends) - len(self.requests) :], strict=True)
+        parser = copy.deepcopy(self.parser)
+        while (request := _next_request(parser)) is not None and not isinstance(request, resp.ProtocolError):
+            yield request, self.received - len(parser.buffer)
+
+
+def _next_request(parser: resp.RequestParser) -> ParsedRequest | None:
+    try:
+        words = parser.next_request()
+        if words is not None:
+            words[0] = checked_command(words)
+    except RefusalError as error:
+        return error
+    return words

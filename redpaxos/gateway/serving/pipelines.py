@@ -1,0 +1,206 @@
+"""Decide what a waiting or failed command means for the commands behind it on its connection.
+
+Clients retry more than the command that got TRYAGAIN. go-redis repeats a whole pipeline if that is its first reply, and
+Redisson repeats all failed commands of a batch if it is the last error. So nothing that has arrived behind a TRYAGAIN
+takes effect, and where that cannot be promised, or a write nearby is unknown, the reply is UNKNOWN.
+
+A write behind a waiting LOCK waits too, and is refused if the lock is not granted. But many clients send the commands
+of all their tasks over one connection, and replies keep their order. So the wait ends if it would block a lock holder.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from typing import TypeAlias
+
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError
+from redpaxos.gateway import limits
+from redpaxos.gateway.commands import KEY_FINDERS, READS, SCRIPT_COMMANDS
+from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS
+from redpaxos.gateway.serving.backlog import Backlog, ParsedRequest
+
+Result: TypeAlias = RedpaxosError | bytes
+
+_WRITES = frozenset([*KEY_FINDERS, b"EXEC", b"FLUSHDB", b"FLUSHALL"]) - READS
+_NEED_CLUSTER = frozenset([*KEY_FINDERS, *_WRITES, b"FENCE", b"LOCK", b"UNLOCK"]) - {b"PING"}
+"""RENEW is missing because repeating it is harmless, and refusing it is not."""
+_LOOK_SECONDS = 0.01
+"""Most LOCKs are granted sooner, and then nobody has to look at the commands behind them."""
+_HELD_COUNT = 1000
+
+BEHIND_FAILURE = "not run, because an earlier command on this connection was not done"
+_BEHIND_LOCK = "not run, because it was sent behind a LOCK that was not granted"
+_STOPPING = "not run, because the gateway is stopping"
+
+
+def may_wait(request: ParsedRequest) -> bool:
+    """Return whether a request is a LOCK with a time to wait."""
+    if not isinstance(request, list) or request[0] != b"LOCK" or len(request) != 5:
+        return False
+    return request[4].isdigit() and request[4] != b"0"
+
+
+class PipelineGuard:
+    """The rules for one connection. Each `_until` is the offset in the backlog up to which a rule applies."""
+
+    def __init__(self, backlog: Backlog) -> None:
+        self._backlog = backlog
+        self._loop = asyncio.get_running_loop()
+        self._wait_ended: asyncio.Future[None] = self._loop.create_future()
+        self._waiter: list[bytes] | None = None  # The present command, if that may wait.
+        self._timer: asyncio.TimerHandle | None = None
+        self.allows_waits = True
+        self._refuses_all = False
+        self._refuses_unread = False  # Whether a failed LOCK's pipeline goes on beyond what has been read.
+        self._unread_deadline = 0.0  # A busy connection may never pause.
+        self._no_wait_until = 0
+        self._no_write_until = 0
+        self._not_done_until = 0
+        self._unknown_until = 0
+        self._held: dict[bytes, bytes] = {}  # The owner of each lock that was granted here, and not released here.
+        self._may_hold_key = False  # Whether the connection has sent what libraries take their locks with.
+
+    # ---- waiting -----------------------------------------------------------------------------------------------------
+
+    def begin(self) -> asyncio.Future[None]:
+        """Return the future that ends the wait of the next request."""
+        if self._wait_ended.done():
+            self._wait_ended = self._loop.create_future()
+        if not self.allows_waits or self._backlog.next_end <= self._no_wait_until:
+            self._wait_ended.set_result(None)
+        return self._wait_ended
+
+    def watch(self, waiter: list[bytes] | None) -> None:
+        """Note the LOCK that may wait from now on, or with None that it has ended."""
+        self._waiter = waiter
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        self.note_arrival()
+
+    def note_arrival(self) -> None:
+        """Check soon whether the commands behind a waiting LOCK can wait."""
+        if self._waiter is not None and self._timer is None and self._backlog.received > self._backlog.taken:
+            self._timer = self._loop.call_later(_LOOK_SECONDS, self._look_behind, self._waiter)
+
+    def end_waits(self) -> None:
+        """Let no LOCK wait any more."""
+        self.allows_waits = False
+        if not self._wait_ended.done():
+            self._wait_ended.set_result(None)
+
+    def _look_behind(self, waiter: list[bytes]) -> None:
+        self._timer = None
+        if not self._wait_ended.done() and self._is_in_the_way(waiter):
+            self._no_wait_until = self._backlog.received
+            self._wait_ended.set_result(None)
+
+    def _is_in_the_way(self, waiter: list[bytes]) -> bool:
+        """Return whether a waiting LOCK keeps a holder or another task from using the connection."""
+        wanted = {(waiter[1], waiter[2])}
+        others = []  # The commands that no UNLOCK marks as the waiter's own, and whether each was sent separately.
+        for words, _, is_separate in self._backlog.look_ahead():
+            others.append((words[0], is_separate))
+            if words[0] == b"LOCK":
+                wanted.add((words[1], words[2]))
+            elif words[0] in LOCK_COMMANDS and (words[1], words[2]) not in wanted:
+                return True
+            elif words[0] == b"UNLOCK":
+                others.clear()
+        if not others or self._backlog.is_inline:
+            return False
+        if self._held.get(waiter[1], waiter[2]) != waiter[2]:
+            return True
+        if self._may_be_shared:
+            return any(is_separate for _, is_separate in others)
+        return all(is_separate and command not in _WRITES for command, is_separate in others)
+
+    @property
+    def _may_be_shared(self) -> bool:
+        """Whether a task that holds a lock may be using this connection."""
+        return not self._backlog.is_inline and (bool(self._held) or self._may_hold_key)
+
+    # ---- refusing ----------------------------------------------------------------------------------------------------
+
+    @property
+    def is_refusing(self) -> bool:
+        """Whether `refusal_of` may refuse the next request."""
+        until = max(self._no_write_until, self._not_done_until)
+        return self._refuses_all or self._refuses_unread or self._backlog.next_end <= until
+
+    @property
+    def allows_lock_commands(self) -> bool:
+        """Whether the next requests may run if they are lock commands."""
+        return not self._refuses_all and self._backlog.next_end > self._not_done_until
+
+    def refusal_of(self, command: bytes) -> NotDoneError | None:
+        """Return the error for the request that has just been taken, if it must not run."""
+        end = self._backlog.taken
+        if command in _WRITES and (self._refuses_unread or end <= self._no_write_until):
+            return NotDoneError(_BEHIND_LOCK)
+        if command in _NEED_CLUSTER and end <= self._not_done_until:
+            return NotDoneError(BEHIND_FAILURE)
+        return NotDoneError(_STOPPING) if command in _NEED_CLUSTER and self._refuses_all else None
+
+    def refuse_all(self) -> None:
+        """Run nothing more in the cluster, because the gateway stops."""
+        self._refuses_all = True
+
+    def note_idle(self) -> None:
+        """Note that bytes are about to arrive, and that every earlier request is answered."""
+        if self._refuses_unread and not self._backlog.parser.has_begun:
+            self._refuses_unread = self._backlog.may_continue and self._loop.time() < self._unread_deadline
+
+    def note_command(self, words: list[bytes]) -> None:
+        """Note a command that is about to run."""
+        if not self._may_hold_key:
+            has_nx = words[0] == b"SET" and any(word.upper() == b"NX" for word in words[3:])
+            self._may_hold_key = has_nx or words[0] == b"SETNX" or words[0] in SCRIPT_COMMANDS
+
+    def note_locks(self, requests: Sequence[list[bytes]], results: Sequence[Result]) -> None:
+        """Note the results of the lock commands that were taken last, and protect the work behind those that failed."""
+        denied = set()
+        for words, result in zip(requests, results, strict=False):
+            is_granted = isinstance(result, bytes) and result.startswith(b":") and result != b":0\r\n"
+            if words[0] == b"UNLOCK" and self._held.get(words[1]) == words[2]:
+                del self._held[words[1]]
+            elif words[0] != b"UNLOCK" and is_granted:
+                self._held[words[1]] = words[2]
+            elif may_wait(words):
+                denied.add((words[1], words[2]))
+        while len(self._held) > _HELD_COUNT:
+            del self._held[next(iter(self._held))]
+        if not denied:
+            return
+        for words, end, is_separate in self._backlog.look_ahead():
+            is_own = words[0] == b"UNLOCK" and (words[1], words[2]) in denied
+            if is_own or not (is_separate and self._may_be_shared):
+                self._no_write_until = max(self._no_write_until, end)
+        if self._backlog.is_paused or self._backlog.is_cut:
+            self._refuses_unread = True
+            self._unread_deadline = self._loop.time() + limits.ANSWER_SECONDS
+
+    # ---- replying ----------------------------------------------------------------------------------------------------
+
+    def safe_to_retry(self, results: list[Result], *, is_new_failure: bool, is_overtaken: bool = False) -> list[Result]:
+        """Return the results of the last commands, with TRYAGAIN only where a client may repeat the pipeline.
+
+        Without `is_new_failure`, what follows has been decided already. `is_overtaken` says that a command
+        has succeeded behind one that was not done.
+        """
+        backlog = self._backlog
+        unknown = [index for index, result in enumerate(results) if isinstance(result, OutcomeUnknownError)]
+        not_done = [index for index, result in enumerate(results) if isinstance(result, NotDoneError)]
+        if unknown:
+            self._unknown_until = backlog.received
+            not_done = [index for index in not_done if not unknown[0] < index < unknown[-1]]
+        if not not_done:
+            return results
+        is_unsafe = is_overtaken or backlog.taken <= self._unknown_until
+        if is_new_failure:
+            self._not_done_until = backlog.received
+            is_unsafe = is_unsafe or backlog.may_continue or backlog.is_cut
+        if is_unsafe:
+            self._unknown_until = max(self._unknown_until, self._not_done_until)
+            for index in not_done:
+                results[index] = OutcomeUnknownError(f"{results[index]!s}; the rest of its pipeline may have run", "")
+        return results
