@@ -32,7 +32,7 @@ class Backlog:
         self.received = 0  # The offset of the next byte.
         self.is_broken = False  # After a protocol error.
         self.is_inline = False  # Whether the client sends lines of text, as a shell script does.
-        self._ends: list[int] = []  # The offset before the latest group, and that after each of its requests.
+        self._ends = [0]  # The offset before the latest group, and that after each of its requests.
         self._breaks: deque[int] = deque()  # The offsets at which the client seems to have begun a separate write.
         self.is_paused = False  # Whether the gateway has stopped reading from the socket.
         self._read_at = 0.0
@@ -62,7 +62,7 @@ class Backlog:
     def add(self, data: memoryview) -> None:
         """Take bytes that have arrived."""
         if not self.received:
-            self.is_inline = data[:1] != b"*"
+            self.is_inline = data[0] != ord("*")
         if not self.may_continue:
             self._breaks.append(self.received)
         self.parser.buffer += data

@@ -40,6 +40,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._has_left = False  # Whether the client sends no more.
         self._is_lost = False
         self._is_draining = False  # Whether the gateway stops.
+        self._drain_until: int | None = None  # The backlog's offset at that time, if a pipeline ended there.
         self._drain_timer: asyncio.TimerHandle | None = None
         self._transport: asyncio.Transport | None = None  # None during the handshake of TLS.
         self._timer: asyncio.TimerHandle | None = None  # For the login, or for the closing.
@@ -113,10 +114,13 @@ class GatewayConnection(asyncio.BufferedProtocol):
     def drain(self) -> None:
         """Close the connection once all its requests are answered. A client would repeat a half-answered pipeline."""
         self._is_draining = True
-        self._guard.end_waits()
-        self._loop.call_later(limits.DRAIN_SECONDS, self._guard.refuse_all)
         if self.answering is None:
             self.end()
+            return
+        if not self._backlog.may_continue and not self._backlog.is_cut:
+            self._drain_until = self._backlog.received
+        self._guard.end_waits()
+        self._loop.call_later(limits.DRAIN_SECONDS, self._guard.refuse_all)
 
     def follow_users(self) -> None:
         """Take the rights that the user has now, or end the connection if its login holds no longer."""
@@ -138,15 +142,17 @@ class GatewayConnection(asyncio.BufferedProtocol):
             if self._requests or self._parser.buffer:
                 await asyncio.sleep(0)  # The other connections get their turn.
             if self._is_draining:
-                await self._await_rest()
+                await self._continue_draining()
         self.answering = None
         if self._is_lost:
             self._clean_up()
         elif self._ending.done() or self._has_left or self._is_draining:
             self.end()
 
-    async def _await_rest(self) -> None:
-        """Give the rest of a long pipeline time to arrive."""
+    async def _continue_draining(self) -> None:
+        """Stop at the end of what had arrived, or give the rest of a long pipeline time to arrive."""
+        if self._drain_until is not None and self._backlog.taken >= self._drain_until:
+            self._begin_no_command()
         while not self._ending.done() and not self._parse() and self._backlog.may_continue and not self._has_left:
             await asyncio.sleep(_POLL_SECONDS)
 

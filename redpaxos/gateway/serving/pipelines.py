@@ -96,23 +96,26 @@ class PipelineGuard:
 
     def _is_in_the_way(self, waiter: list[bytes]) -> bool:
         """Return whether a waiting LOCK keeps a holder or another task from using the connection."""
-        wanted = {(waiter[1], waiter[2])}
-        others = []  # The commands that no UNLOCK marks as the waiter's own, and whether each was sent separately.
+        own = (waiter[1], waiter[2])
+        wanted = {own}
+        has_unlock = False
+        others = []  # The commands after the waiter's own UNLOCK, or all, and whether each was sent separately.
         for words, _, is_separate in self._backlog.look_ahead():
             others.append((words[0], is_separate))
             if words[0] == b"LOCK":
                 wanted.add((words[1], words[2]))
             elif words[0] in LOCK_COMMANDS and (words[1], words[2]) not in wanted:
                 return True
-            elif words[0] == b"UNLOCK":
+            elif words[0] == b"UNLOCK" and (words[1], words[2]) == own:
+                has_unlock = True
                 others.clear()
         if not others or self._backlog.is_inline:
             return False
-        if self._held.get(waiter[1], waiter[2]) != waiter[2]:
-            return True
+        if not has_unlock and self._held.get(waiter[1], waiter[2]) != waiter[2]:
+            return True  # The holder uses this connection, and any of the commands may be its own.
         if self._may_be_shared:
             return any(is_separate for _, is_separate in others)
-        return all(is_separate and command not in _WRITES for command, is_separate in others)
+        return not has_unlock and all(is_separate and command not in _WRITES for command, is_separate in others)
 
     @property
     def _may_be_shared(self) -> bool:
