@@ -110,7 +110,10 @@ class Backlog:
     def _unbegun(self) -> Iterator[tuple[ParsedRequest, int]]:
         yield from zip(self.requests, self._ends[len(self._ends) - len(self.requests) :], strict=True)
         parser = copy.deepcopy(self.parser)
-        while (request := _next_request(parser)) is not None and not isinstance(request, resp.ProtocolError):
+        while True:
+            request = _next_request(parser)
+            if request is None or isinstance(request, resp.ProtocolError):
+                return
             yield request, self.received - len(parser.buffer)
 
 

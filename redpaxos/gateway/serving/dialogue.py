@@ -104,7 +104,8 @@ class Dialogue:
             return
         is_refusing = self._guard.is_refusing
         first = requests.popleft()
-        if is_refusing and (refusal := self._refusal_of(first)):
+        refusal = self._refusal_of(first) if is_refusing else None
+        if refusal is not None:
             self._send(asker, self._guard.safe_to_retry([refusal], is_new_failure=False))
             return
         is_group = bool(requests) and not is_refusing and self._is_grouped(first)
@@ -186,10 +187,11 @@ class Dialogue:
         """Return why a request must not run. MULTI queues as usual, so that EXEC is refused as a whole."""
         if isinstance(request, RefusalError) or self.greeting.user is None:
             return None
-        if self._transactions.is_queueing != (request[0] == b"EXEC"):
+        is_exec = request[0] == b"EXEC"
+        if self._transactions.is_queueing != is_exec:
             return None
         refusal = self._guard.refusal_of(request[0])
-        if refusal is not None and request[0] == b"EXEC":
+        if refusal is not None and is_exec:
             self._transactions.reset()
         return refusal
 
