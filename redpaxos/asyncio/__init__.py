@@ -224,6 +224,7 @@ class Client(RecipeFactories):
     async def close(self) -> None:
         """Close the client, after its leaders' work. Requests in flight end with NotDoneError or OutcomeUnknownError.
 
+        It waits a few seconds for the release of locks and ephemeral keys, as client.Client.close() does.
         If the task is cancelled meanwhile, closing continues without it, in the same order.
         """
         await run_in_greenlet(self._wrapped.close)

@@ -117,6 +117,8 @@ class Client(Described):
 
         - It first flushes producers and stops the client's leaders, and waits a limited time for them and for unlocks
           in flight. If an exception interrupts the caller, closing continues in that order.
+        - If the client holds locks or ephemeral keys, it then waits up to 5 seconds, or its `timeout` if that is less,
+          for the cluster to confirm their release. Otherwise it logs a warning, and they expire with their TTL.
         - Other requests in flight fail with NotDoneError or OutcomeUnknownError. Later requests raise NotDoneError.
         - In a forked process this does nothing, because the transport belongs to the parent.
         """

@@ -40,6 +40,7 @@ from redpaxos.rpc.futures import (
 )
 from redpaxos.rpc.kept import ClientLocks
 from redpaxos.rpc.loop import Work
+from redpaxos.rpc.sessions.closing import CONFIRM_SECONDS, CloseConfirmation
 from redpaxos.transport.base import HostingTransport, Transport
 from redpaxos.transport.threads import start_thread
 
@@ -93,6 +94,7 @@ class ClientThread:
         self.must_be_closed = True  # Whether a program that drops the client without closing it is warned.
         self.is_closing = False  # From the request to close on.
         self.is_closed = False  # Once the client waits for its unlocks no more.
+        self._may_end = False  # Once it waits for the cluster no more. The present pass then calls end().
         self._has_begun_end = False  # Keeps end() from running twice, since its own passes call it.
         self._ended: Reply[None] = Reply()  # Done when the transport is closed too.
 
@@ -273,16 +275,19 @@ class ClientThread:
         """
         if self.is_forked:
             return
-        self.close_soon()
+        self.close_soon(confirms=True)
         has_ended = wait_for(self._ended)
         may_block = can_wait() and YIELD_TO_LOOP.get() is None  # A join would stall the caller's event loop.
         if has_ended and may_block:
             self._thread.join()  # The thread has nothing left to do but close its sockets.
 
-    def close_soon(self) -> None:
-        """Have the client's thread close the client, after its leaders' work and the unlocks that are under way."""
+    def close_soon(self, *, confirms: bool = False) -> None:
+        """Have the client's thread close the client, after its leaders' work and the unlocks that are under way.
+
+        If it `confirms`, that thread also waits for the cluster to release what the client still holds.
+        """
         # Nothing waits for this reply; close() waits for `_ended`.
-        self.start(Reply(), self._close, threading.current_thread())
+        self.start(Reply(), self._close, threading.current_thread(), confirms)
         self.is_closing = True  # Only now, so that no exception can leave a client that is closing for ever.
 
     # ---- on the client's thread --------------------------------------------------------------------------------------
@@ -305,7 +310,7 @@ class ClientThread:
             except BaseException as error:  # Not even SystemExit may end the thread, which all calls need.
                 loop.on_failure(error)
         due = loop.run_pass(loop.now)
-        if self.is_closed:
+        if self._may_end:
             self.end()
             return 0.0
         # The count changes before the look at the inbox, so a post is either seen here or wakes the thread.
@@ -321,6 +326,7 @@ class ClientThread:
             return
         self.is_closing = True
         self.is_closed = True
+        self._may_end = True
         self._has_begun_end = True
         # Tell each holder that its lock is lost, and then end the calls.
         last_acts = [*(kept.set for kept in self.locks.kept), self.engine.close]
@@ -335,7 +341,7 @@ class ClientThread:
     def _run(self, bell: Bell) -> None:
         """Run passes until the client is closed. This is the client's own thread, if no transport hosts it."""
         try:
-            while not self.is_closed:
+            while not self._may_end:
                 next_pass_seconds = self.run_pass()
                 bell.sleep(next_pass_seconds)
         finally:
@@ -357,12 +363,36 @@ class ClientThread:
                 if reply is not None:
                     reply.finish(error=NotDoneError(CLOSED))
 
-    async def _close(self, closer: threading.Thread) -> None:
+    async def _close(self, closer: threading.Thread, confirms: bool) -> None:
         """Let the leaders and holders end, and then have the client ended. `closer` has asked for that."""
         self.is_closing = True
         await self.engine.flush_producers(self._timeout)  # First, because the values may depend on a lock.
         await self.locks.prepare_close(closer)
-        self.is_closed = True  # The present pass then calls end().
+        self.inbox.append((self._close_sessions, (confirms,), None))  # It ends all tasks, so it cannot run in one.
+
+    def _close_sessions(self, confirms: bool) -> None:
+        """End all calls and sessions. If it `confirms`, keep the transport until what the sessions hold is released."""
+        if self.is_closed:
+            return
+        self.is_closed = True
+        engine = self.engine
+        holding = engine.sessions.holding()
+        if not (confirms and holding):
+            self._allow_end()
+            return
+        # Claims that their callers have given up have had their time in prepare_close().
+        is_in_use = bool(self.locks.kept) or any(session.has_ephemeral_writes for session in holding)
+        seconds = min(CONFIRM_SECONDS, self._timeout) if is_in_use else 0.0
+        keep_alives = [session.next_keep_alive() for session in holding]
+        try:
+            for kept in list(self.locks.kept):  # Each holder is told before another can get its lock.
+                kept.set()
+            engine.close()
+        finally:
+            CloseConfirmation(engine.connection, engine.leaders, keep_alives, seconds, self._allow_end)
+
+    def _allow_end(self) -> None:
+        self._may_end = True
 
 
 # ---- the end of the process ------------------------------------------------------------------------------------------

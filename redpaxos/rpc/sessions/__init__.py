@@ -11,6 +11,7 @@ resending   when to send an operation again
 keep_alive  when to tell the cluster that the client is alive, and when to doubt the session
 deadlines   when to give up an operation
 ephemeral   tells the program that its ephemeral keys are lost
+closing     has the cluster confirm the end of a closed client's sessions
 
 The *backlog* holds the operations that have not ended. A *keep-alive* is an empty operation that renews the session.
 """

@@ -55,7 +55,7 @@ class SessionBacklog:
         self._flow = flow
         self._room_bytes = 0  # Of all unanswered operations.
         self._guesses = {KEY_VALUE: Guess()}  # By machine.
-        self._next_number = 1
+        self.next_number = 1
         self._put_off_number = 0  # The highest number that an operation had when it was put off.
 
     def __contains__(self, pending: PendingOperation) -> bool:
@@ -96,13 +96,13 @@ class SessionBacklog:
         limits = self._settings
         window = self._window
         unanswered = self.unanswered
-        first_number = next(iter(unanswered)) if unanswered else self._next_number
+        first_number = next(iter(unanswered)) if unanswered else self.next_number
         # The cluster forgets results only up to the first unanswered operation, so until then it would refuse again.
         is_cluster_full = first_number < self._put_off_number
         free_bytes = window.free_bytes(self._flow) if window.turns else window.limit_bytes - window.used_bytes
         admitted = []
         for pending in candidates:
-            number = self._next_number
+            number = self.next_number
             # Replicas keep all results from the first unanswered operation on, so that span is limited too.
             has_too_many = len(unanswered) >= limits.window_count or number - first_number >= limits.span_count
             if has_too_many and not pending.is_internal:
@@ -125,7 +125,7 @@ class SessionBacklog:
             pending.number = number
             pending.numbered_at = now
             unanswered[number] = pending
-            self._next_number = number + 1
+            self.next_number = number + 1
             admitted.append(pending)
         for pending in admitted:  # Only now, because `candidates` may be one of these two.
             del self.waiting[pending]

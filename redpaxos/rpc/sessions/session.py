@@ -66,6 +66,7 @@ class ClientSession:
         # Each ephemeral stands for something that the cluster keeps only while the session lasts, such as a lock's key.
         # While there is one, the session is kept alive.
         self.ephemerals: set[Hashable] = set()
+        self.has_ephemeral_writes = False  # Whether any of the ephemerals is a write, rather than a claim.
         self.number = 0  # The cluster's number for the session; 0 while none is open.
         self._nonce = 0  # Names the request for a session; 0 while none is under way.
         self._sessions = sessions
@@ -105,6 +106,11 @@ class ClientSession:
         heard_at = self._keep_alive.heard_at
         return heard_at if session == self.number else -inf
 
+    def next_keep_alive(self) -> Operations:
+        """Return a keep-alive with an unused number, for a session that is about to close."""
+        number = self._backlog.next_number
+        return Operations(self.number, number, number, "", (b"",))
+
     def submit(self, pending: PendingOperation) -> None:
         """Add an operation. All that are added in one pass of the loop are sent together."""
         sessions = self._sessions
@@ -117,6 +123,7 @@ class ClientSession:
             self._backlog.keep_alives[pending] = None
         if pending.is_ephemeral:
             self.ephemerals.add(pending.machine)  # For good: the client does not track when such keys are deleted.
+            self.has_ephemeral_writes = True
         if not self._is_flush_due:
             self._is_flush_due = True
             loop.soon(self._flush)

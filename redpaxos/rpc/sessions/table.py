@@ -56,6 +56,10 @@ class ClientSessions:
         """Start an operation. Its `reply` gets the result, or at the latest after its `timeout` an error."""
         self.use(ttl).submit(pending)
 
+    def holding(self) -> list[ClientSession]:
+        """Return the open sessions for which the cluster may keep a claim or an ephemeral key."""
+        return [session for session in self._by_ttl.values() if session.number and session.ephemerals]
+
     def close(self) -> None:
         """End all operations as not done or unknown, and close the sessions."""
         self.is_closed = True

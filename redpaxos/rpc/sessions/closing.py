@@ -1,0 +1,82 @@
+"""Have the cluster confirm that the sessions of a closed client have ended, and with them its locks and ephemeral keys.
+
+CloseSession gets no answer. So a keep-alive goes with it, which a leader of any release answers with EXPIRED once the
+end of the session is committed. This uses timers, because the loop of a closed client runs no tasks.
+"""
+
+import logging
+from collections.abc import Callable, Iterable
+
+from redpaxos.paxos.effects import PROPOSERS
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.wire import Call, FindLeader, ResultKind, Results, WireMessage
+from redpaxos.paxos.values import CloseSession, Operations
+from redpaxos.rpc.connection import RESULTS, Connection
+from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder
+from redpaxos.rpc.loop import cancel_timer
+
+CONFIRM_SECONDS = 5.0
+"""The longest wait for the confirmation. An election or a restart of Redis is shorter."""
+_FIRST_PAUSE_SECONDS = 0.004
+"""About the time of a commit. The pause doubles until it reaches SEARCH_SECONDS."""
+
+log = logging.getLogger("redpaxos")
+
+
+class CloseConfirmation:
+    """Repeats the request to close some sessions, until the cluster confirms it or `seconds` have passed."""
+
+    def __init__(
+        self,
+        connection: Connection,
+        leaders: LeaderFinder,
+        keep_alives: Iterable[Operations],
+        seconds: float,
+        on_end: Callable[[], object],
+    ) -> None:
+        """`keep_alives` has a new keep-alive for each session. `on_end` is called once, whatever the outcome."""
+        self._connection = connection
+        self._leaders = leaders
+        self._unconfirmed = {keep_alive.session: keep_alive for keep_alive in keep_alives}
+        self._on_end = on_end
+        self._pause_seconds = _FIRST_PAUSE_SECONDS
+        loop = connection.loop
+        self._deadline = loop.now + seconds
+        self._timer = loop.at(loop.now + self._pause_seconds, self._repeat)
+        connection.listen(RESULTS, self._hear)
+
+    def _repeat(self) -> None:
+        connection = self._connection
+        loop = connection.loop
+        if loop.now >= self._deadline:
+            self._end()
+            log.warning(
+                "the cluster did not confirm that this client closed, so its locks and ephemeral keys may remain "
+                "until their TTL expires: %s (%s)",
+                connection.why_silent(),
+                connection.where,
+            )
+            return
+        self._pause_seconds = min(2 * self._pause_seconds, SEARCH_SECONDS)
+        self._timer = loop.at(min(self._deadline, loop.now + self._pause_seconds), self._repeat)
+        leader = self._leaders.leader
+        if leader is None or self._pause_seconds == SEARCH_SECONDS:
+            connection.send(PROPOSERS, LOG, FindLeader())  # The LeaderFinder notes the answers.
+        if leader is not None:
+            for session, keep_alive in self._unconfirmed.items():
+                call = Call((CloseSession(session), keep_alive), next(connection.numbers), leader.incarnation)
+                connection.send(leader.node, LOG, call)
+
+    def _hear(self, source: str, message: WireMessage) -> None:
+        if not isinstance(message, Results):
+            return
+        for result in message.results:
+            if result.kind is ResultKind.EXPIRED:
+                self._unconfirmed.pop(result.session, None)
+        if not self._unconfirmed:
+            self._end()
+
+    def _end(self) -> None:
+        cancel_timer(self._timer)
+        self._connection.stop_listening(RESULTS, self._hear)
+        self._on_end()
