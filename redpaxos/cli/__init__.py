@@ -5,7 +5,7 @@ Commands import slow modules where they use them, so that `--help` and usage err
 
     commands/          the commands
     options            options that several commands share, and other words for commands, such as `kv set`
-    repeated           warns when a repeated option drops a value
+    repeated           joins repeated lists, and warns when a repeated option drops a value
     variables          finds misspelled environment variables
     completion         completes `--option=value` in bash
     input              values from an argument or from standard input

@@ -358,17 +358,6 @@ def settings_of(context: click.Context) -> Any:
     return context.meta.get(_SETTINGS, Settings())
 
 
-def split_names(context: click.Context, parameter: click.Parameter, value: tuple[str, ...]) -> tuple[str, ...]:
-    """Split each list of names at its commas, and join the lists.
-
-    A name that an earlier list has counts once. A duplicate within one list is likely a typo, and stays to be rejected.
-    """
-    names: list[str] = []
-    for text in value:
-        names += [name for name in map(str.strip, text.split(",")) if name not in names]
-    return tuple(names)
-
-
 def _load_config(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
     """Read the file of --config, and make its values the defaults of the command's other options."""
     if value is None:

@@ -1,6 +1,6 @@
-"""Warn when an option that takes one value is given several.
+"""Join the values of a repeated option, or warn that only the last is used.
 
-The last value counts, because scripts override an option by appending it.
+The last value of a single-value option counts, because scripts override an option by appending it.
 """
 
 from copy import copy
@@ -39,3 +39,20 @@ class CheckedCommand(click.Command):
             option.multiple = True
         values, _, _ = click.Command(None, params=parameters).make_parser(ctx).parse_args(list(args))
         return [max(option.opts, key=len) for option in single if len(set(values.get(str(option.name), ()))) > 1]
+
+
+def split_names(context: click.Context, parameter: click.Parameter, value: tuple[str, ...]) -> tuple[str, ...]:
+    """Split each list of names at its commas, and join the lists, unless the last one overrides the others.
+
+    It does if it repeats a name of every earlier list: a script overrides an option by appending it, while the parts
+    of one list have different names. A duplicate within one list is likely a typo, and stays to be rejected.
+    """
+    lists = [[name.strip() for name in text.split(",")] for text in value]
+    names: list[str] = []
+    for listed in lists:
+        names += [name for name in listed if name not in names]
+    if len(lists) < 2 or any(set(earlier).isdisjoint(lists[-1]) for earlier in lists[:-1]):
+        return tuple(names)
+    if set(names) != set(lists[-1]) and not context.resilient_parsing:
+        say(f"warning: the last {parameter.opts[0]} repeats a name of an earlier one, so only the last is used")
+    return tuple(lists[-1])

@@ -32,6 +32,27 @@ def test_lists_are_joined(capsys):
     assert capsys.readouterr().err == ""
 
 
+@pytest.mark.parametrize(
+    ("option", "lists", "names", "warns"),
+    [
+        ("members", "n1,n2,n3 n1", "n1", True),
+        ("members", "n1,n2,n3 n1,n4,n5", "n1,n4,n5", True),
+        ("members", "n1,n2,n3 n1,n2 n1", "n1", True),
+        ("members", "n1 n1,n2,n3", "n1,n2,n3", False),
+        ("members", "n1 n2 n3", "n1,n2,n3", False),
+        ("members", "n1 n2 n3 n1", "n1,n2,n3", False),
+        ("roles", "acceptor,proposer,learner learner", "learner", True),
+    ],
+)
+def test_a_list_that_repeats_a_name_of_each_earlier_one_overrides_them(
+    monkeypatch, capsys, *, option, lists, names, warns
+):
+    monkeypatch.setenv("REDPAXOS_MEMBERS", "n1")
+    flags = " ".join(f"--{option} {listed}" for listed in lists.split())
+    assert parse(f"{NODE} {flags}")[option] == tuple(names.split(","))
+    assert (f"the last --{option} repeats a name" in capsys.readouterr().err) == warns
+
+
 def test_lists_from_different_sources_override_each_other(monkeypatch, tmp_path):
     (tmp_path / "config").write_text('members = ["n1", "file"]')
     monkeypatch.setenv("REDPAXOS_CONFIG", str(tmp_path / "config"))

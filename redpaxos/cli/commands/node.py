@@ -13,10 +13,10 @@ import click
 
 from redpaxos.cli.child_process import foreground_group
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, FilePath, env_option, output_option, settings_of, split_names, with_cluster
+from redpaxos.cli.options import Cluster, FilePath, env_option, output_option, settings_of, with_cluster
 from redpaxos.cli.output import print_json
 from redpaxos.cli.output_thread import write_in_background
-from redpaxos.cli.repeated import CheckedCommand
+from redpaxos.cli.repeated import CheckedCommand, split_names
 from redpaxos.cli.signals import available_signals
 
 if TYPE_CHECKING:
