@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet install
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test slow check lint equipped oldest site prove mutate bench bench-peers up replace down clean
+.PHONY: help demo test slow check lint equipped oldest newest site prove mutate bench bench-peers up replace down clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -60,6 +60,11 @@ oldest: $(VENV)-oldest/.ready ## Test with the lowest declared version of every 
 	@PYTHONPATH=$(CURDIR)/tests/platforms/no_uvloop $(VENV)-oldest/bin/python -m pytest --quiet $(BY_FILE) tests/transport \
 		$(addprefix tests/gateway/test_,messages.py protocol.py rights.py running.py)
 
+newest: ## Run the unit tests and the demo on the newest Python from conda-forge; needs micromamba
+	@bash .ci/newest-python $(VENV)-newest
+	@$(VENV)-newest/bin/python -m pytest --quiet $(BY_FILE) tests/unit
+	@$(VENV)-newest/bin/redpaxos demo
+
 site: $(VENV)/.ready-dev ## Build the documentation and the generated references in build/site
 	@$(BIN)/sphinx-build --quiet --fail-on-warning --conf-dir docs . build/site
 
@@ -96,7 +101,7 @@ down: ## Stop the Docker cluster and keep its volumes
 	@$(COMPOSE) down
 
 clean: ## Remove build output, caches and virtual environments
-	@rm -rf $(VENV) $(VENV)-oldest build dist mutants .coverage .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis
+	@rm -rf $(VENV) $(VENV)-oldest $(VENV)-newest build dist mutants .coverage .mypy_cache .pytest_cache .ruff_cache .import_linter_cache .hypothesis
 	@find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # These subpackages are imported through symbolic links. An unpacked source archive lacks the links, and a clone with
@@ -104,6 +109,8 @@ clean: ## Remove build output, caches and virtual environments
 LINKS := $(foreach part,paxos actors transport,redpaxos/$(part)/__init__.py)
 $(LINKS):
 	@rm -f $(@D) && ln -s ../$(notdir $(@D)) $(@D)
+
+newest: | $(LINKS)
 
 $(BIN)/python: | $(LINKS)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \

@@ -28,6 +28,7 @@ Words that all folders use
     tombstones     what is left of a trimmed slot
     members        which nodes vote, and how one of them is replaced
     effects        what a role wants written, sent and timed: its only output
+    prefixes       the common prefix of keys
     errors         the exceptions of this package
     releases       the release that introduced each feature
     settings       times and sizes that a deployment may change

@@ -14,6 +14,7 @@ A transport knows nothing of Paxos. It may lose, duplicate, delay and reorder pa
     shared         one transport for several users
     threads        makes every thread of the library; none goes on in a forked child
     durations      converts a timedelta to seconds, for this layer and all above it
+    signatures     inspects a user's function without failing on its annotations, also for all layers
     memory         within one process
     channel_names  names of channels as bytes
     redis/         over Redis or Valkey

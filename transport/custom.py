@@ -17,6 +17,7 @@ from typing import Protocol, TypeAlias, cast
 
 from redpaxos.transport.base import Deliver, Transport, TransportClosedError, TransportError, TransportUrlError
 from redpaxos.transport.channel_names import decode_name, is_prefix
+from redpaxos.transport.signatures import signature_of
 
 _log = logging.getLogger(__name__)
 # Has the deliveries that are due on each thread; see _delivering_afterwards().
@@ -109,7 +110,7 @@ def _takes(function: Callable[..., object], arguments: tuple[str, ...]) -> bool:
     """Return whether the function can be called with so many arguments."""
     try:
         with suppress(ValueError):  # A function in C may have no signature.
-            inspect.signature(function).bind(*arguments)
+            signature_of(function).bind(*arguments)
     except TypeError:
         return False
     return True

@@ -1,6 +1,5 @@
 """Run one role as a Pykka actor that an application may subclass."""
 
-import inspect
 import logging
 import threading
 from collections.abc import Callable, Iterable
@@ -18,6 +17,7 @@ from redpaxos.actors.textbook.interception import Interceptor
 from redpaxos.actors.textbook.messages import receipt_of
 from redpaxos.actors.textbook.reference import MemberRef
 from redpaxos.actors.textbook.runtime import Directory, Network, Runtime
+from redpaxos.transport.signatures import signature_of
 from redpaxos.transport.threads import start_thread
 
 T = TypeVar("T")
@@ -219,14 +219,14 @@ def _takes_node(kind: type[Member], args: tuple[Any, ...], kwargs: dict[str, Any
     """Return whether the constructor of a subclass takes `(node, network)`, as in release 0.6."""
     if kind.__init__ is Member.__init__:
         return False
-    names = list(inspect.signature(kind.__init__).parameters)
+    names = list(signature_of(kind.__init__).parameters)
     has_other_names = _accepts(kind, None, None) and not _accepts(kind, *args, **kwargs) and "name" not in names
     return names[1:3] == ["node", "network"] or has_other_names
 
 
 def _accepts(kind: type[Member], /, *args: Any, **kwargs: Any) -> bool:
     try:
-        inspect.signature(kind.__init__).bind(None, *args, **kwargs)
+        signature_of(kind.__init__).bind(None, *args, **kwargs)
     except TypeError:
         return False
     return True

@@ -7,13 +7,14 @@ from collections.abc import Callable
 from redpaxos.errors import RejectedError
 from redpaxos.rpc.futures import log_failure
 from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
+from redpaxos.transport.signatures import signature_of
 from redpaxos.transport.threads import start_thread
 
 
 def check_callback(callback: Callable[[], object]) -> None:
     """Raise RejectedError unless the callback can be called without arguments. Its first call may be months away."""
     try:
-        inspect.signature(callback, follow_wrapped=False).bind()
+        signature_of(callback, follow_wrapped=False).bind()
     except ValueError:
         pass  # Some built-in functions have no signature.
     except TypeError:

@@ -17,6 +17,7 @@ from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from redpaxos.errors import RejectedError
+from redpaxos.transport.signatures import signature_of
 
 # A number that may be the id() of an object. A shorter id, such as that of None in some builds of Python, is not looked
 # for, because it could as well be the number of an order.
@@ -50,7 +51,7 @@ def key_function(key: str | Callable[..., str], function: Callable[..., Any]) ->
         return _checking(key)
     if not isinstance(key, str):
         raise RejectedError(f"key must be a format string or a function, found {reprlib.repr(key)}")
-    signature = inspect.signature(function)
+    signature = signature_of(function)
     _check_fields(key, signature)
 
     def key_of(*args: Any, **kwargs: Any) -> Key:
@@ -64,7 +65,7 @@ def key_function(key: str | Callable[..., str], function: Callable[..., Any]) ->
 
 def key_of_all_arguments(prefix: str, function: Callable[..., Any]) -> Callable[..., Key]:
     """Return a function that makes a job's key from all arguments of `function`."""
-    signature = inspect.signature(function)
+    signature = signature_of(function)
 
     def key_of(*args: Any, **kwargs: Any) -> Key:
         arguments = _plain(_by_name(signature, args, kwargs))

@@ -21,6 +21,7 @@ from msgspec.structs import astuple, replace
 from redpaxos.errors import RejectedError
 from redpaxos.once.exact import COLLECTIONS, ExactJson, UnstorableError, drop_cache, is_model
 from redpaxos.once.note import Note
+from redpaxos.transport.signatures import annotations_of
 
 WHY_AT_QUOTA = "the cluster has reached its quota"
 """Why a note has neither a result nor a reason: there was no room for them."""
@@ -143,7 +144,7 @@ def result_classes(function: Callable[..., Any], is_allowed: Callable[[type], bo
 def _return_annotation(function: Callable[..., Any]) -> Any:
     """Return the type that the function says it returns, even if its other annotations cannot be resolved."""
     try:
-        only_return = SimpleNamespace(__annotations__={"return": function.__annotations__["return"]})
+        only_return = SimpleNamespace(__annotations__={"return": annotations_of(function)["return"]})
         return get_type_hints(only_return, getattr(inspect.unwrap(function), "__globals__", {}))["return"]
     except (AttributeError, KeyError, NameError, SyntaxError, TypeError):
         # The function has no annotation, or the annotation names what only a type checker imports.

@@ -9,12 +9,12 @@ import math
 from collections.abc import Sequence
 from datetime import timedelta
 from functools import partial
-from os.path import commonprefix
 from typing import Unpack
 
 from redpaxos.kv import Item, KeyValueStore
 from redpaxos.locks import Claim, Lock, LockOptions
 from redpaxos.locks.claims import Line
+from redpaxos.paxos.prefixes import common_prefix
 from redpaxos.recipes.keys import checked_count
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 
@@ -76,7 +76,7 @@ def _obstacle(permits: int, ahead: Sequence[Item]) -> str | None:
         allowed = min(allowed, _permits_of(item))
         if count >= allowed:
             # Few other keys have the common prefix of these claims, so the removal of a claim wakes few callers.
-            return commonprefix([claim.key for claim in ahead[:count]])  # noqa: RUF071 - keys are no paths.
+            return common_prefix([claim.key for claim in ahead[:count]])
     return None
 
 

@@ -1,0 +1,64 @@
+"""A user's function may have annotations that cannot be evaluated. From Python 3.14 on they need no quotes."""
+
+import sys
+from datetime import date
+
+import pytest
+
+from redpaxos import RejectedError
+from redpaxos.actors.textbook.member import Member, _takes_node
+from redpaxos.client.ephemeral import check_callback
+from redpaxos.once import once
+from redpaxos.once.keys import key_function, key_of_all_arguments
+from redpaxos.once.results import _return_annotation
+from redpaxos.transport.custom import open_own
+
+SOURCE = """
+def bill(number: int, database: Missing | None = None) -> date: ...
+def load(number: int) -> list[Missing]: ...
+def callback(reason: Missing = None) -> Missing: ...
+
+class Bus:
+    def __init__(self, broker: Missing = None): ...
+    def subscribe(self, channel: str, deliver: Missing) -> None: ...
+    def publish(self, channel: str, payload: Missing) -> None: ...
+    def close(self) -> Missing: ...
+
+class Voter(Member):
+    def __init__(self, node: Missing, network: Missing): ...
+"""
+
+
+@pytest.fixture
+def user():
+    """Return the names of a module with such annotations."""
+    names = {"date": date, "Member": Member}
+    exec(SOURCE if sys.version_info >= (3, 14) else f"from __future__ import annotations\n{SOURCE}", names)
+    return names
+
+
+def test_a_job_is_defined_and_has_its_key(user):
+    assert once(key="invoice/{number}")(user["bill"]).__name__ == "bill"
+    assert key_function("invoice/{number}", user["bill"])(7).text == "invoice/7"
+    assert key_of_all_arguments("load/", user["load"])(7).text == "load/{'number': 7}"
+
+
+def test_the_return_annotation_counts_even_if_another_cannot_be_evaluated(user):
+    assert _return_annotation(user["bill"]) is date
+    assert _return_annotation(user["load"]) is _return_annotation(lambda: None)
+
+
+def test_a_callback_is_checked_by_its_parameters(user):
+    check_callback(user["callback"])
+    with pytest.raises(RejectedError, match="without arguments"):
+        check_callback(user["bill"])
+
+
+def test_a_transport_is_accepted(user):
+    transport = open_own(user["Bus"])
+    assert callable(transport.publish_together)
+    transport.close()
+
+
+def test_the_constructor_of_an_actor_is_recognised(user):
+    assert _takes_node(user["Voter"], (), {})

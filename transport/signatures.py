@@ -1,0 +1,27 @@
+"""Inspect a user's function without failing on its annotations.
+
+From Python 3.14 on, annotations are evaluated when they are read. They may name what only a type checker imports, or
+what is defined later, and then `inspect.signature()` and `__annotations__` raise NameError.
+"""
+
+import inspect
+import sys
+from collections.abc import Callable
+from typing import Any
+
+if sys.version_info >= (3, 14):
+    from annotationlib import Format, get_annotations
+
+
+def signature_of(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Return the signature, for its parameters alone: its annotations may be text."""
+    if sys.version_info >= (3, 14):
+        return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
+    return inspect.signature(function, follow_wrapped=follow_wrapped)
+
+
+def annotations_of(function: Callable[..., object]) -> dict[str, Any]:
+    """Return the annotations, with a forward reference for each name that is not defined."""
+    if sys.version_info >= (3, 14):
+        return get_annotations(function, format=Format.FORWARDREF)
+    return getattr(function, "__annotations__", {})
