@@ -12,6 +12,9 @@ from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Seconds
 from redpaxos.text import DURATION_EXAMPLES
 
+JOINED = "redpaxos.joined"
+"""The key in click's `Context.meta` of the lists that were overridden: by option, the names of all its flags."""
+
 
 class CheckedCommand(click.Command):
     """A command that warns of each value that a repeated option drops. Every command has this class."""
@@ -54,5 +57,6 @@ def split_names(context: click.Context, parameter: click.Parameter, value: tuple
     if len(lists) < 2 or any(set(earlier).isdisjoint(lists[-1]) for earlier in lists[:-1]):
         return tuple(names)
     if set(names) != set(lists[-1]) and not context.resilient_parsing:
+        context.meta.setdefault(JOINED, {})[parameter.name] = tuple(names)
         say(f"warning: the last {parameter.opts[0]} repeats a name of an earlier one, so only the last is used")
     return tuple(lists[-1])

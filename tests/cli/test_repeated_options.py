@@ -1,5 +1,6 @@
 """A repeated option drops no value silently: lists are joined, and other options warn."""
 
+import signal
 import sys
 
 import click
@@ -91,3 +92,16 @@ def test_a_machine_that_is_replaced_gives_a_warning(monkeypatch, capsys):
     assert (
         capsys.readouterr().err == "redpaxos: warning: --machines names votes more than once; only the last is used\n"
     )
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+def test_a_directory_that_was_made_with_the_joined_lists_still_starts(start_node):
+    first = [start_node(name, "--members", "n1,n2") for name in ("n1", "n2")]
+    for node in first:
+        node.await_ready()
+    assert first[0].end(signal.SIGTERM) == 0
+    again = start_node("n1", "--members", "n1,n2", "--members", "n1")
+    again.await_ready()
+    assert "all --members flags are joined" in again.log.read_text()

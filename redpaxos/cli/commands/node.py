@@ -16,7 +16,7 @@ from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, FilePath, env_option, output_option, settings_of, with_cluster
 from redpaxos.cli.output import print_json
 from redpaxos.cli.output_thread import write_in_background
-from redpaxos.cli.repeated import CheckedCommand, split_names
+from redpaxos.cli.repeated import JOINED, CheckedCommand, split_names
 from redpaxos.cli.signals import available_signals
 
 if TYPE_CHECKING:
@@ -183,7 +183,6 @@ def run(
     from redpaxos.cli.logs import FoldingHandler, JsonLines
     from redpaxos.errors import NodeFailedError
     from redpaxos.node.incarnation import STOPS
-    from redpaxos.node.options import make_node
     from redpaxos.node.retries import is_fault_of_host
     from redpaxos.paxos.errors import ConfigurationError
 
@@ -205,9 +204,10 @@ def run(
         "second_secret": cluster.second_secret,
         "settings": settings_of(context),
     }
-    running = make_node(options if data_dir is None else options | {"data_dir": data_dir})
-    _handle_signals(running)
+    if data_dir is not None:
+        options["data_dir"] = data_dir
     try:
+        running = _started(options, context.meta.get(JOINED, {}))
         _run_to_end(running, as_json=as_json or log_format == "json")
     except ConfigurationError as error:
         # A disk may fail or be full just when the node takes its directory. The option is not wrong then.
@@ -218,11 +218,27 @@ def run(
     return ExitCode.DONE
 
 
+def _started(options: dict[str, Any], joined: dict[str, tuple[str, ...]]) -> "Node":
+    """Start a node. If its stores reject the last --members, use the `joined` lists, as 0.6 did when it made them."""
+    from redpaxos.actors.storage.base import OptionMismatchError
+    from redpaxos.node.options import make_node
+
+    running = make_node(options)
+    _handle_signals(running)
+    try:
+        running.start()
+    except OptionMismatchError:
+        if "members" not in joined:
+            raise
+        _log.warning("the data directory does not match the last --members, so all --members flags are joined")
+        return _started(options | joined, {})
+    return running
+
+
 def _run_to_end(running: "Node", *, as_json: bool) -> None:
-    """Start the node, and wait until it ends. If it fails, raise the reason."""
+    """Wait until the node ends. If it fails, raise the reason."""
     from redpaxos.errors import NodeFailedError
 
-    running.start()
     try:
         _await_end(running, as_json=as_json)
     except NodeFailedError as error:
