@@ -45,6 +45,12 @@ class ClientLocks:
         # Each campaign for leadership puts a coroutine function here, which stops its work and waits a while for that.
         self.campaigns: dict[Callable[[Thread], Work[None]], None] = {}
 
+    @property
+    def has_only_overdue_removals(self) -> bool:
+        """Whether claims are left, and all of them are being removed and have outlasted their `lingers_until`."""
+        are_overdue = [removal.lingers_until <= self._loop.now for removal in self.removals.values()]
+        return bool(are_overdue) and all(are_overdue) and not self.kept
+
     async def finish_removals(self, prefix: str = "", deadline: float | None = None) -> bool:
         """Wait for the removals with this prefix that are under way now, and return whether these have all ended.
 

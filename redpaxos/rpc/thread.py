@@ -380,9 +380,9 @@ class ClientThread:
         if not (confirms and holding):
             self._allow_end()
             return
-        # Claims that their callers have given up have had their time in prepare_close().
-        is_in_use = bool(self.locks.kept) or any(session.has_ephemeral_writes for session in holding)
-        seconds = min(CONFIRM_SECONDS, self._timeout) if is_in_use else 0.0
+        # A release that prepare_close() has waited for in vain gets no more time.
+        has_waited = self.locks.has_only_overdue_removals and not any(each.has_ephemeral_writes for each in holding)
+        seconds = 0.0 if has_waited else min(CONFIRM_SECONDS, self._timeout)
         keep_alives = [session.next_keep_alive() for session in holding]
         try:
             for kept in list(self.locks.kept):  # Each holder is told before another can get its lock.

@@ -15,7 +15,7 @@ import msgspec
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.admin.health import Health
 from redpaxos.channels.names import Channels
-from redpaxos.client import Client
+from redpaxos.client import Client, thread_of
 from redpaxos.client.environment import connect_over
 from redpaxos.errors import AddressError
 from redpaxos.node import Node, NodeConfig
@@ -121,6 +121,8 @@ class LocalCluster:
         client = self._held.enter_context(
             connect_over(link.open, self.name, secret=b"", timeout=timeout, cluster_id="")
         )
+        # The nodes stop right after, so close() need not wait until they confirm the release of the client's locks.
+        self._held.callback(thread_of(client).close_soon)
         # cut_off() finds the client's link here.
         self._links[client] = link
         return client

@@ -63,6 +63,20 @@ def test_the_holder_is_told_and_calls_fail_while_close_waits(cluster, cable, thr
     closing.result(60)
 
 
+def test_a_release_that_close_has_caused_is_confirmed_too(hub, cable, threads):
+    client = Client(cable, "test")
+    client.lock("given up", ttl=600).acquire()
+    (holding,) = thread_of(client).locks.kept
+    holding.future.wakers[holding.give_up] = None  # As a holder that releases as soon as it is told of the loss.
+    cable.is_cut = True
+    closing = threads.submit(client.close)
+    eventually(lambda: cable.lost_count >= 5)
+    cable.is_cut = False
+    closing.result(60)
+    with Client(Cable(hub), "test") as other:
+        assert not other.lock("given up").locked()
+
+
 def test_close_warns_if_no_confirmation_comes(cluster, cable, monkeypatch, caplog):
     monkeypatch.setattr(thread, "CONFIRM_SECONDS", 0.02)
     HOLDINGS["lock"](cluster)

@@ -30,6 +30,7 @@ def test_a_repr_shows_the_state_without_the_cluster(client, cable):
     cable.is_cut = True
     assert f"held with token {lock.token}," in repr(lock)
     assert repr(redpaxos.asyncio.Client(client)).startswith(f"<async Client {client.name}, open, cluster 'test'")
+    cable.is_cut = False
     client.close()
     assert "lost with token" in repr(lock)
     assert ", closed," in repr(client)
