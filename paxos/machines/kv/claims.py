@@ -9,7 +9,6 @@ A client that waits is known only to the node that it has asked. So no key is ke
 from collections import defaultdict
 from collections.abc import Callable
 from itertools import chain, islice, pairwise
-from os.path import commonprefix
 
 from msgspec import Struct
 
@@ -27,6 +26,7 @@ from redpaxos.paxos.machines.kv.messages import (
     appended_key,
     encode,
 )
+from redpaxos.paxos.prefixes import common_prefix
 
 # Searches are remembered for so many ranges and revisions, each with so many free keys.
 _RANGE_COUNT = 1000
@@ -140,8 +140,7 @@ class FreeWatch(Watch):
     """Answers a question for free keys, or returns b"" while there are none."""
 
     def __init__(self, history: History, free: Free, free_keys: Callable[[], FreeKeys]) -> None:
-        # Keys are no paths, so their common prefix may end anywhere.
-        prefix = free.first if free.end is None else commonprefix([free.first, free.end])  # noqa: RUF071
+        prefix = free.first if free.end is None else common_prefix([free.first, free.end])
         # The question for changes only gives the prefix under which this watch is registered. It is never answered.
         super().__init__(history, Changes(prefix, first_revision=0))
         self.free = free

@@ -12,12 +12,12 @@ from collections import deque
 from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
 from operator import attrgetter, itemgetter
-from os.path import commonprefix
 
 from msgspec import Struct
 
 from redpaxos.paxos.machines.kv.keys import Runs
 from redpaxos.paxos.machines.kv.messages import Change, Item
+from redpaxos.paxos.prefixes import common_prefix
 
 _BATCH_COUNT = 256
 """Changes that are dropped together become about this many spans."""
@@ -107,8 +107,7 @@ def _groups(keys: list[str], count: int, watched: list[str]) -> list[list[str]]:
 
 def _branches(keys: list[str]) -> Iterator[list[str]]:
     """Divide sorted keys by the first character in which any of them differ."""
-    # Keys are no paths, so their common prefix may end anywhere.
-    length = len(commonprefix([keys[0], keys[-1]])) + 1  # noqa: RUF071
+    length = len(common_prefix([keys[0], keys[-1]])) + 1
     head_of = itemgetter(slice(length))
     begin = 0
     while begin < len(keys):
