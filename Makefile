@@ -62,7 +62,7 @@ oldest: $(VENV)-oldest/.ready ## Test with the lowest declared version of every 
 
 newest: ## Run the unit tests and the demo on the newest Python from conda-forge; needs micromamba
 	@bash .ci/newest-python $(VENV)-newest
-	@$(VENV)-newest/bin/python -m pytest --quiet $(BY_FILE) tests/unit
+	@$(VENV)-newest/bin/python -m pytest --quiet -n 2 tests/unit
 	@$(VENV)-newest/bin/redpaxos demo
 
 site: $(VENV)/.ready-dev ## Build the documentation and the generated references in build/site
