@@ -38,8 +38,12 @@ or attrs object in a field.
 - A new `NotRequired` key of a `TypedDict` is missing from existing values, and is kept after a rollback.
 - A new item of a `NamedTuple` or an `array_like` Struct gets its default. After a rollback, values that have it are
   unreadable.
-- An immutable `Final` constant follows the code. Other `Final` or upper-case fields do so until a method changes them.
-  So keep a random initial value, such as a salt, in an ordinary field.
+- An immutable `Final` literal follows the code. Other `Final` or upper-case literals do so until a method changes them.
+  Literals include `60 * 60`, `Decimal("0.2")`, `timedelta(days=1)`, enum members, and the module's names for such
+  values. Any other value is stored, and so is every value of a class that is deployed without its source file.
+- A row's attribute that the code lacks stays in a copy from `replace()`, `evolve()`, `copy()` or `deepcopy()`. While
+  such attributes are stored, calls run under `sys.setprofile()`, which is slower, and `msgspec.structs.replace` is
+  rebound to an equivalent Python function.
 - Unreadable rows are isolated only in a top-level dict, list or set. Any other field is unreadable as a whole, and so
   is a field whose rows are all unreadable.
 - A node that cannot import the class, or refuses it, starts only if it has stored changes of the class. Keys and locks

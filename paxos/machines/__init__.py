@@ -18,9 +18,11 @@ exact       encodes values so that they come back the same
 values      lists and compares the parts of values
 plain       decodes a value part by part, so that no hook runs and no attribute is dropped
 records     builds a dataclass or a Struct without its constructor
-mismatches  rejects a call that would guess about the attributes of another version
+mismatches  rejects a read that depends on an attribute which is not stored yet
+copies      gives the copy of a record the attributes that another version has stored in it
 unreadable  the placeholder for a value that this version cannot load
 body        the constants and unannotated objects in the body of a class
+literals    tells a constant that follows the code from a computed value
 memos       tells a dict that only memoizes from one that holds state
 bytecode    the names that a method mentions and assigns
 lookups     whether a method only looks things up in a table

@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
 
 from redpaxos.paxos.machines.bytecode import assigned_names, class_attribute_names, code_of_call, written_names
 from redpaxos.paxos.machines.cached import WatchedProperty
+from redpaxos.paxos.machines.literals import is_literal
 from redpaxos.paxos.machines.lookups import Lookups
 from redpaxos.paxos.machines.memos import is_memo_table
 from redpaxos.paxos.machines.values import SCALARS, describe, is_data, is_mutable, is_record, parts_of
@@ -37,7 +38,7 @@ def field_hints(kind: type) -> dict[str, Any]:
 
 
 class Constants:
-    """The fields that are `Final` or upper-case, have their value in the body, and are assigned by no method."""
+    """The fields that are `Final` or upper-case, have a literal in the body, and are assigned by no method."""
 
     def __init__(self, instance: object) -> None:
         kind: type = type(instance)
@@ -46,6 +47,8 @@ class Constants:
         named = {name for name in hints if name in final or name.isupper()}
         # A value that `__init__` has set is state.
         named = {name for name in named if getattr(kind, name, ...) == getattr(instance, name)}
+        # So is a computed one, such as a random salt, which the next process would not have.
+        named = {name for name in named if is_literal(kind, name)}
         assigned = (assigned_names(kind, method) for method in dir(kind) if named and not method.startswith("_"))
         # These follow the code until a call changes them: `rows: Final[dict] = {}` is state after all.
         self.presumed = named.difference(*assigned)

@@ -17,9 +17,9 @@ _WRITING_METHODS = {
 
 
 @cache
-def mentioned_names(kind: type, method: str, others: frozenset[type] = frozenset()) -> frozenset[str]:
-    """Return the names in a method, and in what it calls of its class, its module and the `others`."""
-    return frozenset(name for code in _reachable_code([kind, *others], method) for name in code.co_names)
+def mentioned_names(kind: type, method: str) -> frozenset[str]:
+    """Return the names in a method, and in what it calls of its class and its module."""
+    return frozenset(name for code in _reachable_code([kind], method) for name in code.co_names)
 
 
 @cache

@@ -7,6 +7,7 @@ and returns bytes. So a node can run it on another thread, where a slow method d
 from collections.abc import Callable
 from contextlib import suppress
 from copy import copy
+from functools import partial
 
 from msgspec import Struct
 from msgspec.msgpack import encode
@@ -22,10 +23,11 @@ from redpaxos.paxos.machines.changes import (
     decode_edits,
     next_version,
 )
+from redpaxos.paxos.machines.copies import CopyWatch
 from redpaxos.paxos.machines.exact import ValueCodec
 from redpaxos.paxos.machines.exceptions import details_of
 from redpaxos.paxos.machines.live import LiveField, Shared
-from redpaxos.paxos.machines.mismatches import hiding_unstored, why_ambiguous, why_unstored
+from redpaxos.paxos.machines.mismatches import hiding_unstored, why_unstored
 from redpaxos.paxos.machines.noting import FieldWatch, Places
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.records import Mismatch, set_attribute
@@ -128,6 +130,7 @@ class _LiveObject:
         self._tables = tables
         self._constants = blueprint.constants
         self.shared = Shared()
+        self._copies = CopyWatch(self.shared.unknown)
         self._fields = {name: LiveField(name, codec, self.shared) for name, codec in blueprint.codecs.items()}
         for name, first in blueprint.first_tables.items():
             is_stored = tables.get(name) and name not in self._constants.certain
@@ -157,6 +160,8 @@ class _LiveObject:
     def run(self, method: Callable[[], object]) -> object:
         """Call a method of the object, and note which fields it reaches if that saves comparing one."""
         is_needed = any(field.is_compared_whole for field in self._fields.values())
+        if self.shared.unknown and not self.shared.is_read:
+            method = partial(self._copies.run, method)
         return self._watch.run(method, is_needed=is_needed)
 
     def find_aliases(self) -> None:
@@ -181,8 +186,8 @@ class _LiveObject:
         self._set_fields()
         return edits
 
-    def edits_of_call(self, method: str) -> list[Edit]:
-        """Return edits() and the unstored attributes of the records in use. Raises FieldError in place of a guess."""
+    def edits_of_call(self) -> list[Edit]:
+        """Return edits() and the unstored attributes of the records in use."""
         unknown = self.shared.unknown
         if not unknown:
             return self.edits()
@@ -199,10 +204,7 @@ class _LiveObject:
             if not mismatch.undeclared:
                 del unknown[id(mismatch.record)]
         edits = self.edits()
-        if not edits:
-            return edits
-        if why := why_ambiguous(used, before, _used_parts(fields), type(self.instance), method):
-            raise FieldError(edits[0].field, f"cannot be stored: {why}")
+        self._copies.forget_unstored(before, _used_parts(fields))
         return edits
 
     def check_caches(self, uses: list[CacheUse]) -> None:
@@ -430,7 +432,7 @@ class Runner:
         # An exception is a result like any other: what the method has changed until then stays.
         result = result_of_exception(command, ending) if isinstance(ending, BaseException) else encode(ending)
         try:
-            edits = live.with_first_values(live.edits_of_call(method.name))
+            edits = live.with_first_values(live.edits_of_call())
             if cache_uses:
                 live.check_caches(list(cache_uses.values()))
             encoded = encode(edits) if edits else b""

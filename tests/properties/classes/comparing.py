@@ -4,6 +4,7 @@ The plain object is of the new version, which can do all that the old one can, a
 skips the calls that were rejected. Results are compared as text, so the check shares no code with the product.
 """
 
+import linecache
 import re
 import sys
 from collections import Counter, deque
@@ -19,7 +20,7 @@ from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.replicated import Answer, NoResult, methods_of
 from redpaxos.paxos.machines.runner import Runner
-from tests.properties.classes.sources import KINDS, draw_design, source_of
+from tests.properties.classes.sources import draw_design, source_of
 
 CALLS = (
     *("put", "put_subclass", "remove", "move", "replace", "add", "add_and_raise", "add_or_ignore", "change_value"),
@@ -79,6 +80,8 @@ def _imported(design, is_new):
     module = sys.modules[_MODULE] = ModuleType(_MODULE)
     module.hidden = "" if is_new else "extra"
     module.describe = lambda value: describe(value, module.hidden)
+    source = source_of(design, is_new=is_new)
+    linecache.cache[_MODULE] = (len(source), None, source.splitlines(keepends=True), _MODULE)
     exec(_code(design, is_new), vars(module))
     return module
 
@@ -190,12 +193,8 @@ class Comparison:
             return design.deploy == "random factory" and name == "read_row" and "extra" in reason
         if design.deploy in ("enum member", "subclass"):
             return any(called == "use_new" for called, _ in self._calls)
-        if design.kind in ("NamedTuple", "array Struct") and "cannot be loaded" in reason:
-            # These are stored without names, so the old version cannot keep a new attribute.
-            return True
-        # The old version cannot tell whether a row that replaces another should inherit the new attribute.
-        assigns = name.startswith(("add", "change_value"))
-        return name.startswith(("put", "replace")) or (assigns and KINDS[design.kind].is_frozen)
+        # These are stored without names, so the old version cannot keep a new attribute.
+        return design.kind in ("NamedTuple", "array Struct") and "cannot be loaded" in reason
 
 
 def failure_of(design, steps, release, saved=None):

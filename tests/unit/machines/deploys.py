@@ -1,5 +1,6 @@
 """Runs versions of a replicated class from their source, on one stored state."""
 
+import linecache
 import sys
 from textwrap import dedent, indent
 from types import ModuleType
@@ -36,14 +37,14 @@ MODULES = ("deployed_shop", "renamed_shop")
 class Deploy(Host):
     """A version of a class with this body, which takes over the state of the one `after` which it comes."""
 
-    def __init__(self, body, types="", after=None, module=MODULES[0], file=None):
+    def __init__(self, body, types="", after=None, module=MODULES[0], has_source=True):
         for name in MODULES:
             sys.modules.pop(name, None)
         sys.modules[module] = ModuleType(module)
         source = SOURCE.format(types=dedent(types), body=indent(dedent(body), "    "))
-        if file:
-            file.write_text(source)
-        exec(compile(source, file or "<string>", "exec"), vars(sys.modules[module]))
+        file = f"/{module}.py"
+        linecache.cache[file] = (len(source), None, source.splitlines(keepends=True) if has_source else [], file)
+        exec(compile(source, file, "exec"), vars(sys.modules[module]))
         super().__init__(sys.modules[module].Shop, after and after.machine)
 
     def do(self, *steps):

@@ -91,21 +91,22 @@ FILL = "self.rows[1] = Row(1); self.row = Row(1); self.queue = [Row(1)]"
 
 
 @pytest.mark.parametrize(
-    "step",
+    ("step", "paid_count"),
     [
-        "self.rows[1] = Row(2)",
-        "self.rows[1] = replace(self.rows[1], size=2)",
-        "self.row = replace(self.row, size=2)",
-        "self.rows = copy.deepcopy(self.rows)",
-        "self.queue = [replace(one) for one in self.queue]",
-        "self.queue.append(replace(self.rows.pop(1)))",
+        ("self.rows[1] = Row(2)", 2),
+        ("self.clone()", 4),
+        ("self.rows[1] = replace(self.rows[1], size=2)", 3),
+        ("self.row = replace(self.row, size=2)", 3),
+        ("self.rows = copy.deepcopy(self.rows)", 3),
+        ("self.queue = [replace(one) for one in self.queue]", 3),
+        ("self.queue.append(replace(self.rows.pop(1)))", 3),
     ],
 )
-def test_an_older_version_does_not_guess_whether_a_new_row_keeps_a_newer_attribute(step):
-    old = Deploy(PLACES, row(), Deploy(PLACES, row("is_paid: bool = True")).do(FILL))
-    assert "'is_paid'" in old.rejection(step)
-    assert "'is_paid'" in old.call("clone").reason
-    old.do("self.rows[1]", "del self.rows[1]", "self.rows[1] = Row(2)")
+def test_an_older_version_gives_a_newer_attribute_to_copies_but_not_to_new_rows(step, paid_count):
+    newer = row("is_paid: bool = False")
+    first = Deploy(PLACES, newer).do(FILL.replace("Row(1)", "Row(1, True)"))
+    old = Deploy(PLACES, row(), first).do(step)
+    assert Deploy(PLACES, newer, old).show("self.rows, self.row, self.queue").count("is_paid=True") == paid_count
 
 
 def test_a_typed_dict_keeps_a_newer_key_with_its_type():

@@ -20,7 +20,7 @@ FILL = "if code not in T: T[code] = rate(code) | return T[code]"
 
 
 def deploy(steps, file):
-    return Deploy(BODY.format(steps.replace(" | ", "\n    ").replace("T", "self._RATES")), TYPES, file=file)
+    return Deploy(BODY.format(steps.replace(" | ", "\n    ").replace("T", "self._RATES")), TYPES, has_source=bool(file))
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,85 @@
+"""Passes the attributes that another version has stored in a record (records.py) on to the copies that a call makes.
+
+A record from `replace(row)` keeps them, and one from `Row(...)` must not get them. The two look alike afterwards, so a
+profile function watches the call. That happens only while the state has such attributes.
+"""
+
+import sys
+from collections.abc import Callable, Iterable
+from types import FrameType
+from typing import Any
+
+from msgspec import structs
+
+from redpaxos.paxos.machines.records import Mismatch, Unknown
+
+# The variable that holds the original, by the package and name of each function that returns a copy.
+_ORIGINALS = {
+    ("dataclasses", "replace"): "obj",
+    ("attr", "evolve"): "inst",
+    ("copy", "copy"): "x",
+    ("copy", "deepcopy"): "x",
+    ("copy", "replace"): "obj",
+    ("redpaxos", "replace_struct"): "struct",
+}
+_FUNCTION_NAMES = frozenset(name for _, name in _ORIGINALS)
+_built_in_replace = structs.replace
+
+
+def replace_struct(struct: Any, /, **changes: Any) -> Any:
+    """Call `msgspec.structs.replace`, whose arguments a profile function cannot see because it is written in C."""
+    return _built_in_replace(struct, **changes)
+
+
+def _expose_struct_copies(names: tuple[str, ...], namespace: dict[str, Any]) -> None:
+    """Make a function that mentions these names call replace_struct() in place of msgspec's own."""
+    for name in names:
+        value = namespace.get(name)
+        if value is _built_in_replace and namespace is not globals():
+            namespace[name] = replace_struct
+        elif value is structs or name in ("structs", structs.__name__):
+            structs.replace = replace_struct
+
+
+class CopyWatch:
+    """Gives each copy that a method makes of a record the undeclared attributes of its original."""
+
+    def __init__(self, unknown: Unknown) -> None:
+        self._unknown = unknown
+        # The ids of the last call's copies, and of their originals.
+        self._copies: set[int] = set()
+        self._originals: set[int] = set()
+
+    def run(self, method: Callable[[], object]) -> object:
+        """Call a method."""
+        former: Any = sys.getprofile()
+        sys.setprofile(self.note)
+        try:
+            return method()
+        finally:
+            sys.setprofile(former if callable(former) else None)
+            # Before Python 3.12, cProfile's object takes the place of a function.
+            getattr(former, "enable", bool)()
+
+    def note(self, frame: FrameType, event: str, result: object) -> None:
+        """Take an event, as the profile function."""
+        if event == "return" and frame.f_code.co_name in _FUNCTION_NAMES:
+            package = frame.f_globals.get("__name__", "").partition(".")[0]
+            variable = _ORIGINALS.get((package, frame.f_code.co_name), "")
+            self._inherit(result, frame.f_locals.get(variable))
+        elif event == "call":
+            _expose_struct_copies(frame.f_code.co_names, frame.f_globals)
+
+    def _inherit(self, copy: object, original: object) -> None:
+        mismatch = self._unknown.get(id(original))
+        if mismatch and mismatch.undeclared and type(copy) is type(original):
+            self._unknown.setdefault(id(copy), Mismatch(copy, mismatch.undeclared, []))
+            self._copies.add(id(copy))
+            self._originals.add(id(original))
+
+    def forget_unstored(self, before: Iterable[int], after: Iterable[int]) -> None:
+        """Forget the copies and originals that are not in the state, given the ids in the places that a call used."""
+        for number in (self._copies | self._originals.intersection(before)).difference(after):
+            self._unknown.pop(number, None)
+        self._copies.clear()
+        self._originals.clear()
