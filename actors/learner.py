@@ -102,7 +102,7 @@ class LearnerCycle(Cycle):
             **self._node_events.report(),
             "sessions": len(replica.executor.sessions),
             "snapshot": replica.snapshots.saved_slot,
-            "classes": self._class_troubles(),
+            **self._class_report(),
             "has_state": not replica.is_without_state,
             "is_half_restored": replica.executor.key_value is not None and replica.executor.key_value.is_restoring,
             **self._quota_report(replica),
@@ -137,9 +137,12 @@ class LearnerCycle(Cycle):
             report["quota_rejecting"] = True
         return report
 
-    def _class_troubles(self) -> dict[str, str]:
+    def _class_report(self) -> dict[str, dict[str, str]]:
+        """Return the problems of replicated classes, and their warnings if there are any."""
         handlers = [role for role in self._log.roles if isinstance(role, ClassHandler)]
-        return handlers[0].troubles() if handlers else {}
+        warnings = handlers[0].warnings() if handlers else {}
+        report = {"classes": handlers[0].troubles() if handlers else {}}
+        return report | {"class_warnings": warnings} if warnings else report
 
     def save(self, part: SnapshotPart) -> None:
         """Save a part of a snapshot. Only the last part has a digest."""

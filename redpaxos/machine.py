@@ -22,9 +22,9 @@ or attrs object in a field.
 - Write `self.__class__`, not `type(self)`, which may be a subclass that tracks field access.
 - A node refuses a class with a missing annotation, and names the field or method.
 - Loading a row runs `__post_init__` only to derive attributes that are not stored. Stored values always win.
-- Annotate a memo table as `ClassVar`. Without the annotation, it is accepted only if one function uses it, and computes
-  immutable values from the key alone. Otherwise calls that fill it are rejected. Also annotate a queue that another
-  thread uses.
+- Annotate a memo table as `ClassVar`, and also a queue that another thread uses. Without the annotation, it is compared
+  after each call, and a change causes a warning or a rejection. Once a table has caused a warning and has over 1,000
+  items, only its size is compared. The warning stays in `status` until the node restarts.
 - An upper-case table of over 100 items is compared whole after a call that does more than look things up in it, such as
   passing it to your own function. Annotate a constant as `ClassVar` to save that time.
 - All entries of a dict are compared after `values()` or `items()`. Any other field is compared whole, even after one
@@ -51,8 +51,10 @@ or attrs object in a field.
   takes over. A node that cannot load a low-level state machine never starts.
 """
 
+import logging
 import reprlib
 import time
+import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import timedelta
@@ -63,7 +65,16 @@ import msgspec
 
 from redpaxos.errors import CommandRaisedError, NotDoneError, RedpaxosError, RejectedError
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.replicated import Answer, Method, NoResult, asking_for_details, methods_of, read
+from redpaxos.paxos.machines.replicated import (
+    Answer,
+    Method,
+    NoResult,
+    asking_for_details,
+    asking_for_warnings,
+    methods_of,
+    read,
+    split_warnings,
+)
 from redpaxos.paxos.releases import CHANGES_RELEASE, RAISED_RELEASE
 from redpaxos.raised import also, copy_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
@@ -75,6 +86,8 @@ from redpaxos.rpc.sessions import PendingOperation
 __all__ = ["MachineClient", "Proxy", "read"]
 
 T = TypeVar("T")
+
+_log = logging.getLogger(__name__)
 
 
 class MachineClient(Described):
@@ -235,10 +248,12 @@ class _Caller:
             self._encoded_result(method, self._ask_leader(body))
             self._known.add(method.name)
         try:
-            answer = self._call(method, asking_for_details(body))
+            answer, reasons = split_warnings(self._call(method, asking_for_warnings(body)))
         except CommandRaisedError as error:
             # While replicas run the calls, they send only the exception's type and text.
             raise copy_of(Raised(error.type_name, error.text), None, error, self._kind) from None
+        for reason in reasons:
+            _warn(f"{self._kind.__name__}.{method.name}() made a change that a restart or failover loses: {reason}")
         return self._result(method, answer)
 
     def _result(self, method: Method, answer: bytes) -> object:
@@ -274,6 +289,15 @@ class _Caller:
 
 
 _decode_answer: Callable[[bytes], Answer] = msgspec.msgpack.Decoder(Answer).decode
+
+
+def _warn(text: str) -> None:
+    """Warn at the line that has called the proxy."""
+    try:
+        warnings.warn(text, RuntimeWarning, stacklevel=4)
+    except RuntimeWarning:
+        # The program turns warnings into errors, but the call is committed, and must not look as if it had failed.
+        _log.warning("%s", text)
 
 
 def _is_rejection(encoded: bytes) -> bool:

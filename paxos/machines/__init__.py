@@ -23,7 +23,6 @@ copies      gives the copy of a record the attributes that another version has s
 unreadable  the placeholder for a value that this version cannot load
 body        the constants and unannotated objects in the body of a class
 literals    tells a constant that follows the code from a computed value
-memos       tells a dict that only memoizes from one that holds state
 bytecode    the names that a method mentions and assigns
 lookups     whether a method only looks things up in a table
 cached      finds a change to a cached property of a row

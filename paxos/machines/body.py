@@ -1,35 +1,52 @@
 """What the body of a replicated class holds besides its state: constants, and objects without an annotation."""
 
+import sys
 from array import array
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from copy import copy
 from enum import Enum
 from functools import cached_property, partial
 from inspect import getattr_static
 from io import BytesIO, StringIO
-from itertools import islice
-from typing import Any, ClassVar, Final, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin, get_type_hints
 
 from redpaxos.paxos.machines.bytecode import assigned_names, class_attribute_names, code_of_call, written_names
 from redpaxos.paxos.machines.cached import WatchedProperty
 from redpaxos.paxos.machines.literals import is_literal
 from redpaxos.paxos.machines.lookups import Lookups
-from redpaxos.paxos.machines.memos import is_memo_table
-from redpaxos.paxos.machines.values import SCALARS, describe, is_data, is_mutable, is_record, parts_of
+from redpaxos.paxos.machines.values import (
+    SCALARS,
+    describe,
+    held_by,
+    holds_data,
+    is_data,
+    is_mutable,
+    is_record,
+    parts_of,
+)
 
 # A larger table with an upper-case name is not compared if a method only looks things up, because that is slow.
 _CONSTANT_ITEM_COUNT = 100
+# A larger table that calls were allowed to change is not compared again, for the same reason.
+_TOLERATED_ITEM_COUNT = 1000
 _BUFFERS = (StringIO, BytesIO)
 _REFILLABLE = (dict, set, list, deque, bytearray, array, *_BUFFERS)
 _ADVICE = "its type to replicate it, or ClassVar to keep it in one process"
 _CLASS_ADVICE = "change a field of the instance to replicate it, or annotate it as ClassVar to keep it in one process"
+# From Python 3.14 on, an annotation may name what is imported only for type checkers. 3 is `Format.FORWARDREF`.
+_HINT_OPTIONS: dict[str, Any] = {"format": 3} if sys.version_info >= (3, 14) else {}
+
+
+def class_hints(kind: type) -> dict[str, Any]:
+    """Return the annotations of a class."""
+    return get_type_hints(kind, include_extras=True, **_HINT_OPTIONS)
 
 
 def field_hints(kind: type) -> dict[str, Any]:
     """Return the annotation of each field of a class."""
-    hints = get_type_hints(kind, include_extras=True)
+    hints = class_hints(kind)
     return {
         name: Final[Any] if hint is Final else hint
         for name, hint in hints.items()
@@ -60,49 +77,69 @@ class Constants:
         }
 
 
+class BodyChange(NamedTuple):
+    """A call's change to an attribute of a class, which is not stored. It may be lost state, or a harmless table."""
+
+    # Names the attribute and the remedy.
+    reason: str
+    undo: Callable[[], None] = lambda: None
+    has_advanced_iterator: bool = False
+    has_overwritten: bool = False
+    # Whether mere lookups may have made the change, as they do in a defaultdict. This runs the user's factory.
+    may_be_lookup: Callable[[], bool] = lambda: False
+
+    def is_lost(self, *, has_stored: bool, returns_none: bool) -> bool:
+        """Return whether state is certainly lost, given whether the call has changed a field and what it returns."""
+        if self.has_advanced_iterator or has_stored:
+            return self.has_advanced_iterator
+        return self.has_overwritten or (returns_none and not self.may_be_lookup())
+
+
+Comparison = Callable[[], BodyChange | None]
+"""Returns how an attribute has changed since the comparison was made."""
+
+
 class BodyWatch:
     """Finds a change to an attribute of the class or of a row's class. Only this process would have that change."""
 
     def __init__(self, kind: type) -> None:
         self._kind = kind
-        hints = get_type_hints(kind)
+        hints = class_hints(kind)
         self._names = [name for name in dir(kind) if name not in hints and _may_be_state(kind, name)]
         self._large = {name for name in self._names if name.isupper() and _is_large(kind, name)}
-        self._by_method: dict[str, list[Callable[[], Callable[[], str]]]] = {}
+        self._by_method: dict[str, list[tuple[type, str, str]]] = {}
         classes = _with_row_classes(kind)
         self._hints = {base: classes.get(base, classes[one]) for one in classes for base in one.__mro__[:-1]}
-        self._memo_tables = set(_memo_tables(classes))
         self._bodies = list(map(vars, self._hints))
         for row in self._hints.keys() - kind.__mro__:
             _watch_cached_properties(row)
 
     def sizes(self) -> list[int]:
-        """Return the number of attributes of each class, for remove_added()."""
+        """Return the number of attributes of each class, for added()."""
         return [*map(len, self._bodies)]
 
-    def remove_added(self, sizes: list[int]) -> list[str]:
-        """Remove the state that was added to the classes since they had these sizes, and return why."""
+    def added(self, sizes: list[int]) -> list[BodyChange]:
+        """Return the state that was added to the classes since they had these sizes."""
         if sizes == self.sizes():
             return []
-        reasons = []
-        for (kind, hints), size in zip(self._hints.items(), sizes, strict=True):
-            for name in list(vars(kind))[size:]:
-                if ClassVar not in (hints.get(name), get_origin(hints.get(name))) and _may_be_state(kind, name):
-                    delattr(kind, name)
-                    reasons.append(_why_not_stored(kind, name))
-        return reasons
+        return [
+            BodyChange(_why_not_stored(kind, name), partial(delattr, kind, name))
+            for (kind, hints), size in zip(self._hints.items(), sizes, strict=True)
+            for name in list(vars(kind))[size:]
+            if ClassVar not in (hints.get(name), get_origin(hints.get(name))) and _may_be_state(kind, name)
+        ]
 
-    def before(self, method: str) -> list[Callable[[], str]]:
-        """Return functions to call after a method. Each restores one attribute and returns why, if it has changed."""
+    def before(self, method: str, tolerated: Container[str] = ()) -> list[Comparison]:
+        """Return comparisons to call after a method. `tolerated` has the reasons of changes that were let pass."""
         if method not in self._by_method:
-            self._by_method[method] = [
-                partial(_memo_undoer if (kind, name) in self._memo_tables else _undoer, kind, name, reason)
-                for kind, name, reason in self._watched(method)
-            ]
-        return [start() for start in self._by_method[method]]
+            self._by_method[method] = list(self._watched(method))
+        return [
+            (_size_comparison if reason in tolerated and _is_huge(kind, name) else _comparison)(kind, name, reason)
+            for kind, name, reason in self._by_method[method]
+        ]
 
     def _watched(self, method: str) -> Iterator[tuple[type, str, str]]:
-        """Yield the class and name of each attribute that a method may change, with the reason to reject that."""
+        """Yield the class and name of each attribute that a method may change, with why that is not stored."""
         classes = _with_row_classes(self._kind)
         codes = code_of_call(list(classes), method)
         mentioned = {name for code in codes for name in code.co_names}
@@ -133,7 +170,7 @@ def _why_not_stored(kind: type, name: str) -> str:
 
 def _with_row_classes(kind: type) -> dict[type, dict[str, Any]]:
     """Return the annotations of a class, of the records that they lead to, and of those records' subclasses."""
-    classes = {kind: get_type_hints(kind)}
+    classes = {kind: class_hints(kind)}
     waiting = list(field_hints(kind).values())
     for hint in waiting:
         waiting += get_args(hint)
@@ -141,20 +178,9 @@ def _with_row_classes(kind: type) -> dict[type, dict[str, Any]]:
         if isinstance(row, type) and is_record(row) and row not in classes:
             # A subclass that is never stored may have annotations that cannot be resolved.
             with suppress(Exception):
-                classes[row] = get_type_hints(row)
+                classes[row] = get_type_hints(row, **_HINT_OPTIONS)
                 waiting += [*classes[row].values(), *row.__subclasses__()]
     return classes
-
-
-def _memo_tables(classes: dict[type, dict[str, Any]]) -> Iterator[tuple[type, str]]:
-    fields = {name for hints in classes.values() for name in hints}
-    for kind in classes:
-        dicts = [name for name in dir(kind) if type(getattr_static(kind, name, None)) is dict]
-        for name in dicts:
-            is_watched = name not in fields and _may_be_state(kind, name)
-            is_memo = is_watched and is_memo_table(list(classes), name, fields)
-            if is_memo and not _has_mutable_data(tuple(getattr(kind, name).values()), kind):
-                yield kind, name
 
 
 def _may_be_state(kind: type, name: str) -> bool:
@@ -179,13 +205,28 @@ def _is_large(kind: type, name: str) -> bool:
     return len(describe(getattr(kind, name), kind)) > 2 * _CONSTANT_ITEM_COUNT + 1
 
 
-def _undoer(kind: type, name: str, reason: str) -> Callable[[], str]:
-    """Return a function that restores a class attribute and returns the reason, if the attribute has changed."""
+def _is_huge(kind: type, name: str) -> bool:
+    value = getattr(kind, name)
+    return isinstance(value, dict | list | set | deque) and len(value) > _TOLERATED_ITEM_COUNT
+
+
+def _size_comparison(kind: type, name: str, reason: str) -> Comparison:
+    """Return a comparison that sees only whether a table has grown or shrunk, and never finds that certainly lost."""
+    table = getattr(kind, name)
+    size = len(table)
+    return lambda: None if len(table) == size else BodyChange(reason, may_be_lookup=lambda: True)
+
+
+def _comparison(kind: type, name: str, reason: str) -> Comparison:
+    """Return a comparison of a class attribute with its present value."""
     value = getattr(kind, name)
     described = [value]
     copies: list[tuple[Any, Any]] = []
+    iterators: list[tuple[object, list[object]]] = []
     if type(value) not in SCALARS:
         described = describe(value, kind)
+        if any(type(one) is tuple and len(one) == 2 and _is_iterator(one[0]) for one in described):
+            iterators = [(one, describe(one, kind)) for one in _iterators_in(value, kind)]
         holders = [vars(value)] if hasattr(value, "__dict__") and not isinstance(value, Enum) else []
         # msgspec may not understand the annotations of a record that is no field. A closed buffer has no copy.
         with suppress(NameError, TypeError, ValueError):
@@ -193,38 +234,79 @@ def _undoer(kind: type, name: str, reason: str) -> Callable[[], str]:
             parts += [getattr(part, "__dict__", None) for part in parts if is_record(part.__class__)]
             copies = [(part, copy(part)) for part in parts if isinstance(part, _REFILLABLE)]
 
-    def undo() -> str:
-        current = getattr(kind, name, None)
-        if describe(current, kind) == described:
-            return ""
-        if value is None and not is_data(current, kind) and not callable(current):
-            # A logger, client or compiled pattern was created on first use.
-            return ""
+    def undo() -> None:
         setattr(kind, name, value)
         for container, former in copies:
             _refill(container, former)
-        return reason
 
-    return undo
+    def compare() -> BodyChange | None:
+        current = getattr(kind, name, None)
+        if describe(current, kind) == described:
+            return None
+        if value is None and not is_data(current, kind) and not callable(current):
+            # A logger, client or compiled pattern was created on first use.
+            return None
+        is_rebound = current is not value
+        # A table may be replaced by a larger one, or be filled at its first use.
+        pairs = [(current, value)] if is_rebound and isinstance(value, _REFILLABLE) else copies
+        is_replaced = is_rebound and not isinstance(value, _REFILLABLE) and not _is_placeholder(value)
+        return BodyChange(
+            reason,
+            undo,
+            has_advanced_iterator=any(describe(one, kind) != former for one, former in iterators),
+            has_overwritten=is_replaced or any(_has_overwritten(*pair, kind) for pair in pairs),
+            may_be_lookup=lambda: not is_rebound and _has_only_defaults_added(copies, kind),
+        )
+
+    return compare
 
 
-def _memo_undoer(kind: type, name: str, reason: str) -> Callable[[], str]:
-    """Like `_undoer`, but allow new entries unless they are mutable data, in which a later call could keep state."""
-    table = getattr(kind, name)
-    size = len(table)
-
-    def undo() -> str:
-        added = islice(reversed(table), max(0, len(table) - size))
-        mutable = [key for key in added if _has_mutable_data(table[key], kind)]
-        for key in mutable:
-            del table[key]
-        return reason if mutable else ""
-
-    return undo
+def _is_iterator(kind: type) -> bool:
+    return issubclass(kind, Iterator) and not issubclass(kind, _BUFFERS)
 
 
-def _has_mutable_data(value: object, kind: type) -> bool:
-    return any(is_mutable(part.__class__) and is_data(part, kind) for part in parts_of(value))
+def _iterators_in(value: object, owner: type) -> list[object]:
+    found = {id(value): value}
+    waiting = [value]
+    for part in waiting:
+        if holds_data(part, owner) and not _is_iterator(type(part)):
+            new = {id(one): one for one in held_by(part) if id(one) not in found}
+            found |= new
+            waiting += new.values()
+    return [part for part in waiting if _is_iterator(type(part))]
+
+
+def _is_placeholder(value: object) -> bool:
+    """Return whether a value may stand for one that is computed at its first use."""
+    return value is None or value is False or (isinstance(value, tuple | frozenset | dict | list | set) and not value)
+
+
+def _has_overwritten(container: Any, former: Any, owner: type) -> bool:
+    """Return whether an entry has got another value. Adding, evicting and reordering entries is what caches do."""
+    if isinstance(former, dict) and isinstance(container, dict):
+        pairs = [(container[key], entry) for key, entry in former.items() if key in container]
+    elif isinstance(former, list | bytearray | array) and type(container) is type(former):
+        pairs = [(new, old) for new, old in zip(container, former, strict=False) if new is not old]
+        has_moved = any(new in former for new, _ in pairs[:1] + pairs[-1:])
+        if has_moved or len(container) != len(former):
+            return False
+    else:
+        return False
+    return any(
+        new is not old and not _is_placeholder(old) and describe(new, owner) != describe(old, owner)
+        for new, old in pairs
+    )
+
+
+def _has_only_defaults_added(copies: list[tuple[Any, Any]], owner: type) -> bool:
+    changed = [(table, former) for table, former in copies if held_by(table) != held_by(former)]
+    for table, former in changed:
+        if not getattr(table, "default_factory", None) or not table.keys() > former.keys():
+            return False
+        default = describe(table.default_factory(), owner)
+        if any(describe(table[key], owner) != default for key in table.keys() - former.keys()):
+            return False
+    return bool(changed)
 
 
 def _refill(container: Any, former: Any) -> None:

@@ -52,7 +52,8 @@ def written_names(code: CodeType) -> frozenset[str]:
     for (_, source), (step, names) in reversed(list(pairwise(steps))):
         if step.opname in _WRITING_OPERATIONS or _WRITING_METHODS.intersection(_names_in(step)):
             written.update(names)
-        elif step.opname.startswith("STORE_") and written.intersection(_names_in(step)):
+        elif written.intersection(_names_in(step)[: step.opname.count("STORE_")]):
+            # Python 3.13 fuses a store with the next store or load, and then the instruction has two names.
             written.update(source)
     return frozenset(written)
 

@@ -16,13 +16,14 @@ from datetime import datetime, time, timedelta, timezone
 from enum import Enum
 from functools import cache, cached_property, reduce
 from types import NoneType, UnionType
-from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Annotated, Any, Union, get_args, get_origin, is_typeddict
 from zoneinfo import ZoneInfo
 
 import msgspec
 from msgspec.inspect import type_info
 from msgspec.msgpack import Decoder, decode, encode
 
+from redpaxos.paxos.machines.body import class_hints
 from redpaxos.paxos.machines.plain import class_of, entries_of, items_of, load_plain, types_in
 from redpaxos.paxos.machines.records import Unknown, build_record, hook_of, runs_code, underived
 from redpaxos.paxos.machines.unreadable import Unreadable, stored_bytes
@@ -219,7 +220,7 @@ class ValueCodec:
     def _require_known_keys(self, mapping: dict[object, object]) -> None:
         """Raise TypeError if a tagged encoding could change the type of a key that only another version declares."""
         for kind in filter(is_typeddict, self._kinds):
-            for key in mapping.keys() - kind.__annotations__.keys():
+            for key in mapping.keys() - class_hints(kind).keys():
                 # To that version, this text may be a date, and this list a set.
                 if isinstance(mapping[key], str | list | dict):
                     raise TypeError(f"{kind.__name__} does not declare the key {key!r}, so its type is not known")
@@ -334,7 +335,7 @@ def _zone_from(described: Any) -> ZoneInfo | timezone | None:
 
 @cache
 def _codecs(record: type) -> dict[str, ValueCodec]:
-    hints = get_type_hints(record, include_extras=True)
+    hints = class_hints(record)
     return {name: _codec_of(hints.get(name, Any)) for name in declared_fields(record)}
 
 

@@ -12,14 +12,14 @@ from copy import copy, deepcopy
 from dataclasses import is_dataclass
 from datetime import datetime
 from functools import cache, cached_property
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Any, get_args, get_origin
 
 import msgspec
 from msgspec import Struct
 from msgspec.inspect import CustomType, Field, type_info
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.body import field_hints
+from redpaxos.paxos.machines.body import class_hints, field_hints
 from redpaxos.paxos.machines.exact import EXTRA_COLLECTIONS, ValueCodec
 from redpaxos.paxos.machines.plain import types_in
 from redpaxos.paxos.machines.values import parts_of
@@ -103,7 +103,7 @@ class Fields:
     def __init__(self, owner: object) -> None:
         self._owner = owner
         kind = type(owner)
-        hints = get_type_hints(kind, include_extras=True)
+        hints = class_hints(kind)
         self._annotations = {
             name: _annotation_of(name, hint, getattr(owner, name, None)) for name, hint in field_hints(kind).items()
         }

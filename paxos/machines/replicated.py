@@ -7,6 +7,7 @@ could call that method.
 
 import inspect
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import cache, partial
 from typing import Any, ClassVar, TypeVar, get_type_hints
 
@@ -73,6 +74,15 @@ class _DetailedCall(_Call, frozen=True, array_like=True):
     default_paths: dict[str, list[str]] = {}
 
 
+class _WarnableCall(_DetailedCall, frozen=True, array_like=True):
+    """A call whose caller takes warnings with the answer. Nodes before release 7 ignore the field."""
+
+    asks_for_warnings: bool = False
+
+
+# An answer with warnings begins with this byte, with which no MessagePack begins.
+_WITH_WARNINGS = b"\xc1"
+
 _decode_call = msgspec.msgpack.Decoder(_Call).decode
 _decode_detailed_call = msgspec.msgpack.Decoder(_DetailedCall).decode
 
@@ -81,6 +91,27 @@ def asking_for_details(command: bytes) -> bytes:
     """Return the same command or question for a caller that wants time zones and the details of an exception."""
     call = _decode_detailed_call(command)
     return encode(msgspec.structs.replace(call, asks_for_details=True))
+
+
+def asking_for_warnings(command: bytes) -> bytes:
+    """Return the same command for a caller that wants details, and passes the answer to split_warnings()."""
+    call = msgspec.msgpack.decode(command, type=_WarnableCall)
+    return encode(msgspec.structs.replace(call, asks_for_details=True, asks_for_warnings=True))
+
+
+def with_warnings(command: bytes, answer: bytes | Raised, warnings: list[str]) -> bytes | Raised:
+    """Return the encoded answer to a command with these warnings, if its caller has asked for them."""
+    if warnings and msgspec.msgpack.decode(command, type=_WarnableCall).asks_for_warnings:
+        return _WITH_WARNINGS + encode((answer, warnings))
+    return answer
+
+
+def split_warnings(answer: bytes) -> tuple[bytes, list[str]]:
+    """Return an encoded answer without its warnings, and those."""
+    if answer.startswith(_WITH_WARNINGS):
+        with suppress(msgspec.MsgspecError, UnicodeDecodeError):
+            return msgspec.msgpack.decode(answer[1:], type=tuple[bytes, list[str]])
+    return answer, []
 
 
 def result_for_caller(body: bytes, result: bytes) -> bytes:

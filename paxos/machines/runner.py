@@ -12,7 +12,7 @@ from functools import partial
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.body import BodyWatch, Constants, field_hints
+from redpaxos.paxos.machines.body import BodyChange, BodyWatch, Constants, field_hints
 from redpaxos.paxos.machines.cached import USES, CacheUse
 from redpaxos.paxos.machines.changes import (
     CHANGE_BYTES,
@@ -40,6 +40,7 @@ from redpaxos.paxos.machines.replicated import (
     result_for_caller,
     result_of_exception,
     why_missing,
+    with_warnings,
 )
 from redpaxos.paxos.machines.unreadable import Unreadable
 from redpaxos.paxos.machines.values import is_same
@@ -47,6 +48,8 @@ from redpaxos.paxos.machines.zones import has_zones
 
 # After so many bytes of answers, the other reads wait for the next job.
 _ANSWER_BYTES = 512 * 1024
+_NONE = encode(None)
+_INCOMPARABLE = "the attributes of its class cannot be compared"
 _UNFIT = "this node's version of the class does not fit the stored state: "
 
 
@@ -283,6 +286,8 @@ class Runner:
         self.problem = blueprint.why_missing
         # The method that is running, if any. Other threads may read this.
         self.method = ""
+        # Why each change to a class attribute that was let pass is not stored. Other threads may read this.
+        self.warnings: tuple[str, ...] = ()
 
     def run(self, job: RunnerJob) -> tuple[list[bytes], list[bytes]]:
         """Return the answers to the job's first reads, and the encoded outcomes of its first calls.
@@ -423,28 +428,41 @@ class Runner:
         live.shared.is_read = False
         cache_uses: dict[tuple[int, str], CacheUse] = {}
         token = USES.set(cache_uses)
-        ending = self._watched_result(live, command, method, call)
+        ending, changes = self._watched_result(live, command, method, call)
         USES.reset(token)
         if isinstance(ending, NoResult):
-            # Dropping the object undoes the call, since the tables are as before.
-            self._live = None
-            return self._rejection(ending)
+            return self._undo(ending, changes)
         # An exception is a result like any other: what the method has changed until then stays.
         result = result_of_exception(command, ending) if isinstance(ending, BaseException) else encode(ending)
         try:
-            edits = live.with_first_values(live.edits_of_call())
+            edits = live.edits_of_call()
+            if changes:
+                _check_class_attributes(changes, has_stored=bool(edits), returns_none=ending == _NONE)
+                result = with_warnings(command, result, [change.reason for change in changes])
+            edits = live.with_first_values(edits)
             if cache_uses:
                 live.check_caches(list(cache_uses.values()))
             encoded = encode(edits) if edits else b""
             _check_size(edits, len(encoded), len(result))
         except FieldError as error:
-            self._live = None
-            return self._rejection(NoResult(f"{error}; the call was undone"))
+            return self._undo(NoResult(f"{error}; the call was undone"), changes)
+        if changes:
+            self.warnings = tuple(dict.fromkeys([*self.warnings, *(change.reason for change in changes)]))
         outcome = CallOutcome(self.version, encoded, result)
         if edits:
             live.keep(edits)
             self.version = next_version(self.version, encoded)
         return outcome
+
+    def _undo(self, reason: NoResult, changes: list[BodyChange]) -> CallOutcome:
+        """Undo a call, and return its rejection."""
+        # Dropping the object undoes the changes to its fields, since the tables are as before.
+        self._live = None
+        for change in changes:
+            # A container or class of the user's may refuse.
+            with suppress(BaseException):
+                change.undo()
+        return self._rejection(reason)
 
     def _rejection(self, reason: NoResult) -> CallOutcome:
         """Return the outcome of a call that has changed nothing. The log carries it too, so that it stays true."""
@@ -452,19 +470,19 @@ class Runner:
 
     def _watched_result(
         self, live: _LiveObject, command: bytes, method: Method, call: Callable[[], object]
-    ) -> Answer | BaseException:
-        """Return the same as _result(), or a rejection if the method has changed an attribute of its class."""
+    ) -> tuple[Answer | BaseException, list[BodyChange]]:
+        """Return the same as _result(), and how the method has changed the attributes of its classes."""
         try:
             body = self._blueprint.body
-            undoers = body.before(method.name)
+            comparisons = body.before(method.name, self.warnings)
             sizes = body.sizes()
             ending = self._result(live, command, method, call)
-            reasons = body.remove_added(sizes)
-            if undoers:
-                reasons += filter(None, [undo() for undo in undoers])
+            changes = body.added(sizes)
+            if comparisons:
+                changes += filter(None, [compare() for compare in comparisons])
         except BaseException as error:
-            return NoResult(f"the attributes of its class cannot be compared ({Raised.of(error)}); the call was undone")
-        return NoResult(f"{reasons[0]}; the call was undone") if reasons else ending
+            return NoResult(f"{_INCOMPARABLE} ({Raised.of(error)}); the call was undone"), []
+        return ending, changes
 
     def _result(
         self, live: _LiveObject, body: bytes, method: Method, call: Callable[[], object]
@@ -508,6 +526,16 @@ def _bound(instance: object, body: bytes, tables: Tables) -> tuple[Method, Calla
     except BaseException as error:
         # Decoding an argument may run the user's code.
         return NoResult(f"its arguments cannot be decoded ({Raised.of(error)})")
+
+
+def _check_class_attributes(changes: list[BodyChange], *, has_stored: bool, returns_none: bool) -> None:
+    """Raise FieldError if a call has certainly kept state in an attribute of a class."""
+    try:
+        lost = [change.reason for change in changes if change.is_lost(has_stored=has_stored, returns_none=returns_none)]
+    except BaseException as error:
+        lost = [f"{_INCOMPARABLE} ({Raised.of(error)})"]
+    if lost:
+        raise FieldError("", lost[0])
 
 
 def _check_size(edits: list[Edit], edit_bytes: int, result_bytes: int) -> None:

@@ -142,6 +142,11 @@ class ClassQueue:
         return f"rejects its calls, because {self._runner.problem}" if self._runner.problem else ""
 
     @property
+    def warning(self) -> str:
+        """Which attributes of the class calls have changed on this node without storing them; empty if none."""
+        return "; ".join(self._runner.warnings)
+
+    @property
     def _busy_milliseconds(self) -> int:
         return 0 if self._job_began_at is None else self._context.time.milliseconds - self._job_began_at
 
@@ -342,6 +347,10 @@ class ClassHandler:
         """Return the classes that are broken now, or None if a job has to find out."""
         are_known = [queue.try_loading() for queue in self.queues.values()]
         return self.known_broken() if all(are_known) else None
+
+    def warnings(self) -> dict[str, str]:
+        """Return the attributes whose changes were not stored, by the name of the class's machine."""
+        return {name: warning for name, queue in self.queues.items() if (warning := queue.warning)}
 
     def troubles(self) -> dict[str, str]:
         """Return what an operator should know, by the name of the class's machine."""

@@ -30,6 +30,7 @@ TROUBLE_KINDS = (
     "redis_connect_failing",
     "store_damaged",
     "scrub_overdue",
+    "class_change_unstored",
 )
 HALF_RESTORED = (
     "a restore is not finished, so writes are rejected and reads are incomplete: wait, or run redpaxos restore again"
@@ -479,6 +480,12 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
         yield "redis_connect_failing", f"its open connections to Redis work, but new ones fail: {failing}"
     if report.classes:
         yield "class_impaired", "; ".join(f"its class {name!r} {text}" for name, text in report.classes.items())
+    if report.class_warnings:
+        texts = [
+            f"its class {name!r} has changes that a restart loses: {text}"
+            for name, text in report.class_warnings.items()
+        ]
+        yield "class_change_unstored", "; ".join(texts)
     usual = max((syncs.median_seconds for syncs in report.syncs.values()), default=0)
     longest = max((syncs.longest_seconds for syncs in report.syncs.values()), default=0)
     if usual > _USUAL_SYNC_SECONDS or longest > _LONGEST_SYNC_SECONDS:

@@ -183,6 +183,8 @@ class Report(Struct, frozen=True):
     """Whether there is still too little space for the last write that the quota rejected. It is absent if false."""
     classes: dict[str, str] = {}
     """The problem with each replicated class that is impaired on this learner."""
+    class_warnings: dict[str, str] = {}
+    """The attributes of each replicated class that calls have changed without storing them. It is absent if empty."""
     leader_change_count: int | None = None
     """The number of leader changes that the learner has seen."""
     leader_changes: tuple[LeaderChange, ...] = ()
@@ -355,6 +357,7 @@ _COMBINED: dict[str, Callable[..., Any]] = {
     # The reason for a refusal may quote the refused message.
     "refused_members": lambda reasons: {name: printable(reason) for name, reason in ChainMap(*reasons).items()},
     "classes": lambda troubles: {name: printable(text) for name, text in ChainMap(*troubles).items()},
+    "class_warnings": lambda texts: {name: printable(text) for name, text in ChainMap(*texts).items()},
     "old_copies": lambda stores: {name: printable(store) for name, store in ChainMap(*stores).items()},
     "refused_leader": lambda reasons: printable(max(reasons)),
     "loss": lambda reasons: printable(max(reasons)),

@@ -78,6 +78,7 @@ class Monitor:
         self._overview: dict[str, Any] = {}
         self._overview_at = -math.inf
         self._clock_troubles: list[Trouble] = []
+        self._unstored_text = ""
         self._compared_offset_seconds = _clock_offset_seconds()  # As it was when the clocks were last compared.
         self._was_well = False  # Whether the last look at the others found nothing wrong.
         # The kinds of warning that were logged and have not ended. Each is logged once, and again when it ends.
@@ -135,6 +136,10 @@ class Monitor:
         if not health.reports:
             return  # The node is starting, which does not show that a warning has ended.
         texts = {trouble.kind: trouble.text for trouble in self.troubles(health)}
+        # This warning lasts, and its text grows by each further attribute.
+        if texts.get("class_change_unstored", self._unstored_text) != self._unstored_text:
+            self._unstored_text = texts["class_change_unstored"]
+            self._logged_kinds.discard("class_change_unstored")
         for kind in sorted(texts.keys() - self._logged_kinds):
             _log.warning("node %s: %s", self.name, texts[kind], extra={"event": kind})
         for kind in sorted(self._logged_kinds - texts.keys()):

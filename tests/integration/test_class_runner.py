@@ -2,6 +2,7 @@
 
 import io
 import threading
+from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from random import SystemRandom
 
@@ -174,3 +175,31 @@ def test_a_read_that_times_out_behind_a_method_names_the_method(cluster):
         finally:
             LET_GO.set()
         assert list(patient.result()) == [1]
+
+
+class Billing:
+    FEES = defaultdict(lambda: 5)  # noqa: RUF012
+    owed: int = 0
+
+    def charge(self, plan: str) -> int:
+        self.owed += self.FEES[plan]
+        return self.owed
+
+
+def test_a_change_that_is_not_stored_is_named_at_the_caller_and_in_the_status(caplog):
+    Billing.FEES.clear()
+    with LocalCluster("memory", machines={"billing": Billing}) as cluster:
+        client = cluster.connect(timeout=DEADLINE_SECONDS)
+        billing = client.machine("billing").proxy(Billing)
+        with pytest.warns(RuntimeWarning, match="'FEES'") as caught:
+            assert billing.charge("basic") == 5
+        assert caught[0].filename == __file__
+        # These tests turn warnings into errors, which must not hide that the call was committed.
+        assert billing.charge("gold") == 10
+        assert "Billing.charge() made a change" in caplog.text
+
+        def is_named():
+            troubles = Health(client.status()).troubles()
+            return any(one.kind == "class_change_unstored" and "'FEES'" in one.text for one in troubles)
+
+        eventually(is_named)

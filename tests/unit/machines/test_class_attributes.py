@@ -1,4 +1,4 @@
-"""A change to an attribute of a class is rejected, because only one process would have it."""
+"""A call that changes only an attribute of a class is rejected, because one process alone would have it."""
 
 import pytest
 
@@ -48,7 +48,7 @@ BODY = """
         ("seats = self.SEATS; row = seats[0]; row.clear()", "Shop.SEATS"),
         ("Row.size += 1", "Row.size"),
         ("Numbered()", "Row.last"),
-        ("self.rows[1].tag()", "Row.tags"),
+        ("Row().tag()", "Row.tags"),
     ],
 )
 def test_the_change_is_rejected_and_undone(step, attribute):

@@ -42,7 +42,7 @@ def test_repeated_updates_keep_the_attribute_and_no_former_rows():
     first = Deploy(BODY, STRUCT + FAX).do("self.rows[1] = Row(0, 'a')")
     second = Deploy(BODY, STRUCT, first)
     second.do(*["self.rows[1] = msgspec.structs.replace(self.rows[1], visits=self.rows[1].visits + 1)"] * 5)
-    assert len(second.runner._live.shared.unknown) == 1
+    assert len(second.runner._live.shared.unknown) == 1  # noqa: SLF001
     assert Deploy(BODY, STRUCT + FAX, second).show("self.rows") == "{1: Row(visits=5, fax='a')}"
 
 

@@ -1,75 +1,120 @@
-"""An unannotated dict may memoize, but may not hold state."""
+"""A change to a table in the body of a class is rejected if it is certainly lost, and otherwise causes a warning."""
+
+import sys
 
 import pytest
+from msgspec.msgpack import decode, encode
 
+from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.machines.replicated import asking_for_details, asking_for_warnings, methods_of, split_warnings
 from tests.unit.machines.deploys import Deploy
 
-TYPES = """
-    def rate(code): return len(code) * 7
-    def draw(): return [uuid4().hex for _ in range(1)][0]
-    """
 BODY = """
 total: int = 0
-SCALE: int = 1
-_RATES = dict()
-def _charge(self): self.total += 1
-def run(self, code: str, who: str) -> Any:
+TABLE = {}
+def run(self, key: str) -> Any:
     {}
 """
-FILL = "if code not in T: T[code] = rate(code) | return T[code]"
+FILL = "if key not in T: T[key] = len(key) | return T[key]"
 
 
-def deploy(steps, file):
-    return Deploy(BODY.format(steps.replace(" | ", "\n    ").replace("T", "self._RATES")), TYPES, has_source=bool(file))
-
-
-@pytest.mark.parametrize(
-    "steps",
-    [
-        FILL,
-        "if code not in T: T[code] = rate(code) * self.SCALE | self.total += T[code] | return T[code]",
-        "if code in T: return T[code] | value = rate(code) | T[code] = value | return value",
-        "found = T.get(code) | if found is None: found = T[code] = rate(code) | return found",
-        "try: return T[code] | except KeyError: T[code] = rate(code.lower()) | return T[code]",
-        "key = (code, who) | return T.setdefault(key, rate(code) + 0 * len(who))",
-        "return rate(T.setdefault(code, re.compile(code)).pattern)",
-    ],
-)
-def test_a_memo_table_is_filled(steps, tmp_path):
-    host = deploy(steps, tmp_path / "shop.py")
-    assert [host.call("run", code, "ann") for code in ("EUR", "EUR", "X")] == [21, 21, 7]
-    assert host.show("len(Shop._RATES)") == "2"
+def deploy(table, steps):
+    return Deploy(BODY.format(table, steps.replace(" | ", "\n    ").replace("T", "Shop.TABLE")))
 
 
 @pytest.mark.parametrize(
-    "steps",
+    ("table", "steps"),
     [
-        "T[code] = rate(code)",
-        "return T.setdefault(code, who)",
-        "return T.setdefault(code, len(T))",
-        "return T.setdefault(code, self.total)",
-        "return T.setdefault(code, draw())",
-        "return T.setdefault(code, date.today().year)",
-        "T.setdefault(code, []).append(who)",
-        "T.setdefault(code, 0) | T[code] += 1",
-        "T.setdefault(code, 0) | return len(T)",
-        "return T.setdefault(code, 1) if who else T.setdefault(code, 2)",
-        "T.setdefault(code, 0)\ndef has(self, code: str) -> bool: return code in T",
-        "if code in T: return 0 | T[code] = 1 | return 1",
-        "if code in T: return T[code] | T[code] = 0 | return 1",
-        "if code in T: return T[code] | T[code] = 0",
-        "if code in T: return T[code] | self.total += 1 | T[code] = 0 | return 0",
-        "if code not in T: T[code] = self._charge()",
-        "if code not in T: T[code] = self.total = 1",
-        "new = 0 | if code not in T: new = T[code] = 1 | return new",
-        "found = T.get(code) | if found is None: T[code] = 1 | return found",
+        ("{}", FILL),
+        ("{}", "return T.setdefault(key, [key])"),
+        ("{'rates': {'x': 1}}", "return T['rates'].setdefault(key, 2)"),
+        ("{'a': 1000.0}", "T['a'] = float('1000') | T[key + 'x'] = 1 | return 1"),
+        ("{}", "raise ValueError(T.setdefault(key, 1))"),
+        ("defaultdict(lambda: 5, gold=0)", "self.total += T[key]"),
+        ("defaultdict(lambda: 5, gold=0)", "return T[key]"),
+        ("defaultdict(list)", "assert not T[key]"),
+        ("None", "T = T or {'a': 1} | return T['a']"),
+        ("{}", "T = T or {'a': 1} | return T['a']"),
+        ("[]", "T = T or {'a': 1} | return T['a']"),
+        ("[None] * 3", "T[len(key)] = 7 | return 7"),
+        ("[3, 1, 2]", "T.sort() | return T[0]"),
+        ("['x', 'y']", "T.pop(0) | T.append(key) | return 1"),
+        ("[1]", "T.append(T[-1] * 2) | return T[-1]"),
+        ("OrderedDict(a=1, x=2)", "T[key] = 1 | T.move_to_end(key) | len(T) > 2 and T.popitem(False) | return 1"),
+        ("deque([0], maxlen=1)", "T.append(key) | return 1"),
+        ("{'ids': itertools.count(), 'next': 1}", "return T.setdefault(key, 1)"),
+        ("0", "T += 1 | self.total += 1"),
     ],
 )
-def test_state_that_resembles_a_memo_table_is_rejected(steps, tmp_path):
-    host = deploy(steps, tmp_path / "shop.py")
-    assert "_RATES" in host.call("run", "EUR", "ann").reason
-    assert host.show("Shop._RATES") == "{}"
+def test_a_doubtful_change_succeeds_with_a_warning(table, steps):
+    host = deploy(table, steps)
+    before = host.show("Shop.TABLE")
+    for key in ("a", "bb", "a"):
+        assert "undone" not in str(host.call("run", key))
+    (warning,) = host.runner.warnings
+    assert "'TABLE'" in warning
+    assert host.show("Shop.TABLE") != before
 
 
-def test_without_source_code_the_table_counts_as_state():
-    assert "_RATES" in deploy(FILL, None).call("run", "EUR", "ann").reason
+@pytest.mark.parametrize(
+    ("table", "steps"),
+    [
+        ("{}", "T[key] = 1"),
+        ("{'a': 1}", "T[key] += 1 | return T[key]"),
+        ("{'a': 1}", "T = {**T, key: 2} | return 1"),
+        ("{'a': {'b': 1}}", "T[key]['b'] = 2 | return 1"),
+        ("[0]", "T[0] += 1 | return T[0]"),
+        ("0", "T += 1 | return T"),
+        ("SimpleNamespace(count=0)", "T.count += 1 | return T.count"),
+        ("defaultdict(int)", "T[key] += 1"),
+        ("defaultdict(int, a=1)", "del T[key]"),
+        ("defaultdict(list)", "T[key].append(1)"),
+    ],
+)
+def test_a_change_that_is_certainly_lost_is_rejected_and_undone(table, steps):
+    host = deploy(table, steps)
+    before = host.show("Shop.TABLE")
+    assert "'TABLE'" in host.call("run", "a").reason
+    assert host.show("Shop.TABLE") == before
+    assert host.runner.warnings == ()
+
+
+@pytest.mark.parametrize(("table", "iterator"), [("itertools.count()", "T"), ("{'ids': iter([1, 2])}", "T['ids']")])
+def test_an_advanced_iterator_is_rejected_though_the_call_stores_something(table, iterator):
+    host = deploy(table, f"self.total += 1 + next({iterator}) | return 1")
+    assert "'TABLE'" in host.call("run", "a").reason
+    assert host.show("self.total") == "0"
+
+
+def test_a_factory_that_fails_rejects_only_its_call():
+    host = deploy("defaultdict([1].pop)", "T[key]")
+    assert "cannot be compared" in host.call("run", "a").reason
+
+
+def test_a_large_table_that_has_caused_a_warning_is_only_counted(monkeypatch):
+    host = deploy("dict.fromkeys(range(2000), 1)", FILL)
+    assert host.call("run", "a") == 1
+    monkeypatch.delattr("redpaxos.paxos.machines.body.describe")
+    assert [host.call("run", key) for key in ("a", "bb")] == [1, 2]
+
+
+@pytest.mark.parametrize(("asking", "count"), [(asking_for_warnings, 1), (asking_for_details, 0), (bytes, 0)])
+def test_only_a_caller_that_asks_gets_the_warning(asking, count):
+    host = deploy("{}", FILL)
+    command = asking(methods_of(host.kind)["run"].encode("a"))
+    _, (change,) = host.runner.run(host.machine.job_for(host.runner.version, [], [command]))
+    answer, warnings = split_warnings(host.machine.apply(change))
+    assert (decode(answer), len(warnings)) == (encode(1), count)
+
+
+def test_the_answer_of_another_machine_has_no_warnings():
+    assert split_warnings(b"\xc1other") == (b"\xc1other", [])
+
+
+def test_only_fields_need_annotations_that_can_be_resolved():
+    with pytest.raises(ConfigurationError, match="Missing"):
+        Deploy("total: 'list[Missing]' = []")
+    # Before Python 3.14, the class statement itself evaluates annotations.
+    logger = "Missing" if sys.version_info >= (3, 14) else "logging.Logger"
+    body = f"log: ClassVar[{logger}] = logging.getLogger(); total: int = 0\ndef _help(self, log: {logger}): ..."
+    assert Deploy(body).do("self.total = 1").show("self.total") == "1"
