@@ -254,7 +254,7 @@ def _comparison(kind: type, name: str, reason: str) -> Comparison:
             reason,
             undo,
             has_advanced_iterator=any(describe(one, kind) != former for one, former in iterators),
-            has_overwritten=is_replaced or any(_has_overwritten(*pair, kind) for pair in pairs),
+            has_overwritten=is_replaced or any(_has_overwritten(new, old, kind) for new, old in pairs),
             may_be_lookup=lambda: not is_rebound and _has_only_defaults_added(copies, kind),
         )
 

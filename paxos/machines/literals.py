@@ -44,7 +44,7 @@ def _is_literal_in(tree: tuple[ast.Module, list[ast.ClassDef]], owner: type, nam
     module, classes = tree
     bodies = [node for node in classes if node.name == owner.__name__]
 
-    def evaluate(node: ast.expr) -> Any:
+    def evaluate(node: Any) -> Any:
         return eval(compile(ast.Expression(node), "<literal>", "eval"), names)
 
     def has_literal(variable: str, scopes: list[Any]) -> bool:
