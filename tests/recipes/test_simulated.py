@@ -13,7 +13,8 @@ from tests.recipes.simulation import RecipeSimulation, plain_plan, run
 @pytest.mark.parametrize("recipe", RECIPES)
 @pytest.mark.slow
 def test_a_recipe_keeps_its_invariants_while_its_users_are_in_trouble(recipe):
-    for seed in range(2):
+    # Only about one run in three shows a barrier's miscount.
+    for seed in range(7 if recipe == "barrier" else 2):
         result = RecipeSimulation(plain_plan(seed), recipe).run()
         assert result.violation is None, result.report()
 
