@@ -2,7 +2,7 @@
 
 import re
 import sys
-from typing import Any, NamedTuple
+from typing import Any
 
 import click
 
@@ -15,17 +15,16 @@ from redpaxos.cli.repeated import CheckedCommand
 _UNIT_SECONDS = {"day": 86_400, "hour": 3600, "minute": 60}
 
 
-class _Age(NamedTuple):
-    """The value of --older-than."""
+class _Age(float):
+    """The value of --older-than, in seconds."""
 
-    seconds: float
-    is_ambiguous: bool  # A plain number may be meant as days, and `m` as months.
+    is_ambiguous = False  # A plain number may be meant as days, and `m` as months.
 
     def __str__(self) -> str:
         """Return the age in the largest unit that divides it, such as "30 days"."""
-        whole = ((unit, size) for unit, size in _UNIT_SECONDS.items() if self.seconds and self.seconds % size == 0)
+        whole = ((unit, size) for unit, size in _UNIT_SECONDS.items() if self and self % size == 0)
         unit, size = next(whole, ("second", 1))
-        return f"{self.seconds / size:,.15g} {unit}{'' if self.seconds == size else 's'}"
+        return f"{self / size:,.15g} {unit}{'' if self == size else 's'}"
 
 
 class _AgeType(Seconds):
@@ -34,7 +33,9 @@ class _AgeType(Seconds):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         seconds = super().convert(value, param, ctx)
         has_clear_unit = re.search("[dhs]", str(value)) is not None
-        return _Age(seconds, is_ambiguous=seconds > 0 and not has_clear_unit)
+        age = _Age(seconds)
+        age.is_ambiguous = seconds > 0 and not has_clear_unit
+        return age
 
 
 @click.group()
@@ -94,7 +95,7 @@ def prune(
         return ExitCode.NO
     with cluster.connect() as client:
         result = pruning.prune(
-            client, older_than=older_than.seconds, prefix=prefix, undated=undated, dry_run=dry_run, timeout=timeout
+            client, older_than=float(older_than), prefix=prefix, undated=undated, dry_run=dry_run, timeout=timeout
         )
     verb = "would prune" if dry_run else "pruned"
     text = (
@@ -102,5 +103,5 @@ def prune(
         f"{result.recent_count:,} recent, {result.undated_count:,} undated, {result.unfinished_count:,} unfinished; "
         f"age limit {older_than}"
     )
-    print_result(asdict(result) | {"older_than_seconds": older_than.seconds, "dry_run": dry_run}, text, as_json=as_json)
+    print_result(asdict(result) | {"older_than_seconds": float(older_than), "dry_run": dry_run}, text, as_json=as_json)
     return ExitCode.DONE
