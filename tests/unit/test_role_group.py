@@ -37,6 +37,7 @@ from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.scrub.chosen_mark import ChosenMark
+from redpaxos.paxos.scrub.snapshot_check import SnapshotCheck
 from redpaxos.paxos.storage.records import RoundUsed
 from tests.unit.node_context import FIRST, context, empty_store
 
@@ -153,6 +154,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         Demand,
         SnapshotSource,
         StateCheck,
+        SnapshotCheck,
         Truncation,
         ClusterUpgrade,
         Purge,
@@ -174,6 +176,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         Demand,
         SnapshotSource,
         StateCheck,
+        SnapshotCheck,
         Truncation,
         ClusterUpgrade,
         Purge,

@@ -24,7 +24,7 @@ class _Age(float):
         """Return the age in the largest unit that divides it, such as "30 days"."""
         whole = ((unit, size) for unit, size in _UNIT_SECONDS.items() if self and self % size == 0)
         unit, size = next(whole, ("second", 1))
-        return f"{self / size:,.15g} {unit}{'' if self == size else 's'}"
+        return f"{self / size:,.15g} {unit}{'' if float(self) == size else 's'}"
 
 
 class _AgeType(Seconds):
