@@ -3,7 +3,7 @@
 A learned row is replaced by another learner's. A vote is replaced by the chosen value, at a ballot that is no lower
 than one at which it was chosen, and counts as inherited. docs/internals/protocol.md#scrubbing-and-repair says why that
 is safe. The node stops if every store that could have a copy keeps answering that it has none. While one is silent,
-the repair goes on asking.
+the repair keeps asking.
 """
 
 import zlib
