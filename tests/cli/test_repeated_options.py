@@ -6,8 +6,10 @@ import sys
 import click
 import pytest
 
+from redpaxos import connect
 from redpaxos.cli import cli
 from redpaxos.cli.repeated import CheckedCommand
+from tests.cli.conftest import CLUSTER, DEADLINE_SECONDS
 
 NODE = "node run n1 --cluster c"
 
@@ -97,11 +99,12 @@ def test_a_machine_that_is_replaced_gives_a_warning(monkeypatch, capsys):
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_directory_that_was_made_with_the_joined_lists_still_starts(start_node):
+def test_a_directory_that_was_made_with_the_joined_lists_still_starts(start_node, redis_server):
     first = [start_node(name, "--members", "n1,n2") for name in ("n1", "n2")]
-    for node in first:
-        node.await_ready()
+    # The first members may be corrected until a node has voted, which a committed write proves.
+    with connect(redis_server.unix_url, cluster=CLUSTER, timeout=DEADLINE_SECONDS) as client:
+        client.propose("bootstrapped")
     assert first[0].end(signal.SIGTERM) == 0
     again = start_node("n1", "--members", "n1,n2", "--members", "n1")
     again.await_ready()
-    assert "all --members flags are joined" in again.log.read_text()
+    again.log.await_text("all --members flags are joined")
