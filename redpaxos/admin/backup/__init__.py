@@ -1,6 +1,7 @@
 """Back up a cluster to a file, and restore it into a new one. docs/backup.md is the manual.
 
 file         the records of a backup; writes a file whole or not at all, and checks one
+mounts       creates and syncs files on shares and mounted object stores, which support less than a disk
 scratch      a directory for what is not finished, which no backup leaves behind for good
 saving       writes a replica's state as a backup, decides which file it may replace, and says what it lacks
 source       `redpaxos backup`: the state of a running cluster, or of its survivors without a quorum

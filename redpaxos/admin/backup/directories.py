@@ -23,6 +23,7 @@ from redpaxos.actors.storage.base import StorageError, StoreDamagedError
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.actors.storage.system import lock_file, require_disk_stores
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
+from redpaxos.admin.backup.mounts import can_hold_stores
 from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.admin.backup.saving import State, merged_decrees, save
 from redpaxos.admin.backup.scratch import scratch_in
@@ -100,7 +101,7 @@ def back_up_directories(
 
     Raises RejectedError if a directory is in use, damaged, or has another name or id than `cluster` and `cluster_id`;
     and if the file is of another history or later, unless `force` is set. Copies of the directories need room beside
-    the file, or for a stream in TMPDIR.
+    the file. For a stream, or a file system that cannot hold a store, they need room in TMPDIR.
     """
     if not directories:
         raise RejectedError("name at least one directory")
@@ -108,6 +109,8 @@ def back_up_directories(
         parent = path.parent if isinstance(path, Path) else Path(tempfile.gettempdir())
         try:
             scratch = stack.enter_context(scratch_in(parent))
+            if isinstance(path, Path) and not can_hold_stores(scratch):
+                scratch = stack.enter_context(scratch_in(Path(tempfile.gettempdir())))
         except OSError as error:
             what = path if isinstance(path, Path) else "temporary files"
             raise NotDoneError(f"cannot write {what}: {error.strerror}") from error

@@ -40,8 +40,9 @@ def scratch_in(parent: Path) -> Iterator[Path]:
 def _remove_if_abandoned(scratch: Path) -> None:
     """Remove a directory whose lock was taken once, and is free now."""
     with suppress(OSError):
-        with (scratch / _LOCK).open("r+b") as lock:
-            lock_file(lock)
+        # A mounted object store cannot reopen the file for writing, without which NFS grants only a shared lock.
+        with (scratch / _LOCK).open("rb") as lock:
+            lock_file(lock, shared=True)
             was_locked = bool(lock.read(1))
         if was_locked:
             shutil.rmtree(scratch)

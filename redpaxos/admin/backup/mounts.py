@@ -1,0 +1,64 @@
+"""Write to the file systems that backups are kept on, such as network shares and mounted object stores.
+
+Many support only some kinds of sync, and cannot change a file once it is closed. A backup uses the strongest sync that
+is supported, and still fails on an I/O error. A node's stores never use these fallbacks.
+"""
+
+import errno
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from redpaxos.actors.storage.files import sync_descriptor, sync_entries
+from redpaxos.actors.storage.system import lock_file
+
+_UNSUPPORTED = {errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.ENOTTY, errno.EINVAL}
+# Some systems sync only what is open for writing, which a directory never is. A drop box cannot be opened at all.
+_UNSUPPORTED_FOR_DIRECTORIES = {*_UNSUPPORTED, errno.EBADF, errno.EACCES}
+
+
+def create_private(path: Path) -> BinaryIO:
+    """Create and open, in one step, a file that only its owner can read."""
+    return open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600))
+
+
+def sync_file(file: BinaryIO) -> None:
+    """Sync a flushed file as far as its file system can. On macOS, a share supports fsync() but not F_FULLFSYNC."""
+    if not _try_sync(lambda: sync_descriptor(file.fileno()), _UNSUPPORTED):
+        _try_sync(lambda: os.fsync(file.fileno()), _UNSUPPORTED)
+
+
+def sync_directory(directory: Path) -> None:
+    """Sync the names in a directory, if its file system can."""
+    _try_sync(lambda: sync_entries(directory), _UNSUPPORTED_FOR_DIRECTORIES)
+
+
+def _try_sync(sync: Callable[[], None], unsupported: set[int]) -> bool:
+    """Sync, and return whether that is supported."""
+    try:
+        sync()
+    except OSError as error:
+        if error.errno not in unsupported:
+            raise
+        return False
+    return True
+
+
+def can_hold_stores(directory: Path) -> bool:
+    """Return whether a file in this private directory can be reopened, locked, changed and synced, as a store is."""
+    probe = directory / "probe"
+    try:
+        probe.write_bytes(b"0")
+        with probe.open("r+b", buffering=0) as file:
+            lock_file(file)
+            file.write(b"1")
+            sync_descriptor(file.fileno())
+        sync_entries(directory)
+    except OSError:
+        return False
+    finally:
+        with suppress(OSError):
+            probe.unlink()
+    return True
