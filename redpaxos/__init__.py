@@ -36,6 +36,7 @@ Inside
     raised         makes the caller's copy of an exception that a replicated class has raised
     iteration      keeps a watch or another iteration from ending silently after an exception
     invalid        says in plain words why a value has the wrong type
+    variables      warns of unknown environment variables
     text           text that users chose: reads it from files, and escapes it for terminals
     version        the version of the package, which is `redpaxos.__version__`
     cli/           the command line
@@ -124,6 +125,8 @@ def connect(
     timeout: float | timedelta | None = None,
     cluster_id: str | None = None,
     second_secret: bytes | None = None,
+    secret_file: "str | PathLike[str] | None" = None,
+    second_secret_file: "str | PathLike[str] | None" = None,
     login_file: "str | PathLike[str] | None" = None,
     login_command: "str | Sequence[str] | None" = None,
     transport: "OwnTransport | None" = None,
@@ -140,6 +143,7 @@ def connect(
     - `cluster_id` is the id that `redpaxos status` shows. The client trusts only that cluster; by default, the first
       that answers.
     - `second_secret` is accepted too, but signs nothing. Use it to rotate the secret without downtime.
+    - `secret_file` and `second_secret_file` name files with these secrets, for those that are not passed as bytes.
     - `login_file` holds a rotating Redis password, or `login_command` prints one. A username may precede it on its own
       line.
     - `transport` replaces Redis and `url`: a custom transport, which the client closes, or a function that opens one.
@@ -164,7 +168,13 @@ def connect(
 
     if url is not None and transport is not None:
         raise AddressError("pass either a URL or a transport, not both")
-    given = {"second_secret": second_secret, "login_file": login_file, "login_command": login_command}
+    given = {
+        "second_secret": second_secret,
+        "secret_file": secret_file,
+        "second_secret_file": second_secret_file,
+        "login_file": login_file,
+        "login_command": login_command,
+    }
     names_servers = url is not None or transport is not None
     if names_servers and cluster is not None:
         options = options_for(url, cluster, {**given, "secret": secret, "timeout": timeout, "cluster_id": cluster_id})

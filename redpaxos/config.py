@@ -9,6 +9,7 @@ option names, with dashes or underscores, and a table of settings.
 
     [settings]
     heartbeat_seconds = "200ms"    # Or 0.2.
+    snapshot_bytes = "32MiB"       # Or 33554432.
 
 One file serves nodes and clients, which take only the keys that concern them. An unknown key is an error, because it is
 usually misspelled.
@@ -32,10 +33,19 @@ from redpaxos.invalid import why_invalid
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
-from redpaxos.text import DURATION_EXAMPLES, decode_text, has_byte_order_mark, parse_duration, read_file
+from redpaxos.text import (
+    DURATION_EXAMPLES,
+    SIZE_EXAMPLES,
+    decode_text,
+    has_byte_order_mark,
+    parse_duration,
+    parse_size,
+    read_file,
+)
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.open import Servers
 from redpaxos.transport.passwords import in_utf8, warn_of_spaces
+from redpaxos.variables import warn_of_unknown_variables
 
 # The words for a flag in a variable, which are those of click.
 _FLAGS = {
@@ -78,6 +88,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     output: str | UnsetType = UNSET
     http: str | UnsetType = UNSET
     log_format: str | UnsetType = UNSET
+    log_level: str | UnsetType = UNSET
     listen: str | UnsetType = UNSET
     users_file: str | UnsetType = UNSET
     tls_cert_file: str | UnsetType = UNSET
@@ -116,7 +127,8 @@ def read_options(file: str | None = None) -> dict[str, Any]:
 
 
 def read_variables() -> dict[str, Any]:
-    """Return the options that environment variables set."""
+    """Return the options that environment variables set, and warn once of each unknown variable."""
+    warn_of_unknown_variables()
     return {name: value for name in ConfigFile.__struct_fields__ if (value := os.environ.get(variable_of(name)))}
 
 
@@ -159,7 +171,12 @@ def _key_in(options: dict[str, Any], name: str) -> bytes:
     key = options.get(name)
     if key is None:
         file_option = f"{name}_file"
-        return read_secret(expand_home(options[file_option])) if file_option in options else b""
+        if file_option not in options:
+            return b""
+        file = options[file_option]
+        if not isinstance(file, str | os.PathLike):  # Bytes may be the secret itself, which no error may show.
+            raise ConfigurationError(f"{file_option} must be a path, found {type(file).__name__}")
+        return read_secret(expand_home(file))
     if not isinstance(key, bytes):
         raise RejectedError(f"the {name.replace('_', ' ')} must be bytes, found {type(key).__name__}")
     warn_of_spaces(f"the {name.replace('_', ' ')}", key.rstrip(b"\r\n"))
@@ -217,6 +234,7 @@ def read_config(path: Path) -> ConfigFile:
         raise ConfigurationError(f"{path}: settings = {settings!r} should be a table, [settings]")
     settings = _with_underscores(f"{path}: [settings] ", settings)
     settings = _with_durations(f"{path}: [settings] ", settings)
+    settings = _with_sizes(f"{path}: [settings] ", settings)
     table = _with_durations(f"{path}: ", table) | {"settings": settings}
     # The settings come first, so that an error names the one setting, and not the whole table.
     _check(f"{path}: [settings] ", settings, Settings)
@@ -254,6 +272,8 @@ def _parse_toml(text: str) -> dict[str, Any]:
     except tomllib.TOMLDecodeError as error:
         place = re.search(r"at line (\d+), column (\d+)", str(error))
         found = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :][:1] if place else ""
+        if place and re.search(r"(?i)^[\w -]+bytes *= *[0-9.]+ ?[kmgtb]", text.split("\n")[int(place[1]) - 1]):
+            raise ValueError(f'{error}: a size with a unit needs quotes, as in "64MiB"') from error
         if place and re.search(r"^[\w -]+= *[0-9.]+ ?(?:ms|[smhd])", text.split("\n")[int(place[1]) - 1]):
             raise ValueError(f'{error}: a duration with a unit needs quotes, as in "10s"') from error
         if found.isprintable():
@@ -316,6 +336,18 @@ def _with_durations(where: str, table: dict[str, Any]) -> dict[str, Any]:
             numbers[key] = parse_duration(value, unit)
             if math.isnan(numbers[key]):
                 expected = f"a number, or a duration such as {DURATION_EXAMPLES}"
+                raise ConfigurationError(f"{where}{key} = {value!r}: {key} must be {expected}")
+    return table | numbers
+
+
+def _with_sizes(where: str, table: dict[str, Any]) -> dict[str, Any]:
+    """Return the table with each size, such as "64MiB", as a number of bytes."""
+    numbers = {}
+    for key, value in table.items():
+        if key.endswith("_bytes") and isinstance(value, str):
+            numbers[key] = parse_size(value)
+            if numbers[key] is None:
+                expected = f"a number of bytes, or a size such as {SIZE_EXAMPLES}"
                 raise ConfigurationError(f"{where}{key} = {value!r}: {key} must be {expected}")
     return table | numbers
 

@@ -9,6 +9,7 @@ import io
 import json
 import math
 import re
+from decimal import Decimal
 from pathlib import Path
 from typing import BinaryIO
 
@@ -18,8 +19,11 @@ _INPUT_BYTES = 64 * 1024 * 1024
 _PIECE_BYTES = 1024 * 1024
 _UNIT_MILLISECONDS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 _DURATION = "".join(rf"(?:(?P<{unit}>[0-9]+(?:\.[0-9]+)?|\.[0-9]+) ?{unit} ?)?" for unit in _UNIT_MILLISECONDS)
+_SIZE = r"(?ai)([0-9]{1,20}(?:\.[0-9]{1,20})?) ?(?:([kmgt])(i?))?b?"
+_SIZE_PREFIXES = "kmgt"
 
 DURATION_EXAMPLES = "500ms, 10s, 5m, 2h, 30d or 1h30m"
+SIZE_EXAMPLES = "500MB or 2GiB"
 
 
 def read_all(stream: BinaryIO) -> bytes:
@@ -95,6 +99,17 @@ def parse_duration(given: str | float, unit: str = "s") -> float:
         return math.nan
     milliseconds = sum(float(number) * _UNIT_MILLISECONDS[name] for name, number in found.groupdict("0").items())
     return milliseconds / _UNIT_MILLISECONDS[unit]
+
+
+def parse_size(text: str) -> int | None:
+    """Return the bytes of a size such as "64MiB", or None if it is invalid. KB is 1000 bytes, and KiB is 1024."""
+    found = re.fullmatch(_SIZE, text.strip())
+    if found is None:
+        return None
+    number, prefix, binary = found.groups()
+    base = 1024 if binary else 1000
+    exponent = _SIZE_PREFIXES.index(prefix.lower()) + 1 if prefix else 0
+    return int(Decimal(number) * base**exponent)
 
 
 def shortened(text: str, count: int = 60) -> str:

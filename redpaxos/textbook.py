@@ -66,6 +66,7 @@ from redpaxos.transport.base import Transport, TransportUrlError
 from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
+from redpaxos.variables import warn_of_unknown_variables
 
 __all__ = [
     "Accept",
@@ -115,6 +116,9 @@ class Network:
     _nodes: dict[str, Node] = field(default_factory=dict, init=False, repr=False, compare=False)
     # Set once a propose() has returned. It tells learners that waiting is worthwhile; the value comes only in messages.
     _decided: threading.Event = field(default_factory=threading.Event, init=False, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        warn_of_unknown_variables()
 
     def __call__(self) -> Transport:
         return self.connect()

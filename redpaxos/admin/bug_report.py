@@ -30,7 +30,7 @@ _PACKAGES = (
 )
 _HARMLESS_OPTIONS = {
     *("name", "cluster", "cluster_id", "members", "roles", "replaces", "joins", "waits", "rejoins"),
-    *("priority", "storage", "machines", "timeout", "output", "http", "log_format"),
+    *("priority", "storage", "machines", "timeout", "output", "http", "log_format", "log_level"),
 }
 # The keys of an actor's answer whose text is a name, an id or a fixed word. Other text may quote a refused message, an
 # exception of a replicated class with its values, or a login command.

@@ -6,7 +6,7 @@ Commands import slow modules where they use them, so that `--help` and usage err
     commands/          the commands
     options            options that several commands share, and other words for commands, such as `kv set`
     repeated           joins repeated lists, and warns when a repeated option drops a value
-    variables          finds misspelled environment variables
+    variables          lists the environment variables of single commands
     completion         completes `--option=value` in bash
     input              values from an argument or from standard input
     json_lines         values from a JSON Lines file
@@ -47,7 +47,8 @@ from redpaxos.cli.commands.sim import sim
 from redpaxos.cli.commands.status import status
 from redpaxos.cli.completion import BashCompletion
 from redpaxos.cli.exit_codes import OneLineGroup, open_closed_streams, say
-from redpaxos.cli.variables import misspelled_variables
+from redpaxos.cli.variables import command_variables
+from redpaxos.variables import command_line_warnings
 from redpaxos.version import __version__
 
 COMMANDS_BY_TASK: dict[str, tuple[click.Command, ...]] = {
@@ -116,8 +117,8 @@ def cli() -> None:
 
     Start with `redpaxos demo`. Use `redpaxos COMMAND --help` for the details of a command.
     """
-    for found, known in misspelled_variables(click.get_current_context().command):
-        say(f"warning: unknown environment variable {found} is ignored; did you mean {known}?")
+    for warning in command_line_warnings(set(command_variables(click.get_current_context().command))):
+        say(f"warning: {warning}")
 
 
 def main() -> None:

@@ -3,9 +3,12 @@
 import json
 import logging
 import re
+import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
-from typing import TextIO
+from typing import TextIO, cast
 
 from redpaxos.text import printable
 
@@ -93,3 +96,42 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
             for record, count in bursts.values():
                 if count:
                     super().emit(logging.makeLogRecord(vars(record) | {"count": count}))
+
+
+class _CurrentStderr:
+    """Writes to what sys.stderr is at that moment, because a command may replace it with a background writer."""
+
+    def write(self, text: str) -> int:
+        return sys.stderr.write(text)
+
+    def flush(self) -> None:
+        sys.stderr.flush()
+
+
+def start_logging(handler: logging.Handler, level: str) -> None:
+    """Send the process's log to the handler, from this level up.
+
+    Only redpaxos logs at the debug level. Other libraries may show commands and their arguments there.
+    """
+    number = logging.getLevelNamesMapping()[level.upper()]
+    handler.setLevel(number)
+    logging.basicConfig(level=max(number, logging.INFO), handlers=[handler])
+    if number < logging.INFO:
+        logging.getLogger("redpaxos").setLevel(number)
+
+
+@contextmanager
+def client_log(level: str) -> Iterator[None]:
+    """Write the log of a client command to standard error, from this level up."""
+    logger = logging.getLogger("redpaxos")
+    former_level = logger.level
+    handler = FoldingHandler(cast(TextIO, _CurrentStderr()))
+    handler.setLevel(level.upper())
+    logger.setLevel(level.upper())
+    logger.addHandler(handler)
+    try:
+        yield
+    finally:
+        handler.end_bursts()
+        logger.removeHandler(handler)
+        logger.setLevel(former_level)

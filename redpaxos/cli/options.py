@@ -39,6 +39,7 @@ _CONNECT = "redpaxos.connect"
 _ARGUMENTS = {"name": "node_name", "cluster": "cluster_name", "output": "as_json"}
 # Options that take a list with commas, and may be repeated.
 _COMMA_LISTS = ("members", "roles", "machines")
+_LOG_LEVELS = ("debug", "info", "warning", "error", "critical")
 # `--help` lists only the names on the right.
 _SYNONYMS = {"set": "put", "delete": "del", "rm": "del", "list": "ls"}
 
@@ -214,6 +215,19 @@ class Seconds(click.types.FloatParamType):
         return min(seconds, _LONGEST_SECONDS)
 
 
+class LogLevel(click.types.StringParamType):
+    """The name of a log level, in any case."""
+
+    name = "level"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Return the name as Python's logging knows it, in lower case. etcd's `warn` is accepted too."""
+        level = str(value).lower()
+        if level not in (*_LOG_LEVELS, "warn"):
+            self.fail(f"{value!r} is not one of {', '.join(_LOG_LEVELS)}", param, ctx)
+        return "warning" if level == "warn" else level
+
+
 def quieten_transport() -> None:
     """Silence the transport's log: the command itself reports a lost connection, once."""
     import logging
@@ -349,6 +363,28 @@ def connect_timeout_option(command: Command) -> Command:
         callback=lambda context, parameter, value: context.meta.update({_CONNECT: value}),
         help="How long to wait for the first connection to Redis.",
     )(command)
+
+
+def log_level_option(default: str | None = "info") -> Callable[[Command], Command]:
+    """Add --log-level."""
+    levels = ", ".join(_LOG_LEVELS)
+    return env_option("--log-level", type=LogLevel(), default=default, help=f"Lowest level to log: {levels}.")
+
+
+def with_client_log(command: Command) -> Command:
+    """Add --log-level to a long-running client command. Without it, the command prints only plain warnings."""
+
+    @log_level_option(default=None)
+    @functools.wraps(command)
+    def wrapped(*args: Any, log_level: str | None, **options: Any) -> Any:
+        if log_level is None:
+            return command(*args, **options)
+        from redpaxos.cli.logs import client_log
+
+        with client_log(log_level):
+            return command(*args, **options)
+
+    return wrapped  # type: ignore[return-value]
 
 
 def settings_of(context: click.Context) -> Any:

@@ -18,8 +18,8 @@ from redpaxos.transport.open import Servers
 # Each option of a client, and the arguments of connect() that replace it.
 _ARGUMENTS = {
     "cluster_id": ("cluster_id",),
-    "secret_file": ("secret",),
-    "second_secret_file": ("second_secret",),
+    "secret_file": ("secret", "secret_file"),
+    "second_secret_file": ("second_secret", "second_secret_file"),
     "login_file": LOGIN_OPTIONS,
     "login_command": LOGIN_OPTIONS,
     "timeout": ("timeout",),

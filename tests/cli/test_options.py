@@ -12,6 +12,8 @@ from redpaxos.cli.options import Seconds
 from redpaxos.config import read_config, read_options, timeout_in
 from redpaxos.gateway.passwords import DECOY
 from redpaxos.gateway.users import read_users
+from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.settings import Settings
 from redpaxos.text import parse_duration
 from tests.cli.conftest import lines_of, said
 
@@ -54,6 +56,31 @@ def test_a_duration_is_converted_to_the_unit_of_its_setting(tmp_path):
     assert (settings.heartbeat_seconds, settings.kept_entry_days) == (0.05, 1.5)
 
 
+@pytest.mark.parametrize(
+    ("text", "size"), [("4096", 4096), ("64KiB", 65536), ("1.5 mb", 1_500_000), ("2 MiB", 2 << 20)]
+)
+def test_every_size_in_the_file_may_have_a_unit(tmp_path, text, size):
+    names = [name for name in Settings.__struct_fields__ if name.endswith("_bytes")]
+    (tmp_path / "c.toml").write_text("[settings]\n" + "".join(f'{name} = "{text}"\n' for name in names))
+    settings = read_config(tmp_path / "c.toml").settings
+    assert {getattr(settings, name) for name in names} == {size}
+
+
+@pytest.mark.parametrize(
+    ("value", "advice"),
+    [
+        ('"lots"', "such as 500MB"),
+        ('"-1MB"', "such as 500MB"),
+        ('"0MB"', "above 0"),
+        ("64mb", "size with a unit needs"),
+    ],
+)
+def test_an_invalid_size_is_explained(tmp_path, value, advice):
+    (tmp_path / "c.toml").write_text(f"[settings]\nsnapshot_bytes = {value}")
+    with pytest.raises(ConfigurationError, match=advice):
+        read_config(tmp_path / "c.toml")
+
+
 @pytest.mark.server
 def test_a_ttl_with_units_reaches_the_store(cluster):
     assert cluster("kv", "put", "a", "1", "--ttl", "2h", env={"REDPAXOS_TIMEOUT": "1m"}).exit_code == 0
@@ -83,7 +110,17 @@ def test_the_users_file_is_read_as_editors_save_it(tmp_path, encoding, newline):
     assert read_users(tmp_path / "u.toml")[b"a"].keys == ("é",)
 
 
-@pytest.mark.parametrize(("typo", "known"), [("CLUSTR", "CLUSTER"), ("DATADIR", "DATA_DIR"), ("NAEM", "NAME")])
+@pytest.mark.parametrize(
+    ("typo", "known"),
+    [
+        ("CLUSTR", "CLUSTER"),
+        ("DATADIR", "DATA_DIR"),
+        ("NAEM", "NAME"),
+        ("SECRET", "SECRET_FILE"),
+        ("REDIS_URL", "REDIS"),
+        ("KV_PUT_TLL", "KV_PUT_TTL"),
+    ],
+)
 def test_a_misspelled_variable_gets_a_warning_without_its_value(redpaxos, typo, known):
     result = redpaxos("gateway", "hash", input="x", env={f"REDPAXOS_{typo}": "hunter2"})
     assert result.exit_code == 0
@@ -91,8 +128,9 @@ def test_a_misspelled_variable_gets_a_warning_without_its_value(redpaxos, typo, 
     assert "hunter2" not in result.output
 
 
-def test_known_and_unrelated_variables_get_no_warning(redpaxos):
-    names = ("LOCK_TOKEN", "KV_PUT_TTL", "LISTEN", "PORT", "SERVICE_HOST", "REDIS_PORT", "REDIS_IMAGE", "EXAMPLES")
+def test_known_variables_and_those_of_kubernetes_services_get_no_warning(redpaxos):
+    links = ("PORT", "PORT_9400_TCP_ADDR", "SERVICE_HOST", "SERVICE_PORT", "SERVICE_PORT_HTTP")
+    names = ("LOCK_TOKEN", "KV_PUT_TTL", "LISTEN", "REDIS_IMAGE", *links, *(f"REDIS_{link}" for link in links))
     assert redpaxos("gateway", "hash", input="x", env={f"REDPAXOS_{name}": "1" for name in names}).stderr == ""
 
 

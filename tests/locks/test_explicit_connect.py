@@ -1,13 +1,15 @@
 """connect(URL, cluster=NAME) uses the id configured for that cluster, and warns of the options that it ignores."""
 
+import inspect
 import os
 
 import pytest
 import redis
 
 import redpaxos
+import redpaxos.asyncio
 from redpaxos.client.environment import Target
-from redpaxos.client.explicit import _warn_once
+from redpaxos.client.explicit import _ARGUMENTS, _warn_once
 
 ID = "0123456789abcdef"
 URL = "redis://127.0.0.1:7001"
@@ -66,6 +68,23 @@ def test_secrets_logins_and_the_timeout_are_ignored_with_a_warning(configure, ca
     assert redpaxos.connect(URL, cluster="shop") == (URL, "shop", b"", 10, ID)
     assert all(f"REDPAXOS_{name.upper()}" in caplog.text for name in (*options, "timeout"))
     assert "private" not in caplog.text
+
+
+def test_every_option_that_the_warning_names_is_an_argument():
+    for connect in (redpaxos.connect, redpaxos.asyncio.connect):
+        assert _ARGUMENTS.keys() <= inspect.signature(connect).parameters.keys()
+
+
+def test_secret_files_may_be_arguments(configure, caplog, tmp_path):
+    configure(secret_file="key", second_secret_file="key")
+    (tmp_path / "a").write_text("first\n")
+    (tmp_path / "b").write_text("second\n")
+    files = {"secret_file": tmp_path / "a", "second_secret_file": str(tmp_path / "b")}
+    assert redpaxos.connect(URL, cluster="shop", **files).secret == (b"first", b"second")
+    assert redpaxos.connect(**files).secret == (b"first", b"second")
+    assert caplog.messages == []
+    with pytest.raises(redpaxos.AddressError, match=r"^secret_file must be a path, found bytes$"):
+        redpaxos.connect(secret_file=b"hunter2")
 
 
 def test_an_invalid_id_of_the_same_cluster_is_an_error(configure):

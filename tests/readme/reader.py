@@ -104,7 +104,7 @@ class Reader:
         self._histories.mkdir()
         # What a block starts is recorded, and the nodes are not.
         recorded = os.pathsep.join(map(str, (_HERE / "recorded", _HERE.parent.parent)))
-        self._recorded = self._environment | {"PYTHONPATH": recorded, "REDPAXOS_TEST_HISTORIES": str(self._histories)}
+        self._recorded = self._environment | {"PYTHONPATH": recorded, "TEST_HISTORIES": str(self._histories)}
         if not is_recorded:
             self._recorded = self._environment
 

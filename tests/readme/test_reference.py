@@ -19,7 +19,8 @@ SOURCE = "".join(
 )
 OPTIONS = {
     option.strip("`"): (variable.strip("`"), default.strip("`"))
-    for option, variable, default, _ in table(CONFIGURATION, "| option")
+    for header in ("| option", "| node option", "| gateway option")
+    for option, variable, default, _ in table(CONFIGURATION, header)
 }
 _KINDS = r'(?:MalformedError\(|EnvelopeRejectedError\(|refused\[|_rejections\.refuse\()\s*"([a-z_ ]+)"'
 _UNITS = {"": 1, "KiB": 1024, "MiB": 1024 * 1024}

@@ -21,6 +21,7 @@ from redpaxos.cli.options import (
     Text,
     connect_timeout_option,
     output_option,
+    with_client_log,
     with_cluster,
 )
 from redpaxos.cli.output import numbered, print_json, print_line, print_raw, print_result, print_value
@@ -343,6 +344,7 @@ def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) ->
 @with_cluster
 @connect_timeout_option
 @output_option
+@with_client_log
 def watch(*, prefix: str, from_revision: int | None, node: str, cluster: Cluster, as_json: bool) -> None:
     """Print every change to keys that start with PREFIX.
 

@@ -12,7 +12,16 @@ from redpaxos.cli.child_environment import environment_of
 from redpaxos.cli.child_process import Supervised
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, Name, Seconds, SynonymGroup, Text, timeout_option, with_cluster
+from redpaxos.cli.options import (
+    Cluster,
+    Name,
+    Seconds,
+    SynonymGroup,
+    Text,
+    timeout_option,
+    with_client_log,
+    with_cluster,
+)
 from redpaxos.cli.output import print_result
 from redpaxos.cli.output_thread import write_in_background
 from redpaxos.cli.repeated import CheckedCommand
@@ -120,6 +129,7 @@ class RunCommand(CheckedCommand):
 )
 @with_cluster
 @timeout_option(10.0)
+@with_client_log
 def run(
     *,
     name: str,

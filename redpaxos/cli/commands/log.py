@@ -11,7 +11,7 @@ import click
 
 from redpaxos.cli.commands import client_options, node_option
 from redpaxos.cli.exit_codes import say
-from redpaxos.cli.options import Cluster, Position
+from redpaxos.cli.options import Cluster, Position, with_client_log
 from redpaxos.cli.output import print_entry, print_result
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError, OtherClusterError
@@ -86,6 +86,7 @@ def show(
 )
 @node_option
 @client_options()
+@with_client_log
 def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Print the latest log entries, then follow new ones.
 
@@ -123,6 +124,7 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
 @node_option
 @_quorum_option
 @client_options()
+@with_client_log
 def slots(
     *, from_slot: int, follow: bool, node: str, require_quorum: bool, cluster: Cluster, timeout: float, as_json: bool
 ) -> None:

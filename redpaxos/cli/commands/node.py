@@ -13,7 +13,15 @@ import click
 
 from redpaxos.cli.child_process import foreground_group
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, FilePath, env_option, output_option, settings_of, with_cluster
+from redpaxos.cli.options import (
+    Cluster,
+    FilePath,
+    env_option,
+    log_level_option,
+    output_option,
+    settings_of,
+    with_cluster,
+)
 from redpaxos.cli.output import print_json
 from redpaxos.cli.output_thread import write_in_background
 from redpaxos.cli.repeated import JOINED, CheckedCommand, split_names
@@ -150,6 +158,7 @@ def node() -> None:
     default="text",
     help="Log format; json writes one object per line.",
 )
+@log_level_option()
 @with_cluster
 @output_option
 @click.pass_context
@@ -160,6 +169,7 @@ def run(
     node_name: str,
     data_dir: str | None,
     log_format: str,
+    log_level: str,
     cluster: Cluster,
     as_json: bool,
     **options: Any,
@@ -180,7 +190,7 @@ def run(
     Prints one line when the node is up, and logs state changes to standard error. Shutdown takes about a second; a
     leader transfers leadership first. Exits with 1 if the node cannot continue safely.
     """
-    from redpaxos.cli.logs import FoldingHandler, JsonLines
+    from redpaxos.cli.logs import FoldingHandler, JsonLines, start_logging
     from redpaxos.errors import NodeFailedError
     from redpaxos.node.incarnation import STOPS
     from redpaxos.node.retries import is_fault_of_host
@@ -190,7 +200,7 @@ def run(
     handler = FoldingHandler(sys.stderr, JsonLines(node_name, cluster.name) if log_format == "json" else None)
     # The handler folds a burst of similar lines into a count, which it has to print before the command ends.
     context.call_on_close(handler.end_bursts)
-    logging.basicConfig(level=logging.INFO, handlers=[handler])
+    start_logging(handler, log_level)
     logging.getLogger("pykka").addFilter(_is_unexplained)
     if log_format != "json":
         # STOPS is the record of why the node has failed. The command's last line says the same.

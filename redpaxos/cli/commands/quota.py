@@ -1,7 +1,5 @@
 """`redpaxos quota`: show and change how large the cluster's state may grow."""
 
-import re
-from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -12,13 +10,12 @@ from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_result
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.paxos.releases import QUOTA_RELEASE
+from redpaxos.text import SIZE_EXAMPLES, parse_size
 
 if TYPE_CHECKING:
     from redpaxos.admin.quota import Usage
     from redpaxos.client import Client
 
-_SIZE = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,20})?) ?(?:([kmgt])(i?))?b?", re.IGNORECASE | re.ASCII)
-_PREFIXES = "kmgt"
 # A smaller number is far more likely to lack its unit than to be meant.
 _LEAST_BYTES = 1000
 _MOST_BYTES = 1024**5
@@ -32,13 +29,9 @@ class Size(click.types.IntParamType):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         """Return the bytes. KB, MB and so on count in thousands; KiB, MiB and so on in 1024s."""
-        found = _SIZE.fullmatch(str(value).strip())
-        if found is None:
-            self.fail(f"expected a size such as 500MB or 2GiB, found {value!r:.40}", param, ctx)
-        number, prefix, binary = found.groups()
-        base = 1024 if binary else 1000
-        exponent = _PREFIXES.index(prefix.lower()) + 1 if prefix else 0
-        size_bytes = int(Decimal(number) * base**exponent)
+        size_bytes = parse_size(str(value))
+        if size_bytes is None:
+            self.fail(f"expected a size such as {SIZE_EXAMPLES}, found {value!r:.40}", param, ctx)
         if not _LEAST_BYTES <= size_bytes <= _MOST_BYTES:
             advice = "add a unit such as MiB, or remove the quota with `redpaxos quota off`"
             self.fail(f"the quota must be between 1KB and 1024TiB, found {value!r}: {advice}", param, ctx)

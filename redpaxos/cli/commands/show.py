@@ -2,7 +2,15 @@
 
 import click
 
-from redpaxos.cli.options import Cluster, Position, Text, connect_timeout_option, output_option, with_cluster
+from redpaxos.cli.options import (
+    Cluster,
+    Position,
+    Text,
+    connect_timeout_option,
+    output_option,
+    with_client_log,
+    with_cluster,
+)
 from redpaxos.cli.repeated import CheckedCommand
 
 
@@ -48,6 +56,7 @@ def demo(in_process: bool, keep: bool) -> int:
 @with_cluster
 @connect_timeout_option
 @output_option
+@with_client_log
 def trace(
     *,
     decree: str | None,

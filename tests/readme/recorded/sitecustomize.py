@@ -19,7 +19,7 @@ _chronicle = Chronicle()
 def _leave_history() -> None:
     operations = _chronicle.operations()
     if operations:
-        (Path(os.environ["REDPAXOS_TEST_HISTORIES"]) / f"{os.getpid()}.jsonl").write_bytes(write_history(operations))
+        (Path(os.environ["TEST_HISTORIES"]) / f"{os.getpid()}.jsonl").write_bytes(write_history(operations))
 
 
 redpaxos.client.Client = _chronicle.client  # type: ignore[misc, assignment]

@@ -14,7 +14,15 @@ from typing import TYPE_CHECKING
 import click
 
 from redpaxos.cli.child_process import foreground_group
-from redpaxos.cli.options import Cluster, FilePath, connect_timeout_option, env_option, output_option, with_cluster
+from redpaxos.cli.options import (
+    Cluster,
+    FilePath,
+    connect_timeout_option,
+    env_option,
+    log_level_option,
+    output_option,
+    with_cluster,
+)
 from redpaxos.cli.output import print_json
 from redpaxos.cli.output_thread import write_in_background
 from redpaxos.cli.repeated import CheckedCommand
@@ -67,12 +75,21 @@ _SPARE_FILE_COUNT = 256
     default="text",
     help="Log format; json writes one object per line.",
 )
+@log_level_option()
 @with_cluster
 @connect_timeout_option
 @output_option
 @click.pass_context
 def run(
-    context: click.Context, /, *, calculator: str, log_format: str, cluster: Cluster, as_json: bool, **options: str
+    context: click.Context,
+    /,
+    *,
+    calculator: str,
+    log_format: str,
+    log_level: str,
+    cluster: Cluster,
+    as_json: bool,
+    **options: str,
 ) -> None:
     """Run a Redis-protocol gateway until SIGTERM or Ctrl-C.
 
@@ -81,7 +98,7 @@ def run(
 
     Prints one line when the gateway is up. On shutdown, it first completes the commands in flight.
     """
-    from redpaxos.cli.logs import FoldingHandler, JsonLines
+    from redpaxos.cli.logs import FoldingHandler, JsonLines, start_logging
     from redpaxos.gateway.serving.loops import run_on_new_loop
     from redpaxos.gateway.serving.options import GatewayOptions
     from redpaxos.gateway.serving.server import Gateway
@@ -94,7 +111,7 @@ def run(
     write_in_background()  # A stalled log reader must not block the gateway.
     handler = FoldingHandler(sys.stderr, JsonLines(name, cluster.name) if log_format == "json" else None)
     context.call_on_close(handler.end_bursts)
-    logging.basicConfig(level=logging.INFO, handlers=[handler])
+    start_logging(handler, log_level)
     _allow_files()
     serving = _serve(gateway, name, cluster, as_json=as_json or log_format == "json")
     run_on_new_loop(serving, has_tls=bool(options["tls_cert_file"]))
