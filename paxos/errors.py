@@ -18,7 +18,7 @@ PaxosError
 OTHER_CLUSTER = "one of them has the directory of another cluster of this name, or of an earlier one"
 NEW_CLUSTER_ADVICE = "if a majority of the members is lost, restore a backup into a new cluster (docs/backup.md)"
 REPLACE_ADVICE = (
-    f"start a node on an empty directory with --replaces, under this name or a new one; {NEW_CLUSTER_ADVICE}"
+    f"start the node on an empty directory with --waits, and run redpaxos member replace NAME; {NEW_CLUSTER_ADVICE}"
 )
 """What to do about a node whose store may have forgotten promises."""
 AFRESH_ADVICE = "start that cluster's nodes, or to reset it, stop all nodes and then empty their data directories"

@@ -124,8 +124,8 @@ class Membership(Struct, frozen=True, gc=False):
         """
         if name in self.members and name != lost:
             raise ConfigurationError(
-                f"{name} is already a member, with a different store. If its disk is lost, start it with --replaces "
-                f"{name}"
+                f"{name} is already a member, with a different store. If its disk is lost, start it with --waits, "
+                f"and run redpaxos member replace {name}"
             )
         rest = self._leaving(lost, "replaced") if lost else self
         members = tuple(sorted((*rest.members, name)))

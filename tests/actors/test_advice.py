@@ -68,6 +68,6 @@ def test_nobody_is_told_to_remove_a_directory_on_which_others_rely(store: str, r
 )
 def test_whoever_is_told_to_replace_a_node_learns_when_that_cannot_work(told: str) -> None:
     assert (
-        "with --replaces, under this name or a new one; if a majority of the members is lost, "
+        "with --waits, and run redpaxos member replace NAME; if a majority of the members is lost, "
         "restore a backup into a new cluster" in told
     )

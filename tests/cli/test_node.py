@@ -135,7 +135,7 @@ def test_a_node_that_comes_back_without_its_disk_reports_the_reason_once(
     emptied = start_node("n2")
     assert emptied.await_end() == 1
     assert emptied.last_line.startswith("redpaxos: node n2 stopped: ")
-    assert emptied.log.read_text().count("--replaces") == 1
+    assert emptied.log.read_text().count("member replace") == 1
 
 
 @pytest.mark.slow

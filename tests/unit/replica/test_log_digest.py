@@ -79,7 +79,7 @@ def test_a_replica_whose_log_differs_stops_and_does_so_again_after_a_restart(mak
     node = make_other()
     node.digest()
     for _ in range(2):
-        with pytest.raises(LogDiffersError, match=r"log differs: up to slot 3.*--replaces"):
+        with pytest.raises(LogDiffersError, match=r"log differs: up to slot 3.*member replace"):
             node.execute(majority)
         node.restart()
 
