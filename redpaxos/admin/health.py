@@ -17,6 +17,7 @@ from redpaxos.admin.report import RawReport, Report, read_reports
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 from redpaxos.paxos.errors import AFRESH_ADVICE
 from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, STORE_CHECK_RELEASE
+from redpaxos.text import printable
 
 TROUBLE_KINDS = (
     "disk_low",
@@ -31,6 +32,7 @@ TROUBLE_KINDS = (
     "store_damaged",
     "scrub_overdue",
     "class_change_unstored",
+    "redis_denied",
 )
 HALF_RESTORED = (
     "a restore is not finished, so writes are rejected and reads are incomplete: wait, or run redpaxos restore again"
@@ -50,6 +52,8 @@ _USUAL_SYNC_SECONDS = 0.05
 _LONGEST_SYNC_SECONDS = 1.0
 # A clock is wrong if it is this far from the others. Reports come one after the other, which explains less.
 _APART_SECONDS = 5.0
+# A warning names at most this many denied channels.
+_CHANNEL_COUNT = 3
 
 
 class Trouble(NamedTuple):
@@ -104,7 +108,8 @@ class Health:
     def line(self) -> str:
         """The verdict with its reasons."""
         if not self.reports:
-            return f"no node responds: check that one is running, and {CHECK_NAME_AND_SECRET}"
+            advice = f"check that one is running, look for ACL denials in its log, and {CHECK_NAME_AND_SECRET}"
+            return f"no node responds: {advice}"
         notes = (
             self._summary(),
             "the cluster is full" if self.is_full else "",
@@ -125,7 +130,12 @@ class Health:
             return f"no quorum: only {answers}, {self._needed_count} are needed"
         if self.ballot is None:
             last = _names(report.leader for report in self.reports if report.leader)
-            notes = (f"the last known leader was {last}" if last else "", _missing_state(self.reports))
+            has_proposer = any("proposer" in report.actors for report in self.reports)
+            notes = (
+                f"the last known leader was {last}" if last else "",
+                _missing_state(self.reports),
+                "" if has_proposer else "no proposer responds, so start a node with the proposer role",
+            )
             return "; ".join((f"no leader: {answers}, which is a quorum", *filter(None, notes)))
         if self.is_half_restored:
             return HALF_RESTORED
@@ -478,6 +488,8 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
     failing = "; ".join(f"{each.address}: {each.connect_problem}" for each in report.servers if each.connect_problem)
     if failing:
         yield "redis_connect_failing", f"its open connections to Redis work, but new ones fail: {failing}"
+    if report.denied_channels:
+        yield "redis_denied", _denial_warning(report.denied_channels)
     if report.classes:
         yield "class_impaired", "; ".join(f"its class {name!r} {text}" for name, text in report.classes.items())
     if report.class_warnings:
@@ -490,6 +502,21 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
     longest = max((syncs.longest_seconds for syncs in report.syncs.values()), default=0)
     if usual > _USUAL_SYNC_SECONDS or longest > _LONGEST_SYNC_SECONDS:
         yield "sync_slow", f"its disk is slow: a sync takes {usual * 1000:.0f} ms, up to {longest * 1000:.0f}"
+
+
+def why_disconnected(report: Report) -> str:
+    """Say why a node cannot use any of its Redis servers."""
+    if report.denied_channels:
+        return _denial_warning(report.denied_channels)
+    problems = "; ".join(f"{each.address}: {printable(each.problem)}" for each in report.servers if each.problem)
+    return f"it cannot reach Redis: {problems}" if problems else "it cannot reach Redis"
+
+
+def _denial_warning(channels: tuple[str, ...]) -> str:
+    """Name the first few channels on which a node may not publish."""
+    shown = ", ".join(channels[:_CHANNEL_COUNT])
+    more = f" and {len(channels) - _CHANNEL_COUNT} more" if len(channels) > _CHANNEL_COUNT else ""
+    return f"Redis denies its messages on {shown}{more}: check its user's ACL, and the cluster and node names in it"
 
 
 def _memory_warning(used_bytes: int, limit_bytes: int) -> str:

@@ -121,6 +121,8 @@ class Report(Struct, frozen=True):
     """The wire version of each member whose messages cannot be decoded."""
     is_mute: bool = False
     """Whether the node receives other nodes' messages, but not its own."""
+    denied_channels: tuple[str, ...] = ()
+    """The channels on which a Redis ACL denied a publish in the last minute. It is absent if there are none."""
     duplicates: int | None = None
     """Frames received twice. A frame is a batch of messages that an actor publishes together."""
     gaps: int | None = None
@@ -360,6 +362,7 @@ _COMBINED: dict[str, Callable[..., Any]] = {
     "class_warnings": lambda texts: {name: printable(text) for name, text in ChainMap(*texts).items()},
     "old_copies": lambda stores: {name: printable(store) for name, store in ChainMap(*stores).items()},
     "refused_leader": lambda reasons: printable(max(reasons)),
+    "denied_channels": lambda lists: sorted({printable(channel) for channels in lists for channel in channels}),
     "loss": lambda reasons: printable(max(reasons)),
     "other_clusters": lambda heard: {name: printable(other) for name, other in ChainMap(*heard).items()},
     "other_versions": lambda versions: dict(ChainMap(*versions)),

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Protocol
 
-from redpaxos.admin.health import Health, Trouble
+from redpaxos.admin.health import Health, Trouble, why_disconnected
 from redpaxos.admin.overview import Observer
 from redpaxos.admin.report import RawReport
 from redpaxos.client import Client
@@ -116,7 +116,7 @@ class Monitor:
         node = self.node
         if node is None or not health.reports:
             return "it is starting, or waiting to join"
-        return health.why_not_ready(self.name) if node.is_ready else "it cannot reach Redis"
+        return health.why_not_ready(self.name) if node.is_ready else why_disconnected(health.reports[0])
 
     def overview(self) -> dict[str, Any]:
         """Return the state of the whole cluster. Raises NotDoneError if there is no connection to Redis."""

@@ -207,7 +207,7 @@ class Node:
 
     @property
     def is_ready(self) -> bool:
-        """Return whether the node runs in this process, and receives messages."""
+        """Return whether the node runs in this process, receives messages, and may publish its own."""
         incarnation = self._running()
         return incarnation is not None and incarnation.is_ready
 

@@ -57,6 +57,8 @@ class Vitals:
         }
         if stats is not None and is_recent:
             found["loss"] = stats.loss
+        if stats is not None and stats.denied:
+            found["denied_channels"] = stats.denied
         if stats is not None and stats.cuts:
             found["subscriptions_cut"] = stats.cuts
         with contextlib.suppress(OSError):

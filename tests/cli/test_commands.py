@@ -352,7 +352,9 @@ def test_status_of_one_node_says_nothing_of_the_others(cluster: Redpaxos) -> Non
 def test_status_of_a_cluster_without_nodes_is_exit_code_4(cluster: Redpaxos) -> None:
     result = cluster("status", "--cluster", "ghost")
     assert result.exit_code == 4
-    assert said(result).endswith(f"no node responds: check that one is running, and {CHECK_NAME_AND_SECRET}")
+    assert said(result).endswith(
+        f"no node responds: check that one is running, look for ACL denials in its log, and {CHECK_NAME_AND_SECRET}"
+    )
 
 
 def test_a_health_check_is_about_one_node(cluster: Redpaxos, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -96,7 +96,7 @@ def test_a_node_that_may_not_publish_is_not_ready(cluster, redis_server):
         url, cluster.url = cluster.url, cluster.url.replace("unix://", "unix://mute:any@")
         restart(cluster, "n3")
         cluster.url = url
-        await_refusal(cluster, "n3", "its own do not arrive")
+        await_refusal(cluster, "n3", "Redis denies its messages on")
         await_ready(cluster, "n1", "n2")
         restart(cluster, "n3")
         await_ready(cluster, "n3")

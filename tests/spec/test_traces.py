@@ -214,7 +214,8 @@ class Recorder:
     def hear(self) -> None:
         """Take what has arrived; the nodes must be silent, or this does not end."""
         while (heard := self._pubsub.get_message(timeout=0.2)) is not None:
-            if heard["type"] == "pmessage":
+            # A node's empty probe of its ACL is not a frame.
+            if heard["type"] == "pmessage" and b"}:client-probe:" not in heard["channel"]:
                 self._note(heard["data"])
 
     def close(self) -> None:

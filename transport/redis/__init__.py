@@ -12,6 +12,7 @@ One server
     contact        subscribes and sends heartbeats over one link
     link           two or three sockets that never block
     heartbeat      when to send a heartbeat, to give up, and to reconnect
+    permissions    which publishes an ACL denies
     fallbacks      what replaces hiredis, poll() and eventfd() where they are missing
 
 Finding a server

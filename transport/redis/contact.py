@@ -20,8 +20,9 @@ from redpaxos.transport.base import ServerStats
 from redpaxos.transport.channel_names import HEARTBEAT_PREFIX
 from redpaxos.transport.folding import Folding, is_folded
 from redpaxos.transport.redis.heartbeat import HeartbeatTracker, RoundTrips
-from redpaxos.transport.redis.link import PUBLISH, Link, Listener
+from redpaxos.transport.redis.link import PUBLISH, Link, Listener, publish_template
 from redpaxos.transport.redis.login import explain_reply, is_full, lacks_patterns
+from redpaxos.transport.redis.permissions import Denials
 from redpaxos.transport.redis.subscriptions import Subscription, Subscriptions, make_subscription, request
 
 SERVER_CHANGED = make_subscription(HEARTBEAT_PREFIX + "moved")
@@ -35,6 +36,7 @@ NEW_LOGIN = "switching to new credentials"
 
 # The bulk connection counts as lost if it brings nothing while so many heartbeats come back on the other one.
 _BULK_SILENCE_COUNT = 10
+_PROBE_ECHO_COUNT = 3
 
 _log = logging.getLogger(__name__)
 _warned: dict[str, object] = {}  # By the name of a server without patterns.
@@ -43,7 +45,7 @@ _warned: dict[str, object] = {}  # By the name of a server without patterns.
 class Contact:
     """One contact. A dialer makes it, and the polling thread calls its methods, under the transport's lock."""
 
-    def __init__(self, server: int, link: Link, heartbeat_channel: Subscription) -> None:
+    def __init__(self, server: int, link: Link, heartbeat_channel: Subscription, probe_channel: str = "") -> None:
         self.server = server  # Its place in the user's list.
         self.link = link
         # The payload of its heartbeats, which tells them from those that anyone else publishes.
@@ -51,6 +53,7 @@ class Contact:
         # For each request: empty if the server has confirmed it, else the server's refusal; None until it answers.
         self.answers: dict[Subscription, str | None] = {}
         self.folding = Folding()
+        self.denials = Denials(probe_channel)
         self.is_ready = False
         self.is_idle = True  # Whether no socket has made progress since the last call of maintain().
         # The dialer sets these two, because its thread must not use the link.
@@ -102,8 +105,13 @@ class Contact:
         if new:
             self.answers.update(dict.fromkeys(new))
             self._request_all(new)
+        if self.denials.begin_probe(now):
+            probe_channel = self.denials.probe_channel
+            self.link.publishing.send(self.checked(probe_channel, publish_template(probe_channel) % (0, b"")))
         # A contact is ready once its first requests are answered, and stays so while later ones are under way.
-        self.is_ready = self.is_ready or not any(self._unanswered.values())
+        # It also waits for the reply to the probe, unless heartbeats show that the server sends none.
+        awaits_probe = self.denials.awaits_probe and self.echo_count < _PROBE_ECHO_COUNT
+        self.is_ready = self.is_ready or not (awaits_probe or any(self._unanswered.values()))
         errand = self.errand
         if errand is not None:
             self.errand = None
@@ -141,6 +149,12 @@ class Contact:
             # Before the send, because the server may answer before this thread runs again.
             self._round_trips.sending(time.monotonic())
         self.link.publishing.send(PUBLISH % (len(channel.key), channel.key, len(self.beat), self.beat))
+
+    def checked(self, channel: str, command: bytes) -> bytes:
+        """Return what to send next in place of a PUBLISH, so that `denials` gets its reply."""
+        return self.link.with_reply(
+            command, lambda is_denied: self.denials.note_reply(channel, time.monotonic(), is_denied=is_denied)
+        )
 
     def note_echo(self) -> None:
         """Note that a heartbeat has come back."""

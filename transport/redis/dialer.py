@@ -127,6 +127,7 @@ class Dialer:
         check_seconds: float,
         *,
         wants_bulk: bool,
+        probe_channel: str = "",
     ) -> None:
         """Start the thread.
 
@@ -139,6 +140,7 @@ class Dialer:
         self._address = address
         self._heartbeat_channel = heartbeat_channel
         self._wants_bulk = wants_bulk  # Whether its links get a bulk connection.
+        self._probe_channel = probe_channel
         self._wake = wake
         self._check_seconds = check_seconds
         self._finder = make_finder(address)
@@ -255,7 +257,7 @@ class Dialer:
             if self._is_closed:
                 link.close()
                 return None
-            contact = Contact(self._server, link, self._heartbeat_channel)
+            contact = Contact(self._server, link, self._heartbeat_channel, self._probe_channel)
             self.contact = contact
         self._wake()
         return contact

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from redpaxos.transport.base import Guest, ServerTransport
 from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.fake import FakeRedisTransport
+from redpaxos.transport.redis.permissions import PublishChecks
 from redpaxos.transport.redis.polled import ANSWER_SECONDS, PolledTransport
 from redpaxos.transport.redis.urls import find_addresses
 from redpaxos.transport.threads import make_thread
@@ -50,9 +51,9 @@ class ThreadedTransport(PolledTransport):
             self.close()
             raise
 
-    def polled(self, *, wants_bulk: bool = False) -> PolledTransport:
+    def polled(self, *, wants_bulk: bool = False, checks: PublishChecks | None = None) -> PolledTransport:
         """Return another transport to the same servers, for one thread that polls it."""
-        return PolledTransport(self._addresses, wants_bulk=wants_bulk)
+        return PolledTransport(self._addresses, wants_bulk=wants_bulk, checks=checks)
 
     def host(self, guest: Guest) -> tuple[threading.Thread, Callable[[], None]] | None:
         """Run a guest on this transport's thread; see the port."""
