@@ -82,7 +82,7 @@ class Observer:
 
         Raises NotDoneError without Redis.
         """
-        # `client.status()` would not wait for nodes that are no members.
+        # `client.status()` would wait only briefly for nodes that neither vote nor lead.
         health = Health(client.reports(timeout=timeout))
         names = sorted({*health.members, *health.nodes})
         waiting = waiting_stores(client, _WAITING_SECONDS)
@@ -118,7 +118,7 @@ class Observer:
                 for name in names
             ],
             "tables": [_node_table(health, names), _leader_table(health.reports), locks],
-            "log": _log_table(health.reports),
+            "log": log_table(health.reports),
         }
 
     def _read(self, client: Client, timeout: float) -> tuple[dict[str, float], Table]:
@@ -229,7 +229,8 @@ def _node_table(health: Health, names: list[str]) -> Table:
     return _table("Nodes", _NODE_NOTE, _NODE_COLUMNS, rows)
 
 
-def _log_table(reports: list[Report]) -> Table:
+def log_table(reports: list[Report]) -> Table:
+    """Return the table of each node's part of the log, and of its background checks."""
     return _table("Log", _LOG_NOTE, _LOG_COLUMNS, [_log_row(report) for report in reports])
 
 

@@ -488,11 +488,7 @@ class Client(Described):
 
         Raises NotDoneError if there is no connection to Redis.
         """
-        present = RollCall()
-        for _ in present.ask(self._thread, EVERYONE, checked_seconds("timeout", timeout)):
-            if present.is_complete:  # Every known actor has reported, so the rest of the time is not needed.
-                break
-        return [present.reports[actor] for actor in sorted(present.reports)]
+        return RollCall().gather(self._thread, checked_seconds("timeout", timeout))
 
     def reports(self, *, node: str = "", timeout: float | timedelta = 1.0) -> Iterator[dict[str, Any]]:
         """Yield the reports of the actors of `node`, or of all nodes, as they arrive within `timeout` seconds.

@@ -14,6 +14,8 @@ from weakref import finalize
 from msgspec import Struct, convert
 
 from redpaxos.errors import FORKED, NotDoneError, RejectedError
+from redpaxos.paxos.effects import EVERYONE
+from redpaxos.paxos.members import Membership
 from redpaxos.paxos.messages.wire import AskReport, Report
 from redpaxos.rpc.arguments import check_size, check_type
 from redpaxos.rpc.connection import PAUSE_SECONDS
@@ -112,14 +114,21 @@ class QueryClient:
         return self._thread.run(self._thread.engine.reads.watch, machine, question, node, timeout)
 
 
+_NON_MEMBER_SECONDS = 0.3
+"""How long to wait for nodes that neither vote nor lead. Reports still mention such a node after it has stopped."""
+
+
 class _Heading(Struct):
-    """The part of a report that says who has sent it. redpaxos/admin/report.py reads the rest."""
+    """The part of a report that names its sender and other nodes. redpaxos/admin/report.py reads the rest."""
 
     node: str
     kind: str
     actors: tuple[str, ...]
     members: tuple[str, ...]
     admitted: bool | None = None
+    promised: tuple[int, str] = (0, "")
+    membership: Membership = Membership()
+    offers: dict[str, int] = {}
 
 
 class RollCall:
@@ -130,6 +139,9 @@ class RollCall:
         self.actors: set[tuple[str, str]] = set()  # Node and kind, of the nodes that have reported.
         self.members: set[str] = set()
         self.voters: set[str] = set()  # The nodes whose acceptor has reported, and is admitted to vote.
+        self._promised = (0, "")  # The highest ballot that an acceptor has promised.
+        self._former: set[str] = set()  # Former members, which stop when they are removed.
+        self._mentioned: set[str] = set()  # The nodes from which any actor has had a message.
         for report in reports:
             self._note(report)
 
@@ -143,15 +155,45 @@ class RollCall:
 
     @property
     def is_complete(self) -> bool:
-        """Whether every member's acceptor has reported, and every actor of each node that answered."""
+        """Whether every member's acceptor has reported, the leader, and every actor of each node that answered.
+
+        The leader, which need not be a member, is the node with the highest promised ballot.
+        """
+        leaders = {self._promised[1]} - {"", *self._former}
         expected = self.actors | {(member, "acceptor") for member in self.members}
-        return bool(self.actors) and expected <= self.reports.keys()
+        return bool(self.actors) and leaders <= self._nodes and expected <= self.reports.keys()
+
+    def _has_everyone(self) -> bool:
+        """Return whether a proposer has reported too, and every node that the reports mention."""
+        has_proposer = any(kind == "proposer" for _, kind in self.actors)
+        return self.is_complete and has_proposer and self._mentioned <= self._nodes | self._former
+
+    @property
+    def _nodes(self) -> set[str]:
+        return {node for node, _ in self.actors}
+
+    def gather(self, thread: ClientThread, timeout: float) -> list[RawReport]:
+        """Ask all nodes, and return their reports in order, as soon as no further one is expected."""
+        deadline = time.monotonic() + timeout
+        for _ in self.ask(thread, EVERYONE, timeout):
+            if self.is_complete:
+                break
+        # After a timeout, no time is left.
+        seconds = min(_NON_MEMBER_SECONDS, deadline - time.monotonic())
+        if seconds > 0 and not self._has_everyone():
+            for _ in self.ask(thread, EVERYONE, seconds):
+                if self._has_everyone():
+                    break
+        return [self.reports[actor] for actor in sorted(self.reports)]
 
     def _note(self, report: RawReport) -> bool:
         """Note a report, and return whether it is the first of its actor."""
         heading = convert(report, _Heading)
         self.actors.update((heading.node, kind) for kind in heading.actors)
         self.members.update(heading.members)
+        self._promised = max(self._promised, heading.promised)
+        self._former.update(heading.membership.former)
+        self._mentioned.update(heading.offers)
         # Only an acceptor's report has this field.
         if heading.admitted:
             self.voters.add(heading.node)

@@ -88,7 +88,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
     with cluster.connect() as client:
         health = Health(client.status(timeout=timeout))
         if replica_troubles(health):
-            # status() does not wait for nodes that are no members.
+            # status() waits only briefly for nodes that neither vote nor lead.
             health = Health(client.reports(timeout=timeout))
         waiting = waiting_stores(client, _WAITING_SECONDS)
     of_cluster = waiting_troubles(health, waiting) + replica_troubles(health)
@@ -115,6 +115,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
         print_json(fields)
     elif health.reports:
         _print_table(health, sorted({*health.members, *health.nodes}))
+        _print_log_table(health)
         if health.cluster_id:
             print_line(f"cluster id: {health.cluster_id}")
         if usage := usage_in(health.reports):
@@ -184,6 +185,27 @@ def _print_warnings(troubles: "list[Trouble]") -> None:
         print_line((f"warning: {trouble.node}: {trouble.text}", "yellow"), err=True)
 
 
+def _print_rows(columns: tuple[str, ...], rows: list[list[str]]) -> None:
+    widths = [max(map(len, column)) for column in zip(columns, *rows, strict=True)]
+    print_line(("  ".join(map(str.ljust, columns, widths)).rstrip(), "bold"))
+    for row in rows:
+        parts: list[Part] = []
+        for cell, width in zip(row, widths, strict=True):
+            parts.append((cell, _COLOURS[cell]) if cell in _COLOURS else cell)
+            parts.append(" " * (width - len(cell) + 2))
+        print_line(*parts[:-1])  # Without the padding of the last cell.
+
+
+def _print_log_table(health: "Health") -> None:
+    """Print the Log table of `--watch`. Its lines begin with `log`, so that programs do not take them for nodes."""
+    from redpaxos.admin.overview import log_table
+
+    table = log_table(health.reports)
+    rows = [["log", *(cell or "-" for cell in row)] for row in table["rows"]]
+    columns = [column.removesuffix(" revision") for column in table["columns"]]  # To fit into 80 columns.
+    _print_rows(("log", *columns), rows)
+
+
 def _print_table(health: "Health", names: list[str]) -> None:
     """Print one line for each of these nodes, and then their details.
 
@@ -193,14 +215,7 @@ def _print_table(health: "Health", names: list[str]) -> None:
     from redpaxos.admin.overview import node_row
 
     rows = [node_row(health, name, _COLUMNS, blank="-") for name in names]
-    widths = [max(map(len, column)) for column in zip(_COLUMNS, *rows, strict=True)]
-    print_line(("  ".join(map(str.ljust, _COLUMNS, widths)).rstrip(), "bold"))
-    for row in rows:
-        parts: list[Part] = []
-        for cell, width in zip(row, widths, strict=True):
-            parts.append((cell, _COLOURS[cell]) if cell in _COLOURS else cell)
-            parts.append(" " * (width - len(cell) + 2))
-        print_line(*parts[:-1])  # Without the padding of the last cell.
+    _print_rows(_COLUMNS, rows)
     for report in health.reports:
         if report.refused:
             counts = ", ".join(f"{kind} {count}" for kind, count in sorted(report.refused.items()))
