@@ -121,6 +121,18 @@ def test_the_renewal_of_a_librarys_lock_ends_the_wait(gateway, python, holder):
     assert codes(read(client, 2)) == [TRYAGAIN, b":1"]
 
 
+def test_a_large_write_that_redis_py_sends_separately_waits_for_its_lock(gateway, python, holder, monkeypatch):
+    monkeypatch.setattr(backlog, "_PAUSE_SECONDS", 600)
+    client = gateway.raw()
+    client("SET", "mutex", "me", "NX", "PX", 600_000)  # A pool has lent the connection to a lock library before.
+    send(client, WAIT)
+    await_waiter(python)
+    send(client, ("SET", "n", bytes(7000)))
+    assert (holder("SET", "n", 10), holder("UNLOCK", "job", "holder")) == (OK, ONE)
+    token, written = read(client, 2)
+    assert (token[:1], written, python.kv.get("redis/0/n").value) == (b":", OK, bytes(7000))
+
+
 def test_a_later_ping_ends_the_wait(gateway, python, holder):
     client = gateway.raw()
     send(client, WAIT)

@@ -19,6 +19,8 @@ ParsedRequest: TypeAlias = list[bytes] | RefusalError
 
 _SEGMENT_BYTES = 1024
 """Clients and networks cut a pipeline into pieces of at least this size."""
+_LARGE_BYTES = 4096
+"""A smaller piece may come before one of this size, because redis-py writes each large command separately."""
 _PAUSE_SECONDS = 0.25
 """The pieces of a pipeline follow each other within this time."""
 
@@ -51,8 +53,11 @@ class Backlog:
     @property
     def may_continue(self) -> bool:
         """Whether more of the latest pipeline may be on its way."""
-        is_recent = time.monotonic() - self._read_at < _PAUSE_SECONDS
-        return self.is_paused or (is_recent and self._read_bytes >= _SEGMENT_BYTES)
+        return self.is_paused or (self._has_read_recently and self._read_bytes >= _SEGMENT_BYTES)
+
+    @property
+    def _has_read_recently(self) -> bool:
+        return time.monotonic() - self._read_at < _PAUSE_SECONDS
 
     @property
     def is_cut(self) -> bool:
@@ -63,7 +68,8 @@ class Backlog:
         """Take bytes that have arrived."""
         if not self.received:
             self.is_inline = data[0] != ord("*")
-        if not self.may_continue:
+        is_large_piece = len(data) >= _LARGE_BYTES and self._has_read_recently
+        if not self.may_continue and not is_large_piece:
             self._breaks.append(self.received)
         self.parser.buffer += data
         self.received += len(data)
