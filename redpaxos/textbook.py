@@ -30,11 +30,12 @@ True
 """
 
 import math
+import re
 import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
@@ -53,7 +54,7 @@ from redpaxos.actors.textbook.runtime import Directory
 from redpaxos.channels.names import Channels
 from redpaxos.client import Client
 from redpaxos.decisions import Decision
-from redpaxos.errors import AddressError, NodeFailedError, NotDoneError, UndecidedError
+from redpaxos.errors import AddressError, NodeFailedError, NotDoneError, OutcomeUnknownError, UndecidedError
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import ConfigurationError
@@ -100,6 +101,8 @@ _REPORT_SECONDS = 10.0
 _POLL_SECONDS = 0.005
 # The clusters whose name is made up begin with this.
 _PRIVATE_PREFIX = "textbook-"
+# The advice in a client's errors, up to the address in parentheses.
+_STATUS_ADVICE = re.compile(r"redpaxos status shows[^(]*[^( ]")
 
 
 @dataclass(frozen=True)
@@ -339,13 +342,29 @@ class _Runtime:
             raise NotDoneError(f"actor {self.name} is not running")
         return reports[0]
 
-    def decide(self, value: Any, timeout: float | timedelta) -> Decision:
-        decision = self._client.decide(_DECREE, value, timeout=timeout)
+    def decide(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
+        with self._naming_missing_acceptors():
+            decision = self._client.decide(_DECREE, value, id=request_id, timeout=timeout)
         self._decided.set()
         return decision
 
-    def append(self, value: Any, timeout: float | timedelta) -> Decision:
-        return self._client.propose(value, timeout=timeout)
+    def append(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
+        with self._naming_missing_acceptors():
+            return self._client.propose(value, id=request_id, timeout=timeout)
+
+    @contextmanager
+    def _naming_missing_acceptors(self) -> Iterator[None]:
+        """Replace an error's advice to run `redpaxos status`, unless the user has a cluster name to give it."""
+        try:
+            yield
+        except (NotDoneError, OutcomeUnknownError) as error:
+            if self._network.cluster.startswith(_PRIVATE_PREFIX):
+                missing = ", ".join(name for name in self._node.config.members if name not in self._nodes)
+                advice = f"these acceptors are not running: {missing}"
+                if not missing:
+                    advice = "all acceptors are running, so check their on_receive(), and `admitted` in their report()"
+                error.args = (_STATUS_ADVICE.sub(lambda _: advice, error.args[0]), *error.args[1:])
+            raise
 
     def follow_decision(self) -> Iterator[Decision]:
         decision = None

@@ -5,13 +5,20 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from itertools import count
-from typing import Any
+from typing import Any, NamedTuple
 
 from redpaxos.actors.textbook.messages import Message, receipt_of
 
 _log = logging.getLogger("redpaxos")
 
 LIMIT_BYTES = 16 * 1024 * 1024
+
+
+class _Envelope(NamedTuple):
+    """The fields of the envelope that Pykka makes for tell()."""
+
+    message: Message
+    reply_to: None = None
 
 
 class Inbox:
@@ -43,6 +50,10 @@ class Inbox:
                 self._note_drop()
             self._changed.notify()
 
+    def put_from_network(self, message: Message) -> None:
+        """Add a Paxos message. Unlike tell(), this works during on_stop(), which may still propose."""
+        self.put(_Envelope(message))
+
     def get(self) -> Any:
         """Wait for the oldest envelope, and return it."""
         with self._changed:
@@ -53,6 +64,10 @@ class Inbox:
     def empty(self) -> bool:
         """Return whether nothing waits."""
         return not self._paxos and not self._others
+
+    def qsize(self) -> int:
+        """Return the number of waiting envelopes, as Pykka's own inbox does."""
+        return len(self._paxos) + len(self._others)
 
     def next_paxos_message(self, is_done: Callable[[], bool]) -> Message | None:
         """Wait for the oldest Paxos message, and leave all others queued. Return None once `is_done()` is true."""

@@ -10,12 +10,12 @@ from functools import partial, wraps
 from typing import Any, Self, TypeVar, cast
 
 import pykka
-from pykka.messages import ProxyCall
+from pykka.messages import ProxyCall, _ActorStop
 
 from redpaxos.actors.textbook.inbox import Inbox
 from redpaxos.actors.textbook.interception import Interceptor
 from redpaxos.actors.textbook.messages import receipt_of
-from redpaxos.actors.textbook.reference import MemberRef
+from redpaxos.actors.textbook.reference import MemberRef, reference_for_caller
 from redpaxos.actors.textbook.runtime import Directory, Network, Runtime
 from redpaxos.transport.signatures import signature_of
 from redpaxos.transport.threads import start_thread
@@ -54,7 +54,7 @@ class Member(pykka.ThreadingActor):
         self.__inbox = Inbox(self.name)
         self.actor_inbox = self.__inbox
         self.__reference: MemberRef[Any] = MemberRef(self)
-        self.__interceptor = Interceptor(self.__tell, self._fail_actor)
+        self.__interceptor = Interceptor(self.__inbox.put_from_network, self._fail_actor)
         # The thread that may call on_receive(): this one during the constructors, and then the actor's own.
         self.__thread = threading.current_thread()
         self.__has_thread = threading.Event()
@@ -72,7 +72,8 @@ class Member(pykka.ThreadingActor):
     def __make_node(
         cls, network: Network, name: str | int, acceptors: Iterable[Any], *, data_dir: Directory | None = None
     ) -> tuple[Any, Network]:
-        names = [each.name if isinstance(each, Member) else full_name(each, "acceptor") for each in acceptors]
+        given = [each.actor_ref if isinstance(each, pykka.ActorProxy) else each for each in acceptors]
+        names = [each.name if isinstance(each, Member) else full_name(each, "acceptor") for each in given]
         return network.make_node(cls.role, full_name(name, cls.role), names, data_dir), network
 
     @classmethod
@@ -96,11 +97,11 @@ class Member(pykka.ThreadingActor):
             undo.pop_all()
         # Until then, the caller's thread would count as the actor's own.
         reference.__has_thread.wait()  # noqa: SLF001
-        return reference  # type: ignore[no-any-return]
+        return reference_for_caller(reference, Member)
 
     @property
     def actor_ref(self) -> MemberRef[Self]:
-        """Return the reference that start() returns and registers."""
+        """Return the registered reference. Its ask(), tell(), proxy() and is_alive() are always Pykka's."""
         return self.__reference
 
     # ---- messages ----------------------------------------------------------------------------------------------------
@@ -145,9 +146,10 @@ class Member(pykka.ThreadingActor):
         thread.join()
         return result.result()
 
-    def __tell(self, message: Any) -> None:
-        with suppress(pykka.ActorDeadError):
-            self.__reference.tell(message)
+    def _handle_receive(self, message: Any) -> Any:
+        if isinstance(message, _ActorStop):  # A subclass may have its own `_stop`, such as an Event.
+            return pykka.Actor._stop(self)  # noqa: SLF001
+        return super()._handle_receive(message)
 
     # ---- stop --------------------------------------------------------------------------------------------------------
 
@@ -169,7 +171,8 @@ class Member(pykka.ThreadingActor):
 
     def _fail_actor(self, error: Exception) -> None:
         """Raise the error on the actor's thread, so that Pykka stops the actor and calls on_failure()."""
-        self.__tell(ProxyCall(attr_path=("_raise_failure",), args=(error,), kwargs={}))
+        with suppress(pykka.ActorDeadError):
+            self.__reference.tell(ProxyCall(attr_path=("_raise_failure",), args=(error,), kwargs={}))
 
     def _raise_failure(self, error: Exception) -> None:
         raise error

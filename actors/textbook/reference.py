@@ -1,10 +1,18 @@
 """Provide the ActorRef of a member, which can also be used as the member itself."""
 
+import inspect
+import re
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 import pykka
 
+from redpaxos.transport.signatures import signature_of
+
 A = TypeVar("A", bound=pykka.Actor)
+
+_REFERENCE_METHODS = ("ask", "tell", "proxy", "is_alive")
+# These special methods concern the member's own object, or work through a reference already.
+_NOT_FORWARDED = re.compile(r"__(init|del|enter|exit|getattr|getattribute|setattr|delattr|annotate\w*)__")
 
 
 class MemberRef(pykka.ActorRef[A]):
@@ -27,7 +35,7 @@ class MemberRef(pykka.ActorRef[A]):
 
         def stop(self, *, block: bool = True, timeout: float | None = None) -> Any:
             """Stop the actor. Without arguments this calls its own stop(), which a subclass may extend."""
-            if not block or timeout is not None:
+            if not block or timeout is not None or _needs_arguments(self._member.stop):
                 return super().stop(block=block, timeout=timeout)
             was_alive = self.is_alive()
             self._member.stop()
@@ -53,3 +61,45 @@ class MemberRef(pykka.ActorRef[A]):
 
     def __delattr__(self, name: str) -> None:
         delattr(self._member, name)
+
+
+def reference_for_caller(registered: MemberRef[A], base: type) -> MemberRef[A]:
+    """Return the reference for the caller of start(), on which the methods of a subclass of `base` take precedence.
+
+    Pykka keeps using the `registered` one. The two are different objects only if that would hide such a method.
+    """
+    member = registered._member  # noqa: SLF001
+    hidden = [name for name in _REFERENCE_METHODS if name in dir(member)] + _special_methods(type(member), base)
+    if set(signature_of(member.stop).parameters) - {"args", "kwargs"}:
+        hidden.append("stop")
+    if not hidden:
+        return registered
+    # The remaining methods are bound to the registered reference, because they call each other.
+    kept = {name: _attribute_of(registered, name) for name in (*_REFERENCE_METHODS, "stop", "__hash__")}
+    kept["__eq__"] = lambda self, other: other is self or other is registered
+    own = {name: _attribute_of(member, name) for name in hidden}
+    reference: MemberRef[A] = type(MemberRef.__name__, (MemberRef,), kept | own)(member)
+    return reference
+
+
+def _special_methods(kind: type, base: type) -> list[str]:
+    """Return the names such as `__call__` that a subclass adds. Python looks these up without __getattr__()."""
+    return [
+        name
+        for each in kind.__mro__
+        if each not in base.__mro__
+        for name, value in vars(each).items()
+        if name.startswith("__") and inspect.isfunction(value) and not _NOT_FORWARDED.fullmatch(name)
+    ]
+
+
+def _attribute_of(target: object, name: str) -> Any:
+    return property(lambda _: getattr(target, name))
+
+
+def _needs_arguments(method: Any) -> bool:
+    try:
+        signature_of(method).bind()
+    except TypeError:
+        return True
+    return False

@@ -33,17 +33,17 @@ class Proposer(Member):
 
     role = "proposer"
 
-    def propose(self, value: Any, *, timeout: float | timedelta = 10.0) -> Decision:
+    def propose(self, value: Any, *, id: str | None = None, timeout: float | timedelta = 10.0) -> Decision:
         """Propose a JSON value, and return the value that was chosen. `mine` of the result says whether it is this one.
 
         Raises NotDoneError if the proposal failed, mostly for lack of a quorum, and OutcomeUnknownError if the value
-        may still be chosen.
+        may still be chosen. Then retry with the error's `request_id` as `id`, so that the value counts once.
         """
-        return self._call_while_receiving(partial(self._paxos_runtime.decide, value, timeout))
+        return self._call_while_receiving(partial(self._paxos_runtime.decide, value, id, timeout))
 
-    def append(self, value: Any, *, timeout: float | timedelta = 10.0) -> Decision:
-        """Append a JSON value to the log, through the proposer that leads. Raises as propose() does."""
-        return self._call_while_receiving(partial(self._paxos_runtime.append, value, timeout))
+    def append(self, value: Any, *, id: str | None = None, timeout: float | timedelta = 10.0) -> Decision:
+        """Append a JSON value to the log, through the proposer that leads. `id` and errors are as in propose()."""
+        return self._call_while_receiving(partial(self._paxos_runtime.append, value, id, timeout))
 
 
 class Learner(Member):

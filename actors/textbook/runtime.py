@@ -25,10 +25,10 @@ class Runtime(Protocol):
     def report(self) -> dict[str, Any]:
         """Return the state of the roles."""
 
-    def decide(self, value: Any, timeout: float | timedelta) -> Decision:
+    def decide(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
         """Propose the network's one value, and return the one that was chosen."""
 
-    def append(self, value: Any, timeout: float | timedelta) -> Decision:
+    def append(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
         """Append a value to the log."""
 
     def decision(self, timeout: float | timedelta) -> Decision:

@@ -315,6 +315,79 @@ def test_a_subclass_for_release_6_keeps_its_constructor_attributes_and_stop(netw
         proposer.propose("green")
 
 
+@pytest.mark.parametrize("name", ["ask", "tell", "proxy", "is_alive"])
+def test_a_subclass_keeps_a_method_that_has_the_name_of_an_actor_refs(network, name):
+    kind = type("Own", (Proposer,), {name: lambda self, value: self.propose(value, timeout=SECONDS).value})
+    Acceptor.start(network, 1, [1])
+    with kind.start(network, 1, [1]) as proposer:
+        assert getattr(proposer, name)("blue") == "blue"
+        assert isinstance(proposer, kind)
+        assert proposer in set(pykka.ActorRegistry.get_all())
+        proxy = proposer.actor_ref.proxy() if name == "proxy" else proposer.proxy()
+        assert getattr(proxy, name)("red").get() == "blue"
+        proxy.label = "first"
+        assert proposer.label == "first"
+    assert not proposer.actor_ref.is_alive()
+    assert kind.start(network, 2, [1]).stop(block=False).get(timeout=SECONDS)
+    assert kind.start(network, 3, [1]).stop()
+    kind.start(network, 4, [1])
+    assert pykka.ActorRegistry.stop_all() == [True, True]
+
+
+def test_a_subclass_keeps_its_special_methods_and_attributes_whatever_their_names(network):
+    class Own(Proposer):
+        def __init__(self, node, network):
+            super().__init__(node, network)
+            self.proxy = "squid"
+            self._stop = threading.Event()
+
+        def __call__(self, value):
+            return self.propose(value, timeout=SECONDS).value
+
+        def __str__(self):
+            return f"proposer {self.name}"
+
+        def stop(self, reason):
+            super().stop()
+            return reason
+
+    Acceptor.start(network, 1, [1])
+    proposer = Own.start(network, 1, [1])
+    assert (proposer("blue"), str(proposer), proposer.proxy) == ("blue", "proposer p1", "squid")
+    assert (proposer.stop("done"), proposer.is_alive()) == ("done", False)
+    Own.start(network, 2, [1])
+    assert pykka.ActorRegistry.stop_all() == [True, True]
+
+
+def test_proxies_name_the_acceptors_and_on_stop_may_propose(network):
+    values = []
+
+    class Leaving(Proposer):
+        def on_stop(self):
+            values.append(self.propose("bye", timeout=SECONDS).value)
+
+    acceptor = Acceptor.start(network, 1, [1]).proxy()
+    proposer = Leaving.start(network, 1, [acceptor])
+    proposer.stop()
+    assert (values, proposer.actor_inbox.qsize()) == (["bye"], 0)
+
+
+def test_a_retry_with_the_same_id_counts_once(network):
+    Acceptor.start(network, 1, [1])
+    proposer = Proposer.start(network, 1, [1])
+    assert [proposer.append("tea", id="one", timeout=SECONDS).revision for _ in range(2)] == [1, 1]
+    assert [proposer.propose("blue", id="two", timeout=SECONDS).mine for _ in range(2)] == [True, True]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", ["propose", "append"])
+def test_an_error_without_a_quorum_names_the_missing_acceptors(network, method):
+    Acceptor.start(network, 1, THREE)
+    with pytest.raises((redpaxos.NotDoneError, redpaxos.OutcomeUnknownError), match="not running: a2, a3") as raised:
+        getattr(Proposer.start(network, 1, THREE), method)("blue")
+    assert "redpaxos status" not in str(raised.value)
+
+
 @pytest.mark.parametrize(
     ("make_network", "count", "stopped"),
     [
