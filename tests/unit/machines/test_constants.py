@@ -1,5 +1,7 @@
 """A `Final` or upper-case field follows the code if it is a literal. Any other value is stored."""
 
+import sys
+
 import pytest
 
 from tests.unit.machines.deploys import Deploy
@@ -12,6 +14,23 @@ TYPES = """
     DRAWN = random.random()
     CHOSEN = 0.0
     if DRAWN: CHOSEN = DRAWN
+    import math, string
+    from math import pi as PI
+    class Config:
+        SIZE = 1
+        SALT = uuid4().hex
+    @dataclass(frozen=True)
+    class Limits:
+        low: int
+        high: int = field(default=1)
+        def width(self): return self.high - self.low
+    class Pair(NamedTuple):
+        low: int = 1
+    class Salted(Struct, frozen=True):
+        salt: float = DRAWN
+    @dataclass(frozen=True)
+    class Dated:
+        day: date = field(default_factory=date.today)
     """
 
 
@@ -25,6 +44,11 @@ TYPES = """
         "value: Final[float] = CHOSEN",
         "value: Final[Decimal] = Decimal(str(DRAWN))",
         "value: Final[float] = DRAWN.real",
+        "value: Final[str] = Config.SALT",
+        "value: Final[Salted] = Salted()",
+        "value: Final[str] = f'{DRAWN}'.upper()",
+        "value: Final[str] = ''.join(random.choice(string.ascii_letters) for _ in range(20))",
+        "value: Final[datetime.datetime] = datetime.datetime.now()",
         "VALUE: str = uuid4().hex",
         "VALUE: list[float] = [1 + random.random()]",
         "VALUE: float = 0.0\nlocals().update(VALUE=DRAWN)",
@@ -51,16 +75,57 @@ def test_a_final_value_in_a_row_is_stored():
 
 @pytest.mark.parametrize(
     "literal",
-    ["-1", "1 * 60", "{'a': (1,)}", "Decimal('1')", "datetime.timedelta(days=1)", "Mode.A1", "BASE", "OTHER + 0"],
+    [
+        *("-1", "1 * 60", "{'a': (1,)}", "Decimal('1')", "datetime.timedelta(days=1)", "Mode.A1", "BASE", "OTHER + 0"),
+        *("frozenset({1})", "int(1e6)", "f'v{BASE}'", "'a 1'.split()", "max(BASE, 0) if BASE > 0 else 0"),
+        *("tuple(n.real * 1 for n in range(3))", "PI * math.sqrt(1)", "string.digits[1]", "bytes.fromhex('01')"),
+        *("datetime.datetime(2001, 1, 1, tzinfo=datetime.UTC)", "datetime.timedelta(days=1).total_seconds()"),
+        *("Config.SIZE", "Limits(0)", "Pair()", "Mode.A1.value", "Mode(1)", "logging.INFO * 1"),
+    ],
 )
 def test_a_literal_follows_the_code(literal):
     body = f"OTHER = 1; value: Final = {literal}"
     first = Deploy(body, TYPES).do("pass")
     shown = first.show("self.value")
-    second = Deploy(body.replace("1", "2"), TYPES.replace("BASE = 1", "BASE = 2"), first)
+    second = Deploy(body.replace("1", "2"), TYPES.replace("= 1", "= 2").replace("=1", "=2"), first)
     assert second.show("self.value") != shown
 
 
-def test_without_source_code_a_constant_is_stored():
-    first = Deploy("MAX: Final[int] = 1", has_source=False).do("pass")
-    assert Deploy("MAX: Final[int] = 2", after=first, has_source=False).show("self.MAX") == "1"
+@pytest.mark.parametrize(
+    "value",
+    ["date.today()", "Dated()", "os.environ.get('LIMIT', '1')", "os.getpid()", "len(os.sep)", "OTHER.pop()"],
+)
+def test_a_value_that_only_seems_constant_is_stored(value):
+    host = Deploy(f"OTHER = [1, 1]; value: Final = {value}", TYPES)
+    assert host.machine.blueprint.constants.presumed == set()
+
+
+@pytest.mark.parametrize(
+    ("imports", "value"),
+    [("import limits as module", "module.{}"), ("from limits import {} as VALUE", "VALUE")],
+)
+@pytest.mark.parametrize("name", ["TITLE", "SALT"])
+def test_a_constant_may_come_from_another_module(imports, value, name, tmp_path, monkeypatch):
+    (tmp_path / "limits.py").write_text("from uuid import uuid4\nTITLE = 'shop'\nSALT = uuid4().hex\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    try:
+        host = Deploy(f"VALUE: str = {value.format(name)}", imports.format(name))
+    finally:
+        sys.modules.pop("limits", None)
+    assert bool(host.machine.blueprint.constants.presumed) == (name == "TITLE")
+
+
+def test_a_constant_that_cannot_be_evaluated_again_is_stored():
+    host = Deploy("OTHER = 1; MAX: Final[int] = OTHER; del OTHER")
+    assert host.machine.blueprint.constants.presumed == set()
+
+
+@pytest.mark.parametrize(
+    ("value", "follows_code"),
+    [("1", True), ("(1, None, True)", True), ("10**9 + 1", False), ("'1'", False), ("0.1", False)],
+)
+def test_without_source_code_only_a_simple_value_follows_the_code(value, follows_code):
+    first = Deploy(f"MAX: Final = {value}", has_source=False).do("pass")
+    shown = first.show("self.MAX")
+    second = Deploy(f"MAX: Final = {value.replace('1', '2')}", after=first, has_source=False)
+    assert (second.show("self.MAX") != shown) == follows_code
