@@ -25,6 +25,8 @@ or attrs object in a field.
 - Annotate a memo table as `ClassVar`, and also a queue that another thread uses. Without the annotation, it is compared
   after each call, and a change causes a warning or a rejection. Once a table has caused a warning and has over 1,000
   items, only its size is compared. The warning stays in `status` until the node restarts.
+- A call that only adds entries to such a dict and returns None is run again, and is rejected unless it then writes
+  nothing and returns None. A method that passes is not repeated for that dict until the node restarts.
 - An upper-case table of over 100 items is compared whole after a call that does more than look things up in it, such as
   passing it to your own function. Annotate a constant as `ClassVar` to save that time.
 - All entries of a dict are compared after `values()` or `items()`. Any other field is compared whole, even after one
@@ -39,8 +41,9 @@ or attrs object in a field.
 - A new item of a `NamedTuple` or an `array_like` Struct gets its default. After a rollback, values that have it are
   unreadable.
 - An immutable `Final` literal follows the code. Other `Final` or upper-case literals do so until a method changes them.
-  Literals include `60 * 60`, `Decimal("0.2")`, `timedelta(days=1)`, enum members, and the module's names for such
-  values. Any other value is stored, and so is every value of a class that is deployed without its source file.
+  Literals may use operators, comprehensions, pure built-ins, `math`, `Decimal`, dates, enums, rows without
+  `__post_init__`, and names of other literals, also imported ones. Any other value is stored. Without the source file,
+  only None, booleans, enum members, integers below 100,000 and sequences or sets of these count as literals.
 - A row's attribute that the code lacks stays in a copy from `replace()`, `evolve()`, `copy()` or `deepcopy()`. While
   such attributes are stored, calls run under `sys.setprofile()`, which is slower, and `msgspec.structs.replace` is
   rebound to an equivalent Python function.

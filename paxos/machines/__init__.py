@@ -22,6 +22,7 @@ mismatches  rejects a read that depends on an attribute which is not stored yet
 copies      gives the copy of a record the attributes that another version has stored in it
 unreadable  the placeholder for a value that this version cannot load
 body        the constants and unannotated objects in the body of a class
+repeats     tells a memo table from a lost write, by repeating the call
 literals    tells a constant that follows the code from a computed value
 bytecode    the names that a method mentions and assigns
 lookups     whether a method only looks things up in a table

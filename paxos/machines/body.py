@@ -87,9 +87,14 @@ class BodyChange(NamedTuple):
     has_overwritten: bool = False
     # Whether mere lookups may have made the change, as they do in a defaultdict. This runs the user's factory.
     may_be_lookup: Callable[[], bool] = lambda: False
+    # The class and name of a plain dict that has only got new, immutable entries, as a memo table does.
+    filled_table: tuple[type, str] | None = None
 
     def is_lost(self, *, has_stored: bool, returns_none: bool) -> bool:
-        """Return whether state is certainly lost, given whether the call has changed a field and what it returns."""
+        """Return whether state is lost, given whether the call has changed a field and what it returns.
+
+        For a `filled_table`, that is certain only if a repetition of the call confirms it (repeats.py).
+        """
         if self.has_advanced_iterator or has_stored:
             return self.has_advanced_iterator
         return self.has_overwritten or (returns_none and not self.may_be_lookup())
@@ -256,6 +261,7 @@ def _comparison(kind: type, name: str, reason: str) -> Comparison:
             has_advanced_iterator=any(describe(one, kind) != former for one, former in iterators),
             has_overwritten=is_replaced or any(_has_overwritten(new, old, kind) for new, old in pairs),
             may_be_lookup=lambda: not is_rebound and _has_only_defaults_added(copies, kind),
+            filled_table=(kind, name) if not is_rebound and _is_only_filled(value, described, kind) else None,
         )
 
     return compare
@@ -296,6 +302,18 @@ def _has_overwritten(container: Any, former: Any, owner: type) -> bool:
         new is not old and not _is_placeholder(old) and describe(new, owner) != describe(old, owner)
         for new, old in pairs
     )
+
+
+def _is_only_filled(table: object, described: list[Any], owner: type) -> bool:
+    """Return whether a plain dict differs from its former description only by new entries without mutable data."""
+    if type(table) is not dict:
+        return False
+    # The description begins with the type and the number of keys and values.
+    count = described[0][1] // 2
+    entries = list(table.items())
+    parts = parts_of(tuple(entry for _, entry in entries[count:]))
+    has_mutable_data = any(is_mutable(part.__class__) and is_data(part, owner) for part in parts)
+    return not has_mutable_data and describe(dict(entries[:count]), owner) == described
 
 
 def _has_only_defaults_added(copies: list[tuple[Any, Any]], owner: type) -> bool:

@@ -5,9 +5,10 @@ and returns bytes. So a node can run it on another thread, where a slow method d
 """
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from copy import copy
 from functools import partial
+from typing import cast
 
 from msgspec import Struct
 from msgspec.msgpack import encode
@@ -31,6 +32,7 @@ from redpaxos.paxos.machines.mismatches import hiding_unstored, why_unstored
 from redpaxos.paxos.machines.noting import FieldWatch, Places
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.machines.records import Mismatch, set_attribute
+from redpaxos.paxos.machines.repeats import noting_writes
 from redpaxos.paxos.machines.replicated import (
     NO_SUCH_METHOD,
     Answer,
@@ -288,6 +290,8 @@ class Runner:
         self.method = ""
         # Why each change to a class attribute that was let pass is not stored. Other threads may read this.
         self.warnings: tuple[str, ...] = ()
+        # The methods that were found to use a table as a memo table, each with the class and name of that table.
+        self._memo_uses: set[tuple[str, tuple[type, str]]] = set()
 
     def run(self, job: RunnerJob) -> tuple[list[bytes], list[bytes]]:
         """Return the answers to the job's first reads, and the encoded outcomes of its first calls.
@@ -437,7 +441,9 @@ class Runner:
         try:
             edits = live.edits_of_call()
             if changes:
-                _check_class_attributes(changes, has_stored=bool(edits), returns_none=ending == _NONE)
+                lost = _lost_changes(changes, has_stored=bool(edits), returns_none=ending == _NONE)
+                if lost and not self._has_only_memoized(live, command, method, lost):
+                    raise FieldError("", lost[0].reason)
                 result = with_warnings(command, result, [change.reason for change in changes])
             edits = live.with_first_values(edits)
             if cache_uses:
@@ -453,6 +459,33 @@ class Runner:
             live.keep(edits)
             self.version = next_version(self.version, encoded)
         return outcome
+
+    def _has_only_memoized(self, live: _LiveObject, command: bytes, method: Method, lost: list[BodyChange]) -> bool:
+        """Return whether these changes, by a call that stored nothing and returned None, only filled memo tables.
+
+        A method that passes is not repeated for the same tables again, because it may have side effects.
+        """
+        tables = [change.filled_table for change in lost if change.filled_table]
+        if len(tables) < len(lost):
+            return False
+        uses = {(method.name, table) for table in tables}
+        if uses <= self._memo_uses or self._repeats_without_effect(live, command, tables):
+            self._memo_uses |= uses
+            return True
+        return False
+
+    def _repeats_without_effect(self, live: _LiveObject, command: bytes, tables: list[tuple[type, str]]) -> bool:
+        """Call a method again, and return whether it writes nothing and returns None."""
+        # The method may have changed its arguments, so they are decoded again.
+        bound = _bound(live.instance, command, self._tables)
+        with suppress(BaseException), ExitStack() as stack:
+            stand_ins = [stack.enter_context(noting_writes(*table)) for table in tables]
+            ending, changes = self._watched_result(live, command, *cast("tuple[Method, Callable[[], object]]", bound))
+            for change in changes:
+                change.undo()
+            is_written = bool(changes) or any(table.is_written for table in stand_ins)
+            return ending == _NONE and not is_written and not live.edits()
+        return False
 
     def _undo(self, reason: NoResult, changes: list[BodyChange]) -> CallOutcome:
         """Undo a call, and return its rejection."""
@@ -528,14 +561,12 @@ def _bound(instance: object, body: bytes, tables: Tables) -> tuple[Method, Calla
         return NoResult(f"its arguments cannot be decoded ({Raised.of(error)})")
 
 
-def _check_class_attributes(changes: list[BodyChange], *, has_stored: bool, returns_none: bool) -> None:
-    """Raise FieldError if a call has certainly kept state in an attribute of a class."""
+def _lost_changes(changes: list[BodyChange], *, has_stored: bool, returns_none: bool) -> list[BodyChange]:
+    """Return the changes with which a call has kept state in an attribute of a class. Raises FieldError."""
     try:
-        lost = [change.reason for change in changes if change.is_lost(has_stored=has_stored, returns_none=returns_none)]
+        return [change for change in changes if change.is_lost(has_stored=has_stored, returns_none=returns_none)]
     except BaseException as error:
-        lost = [f"{_INCOMPARABLE} ({Raised.of(error)})"]
-    if lost:
-        raise FieldError("", lost[0])
+        raise FieldError("", f"{_INCOMPARABLE} ({Raised.of(error)})") from None
 
 
 def _check_size(edits: list[Edit], edit_bytes: int, result_bytes: int) -> None:

@@ -2,6 +2,7 @@
 
 import cProfile
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from types import SimpleNamespace
 
@@ -67,3 +68,22 @@ def test_a_profiler_goes_on_after_the_call():
         former = sys.getprofile()
         assert CopyWatch({}).run(lambda: structs.replace) is replace_struct
         assert sys.getprofile() is former
+
+
+def test_a_profile_function_is_restored_after_a_call_that_raises():
+    def profile(*_):
+        pass
+
+    former = sys.getprofile()
+    sys.setprofile(profile)
+    try:
+        with pytest.raises(IndexError):
+            CopyWatch({}).run([].pop)
+        assert sys.getprofile() is profile
+    finally:
+        sys.setprofile(former)
+
+
+def test_other_threads_are_not_profiled():
+    with ThreadPoolExecutor(1) as pool:
+        assert CopyWatch({}).run(lambda: pool.submit(sys.getprofile).result()) is None

@@ -44,6 +44,10 @@ def deploy(table, steps):
         ("deque([0], maxlen=1)", "T.append(key) | return 1"),
         ("{'ids': itertools.count(), 'next': 1}", "return T.setdefault(key, 1)"),
         ("0", "T += 1 | self.total += 1"),
+        ("{}", "if key not in T: T[key] = len(key) | assert T[key]"),
+        ("{'x': (1,)}", "T.setdefault(key, re.compile(key)).match('a')"),
+        ("{}", "try: T[key] | except KeyError: T[key] = 1"),
+        ("{}", "if T.get(key) is None: T[key] = re.match('z', key)"),
     ],
 )
 def test_a_doubtful_change_succeeds_with_a_warning(table, steps):
@@ -60,6 +64,17 @@ def test_a_doubtful_change_succeeds_with_a_warning(table, steps):
     ("table", "steps"),
     [
         ("{}", "T[key] = 1"),
+        ("{}", "T.update({key: 1})"),
+        ("{}", "T |= {key: 1}"),
+        ("{}", "T[key] = T.get(key, 0) + 1"),
+        ("{}", "T[len(T)] = None"),
+        ("{}", "T.setdefault(key, 0) | T[key] += 1"),
+        ("{}", "T.setdefault(key, set()).add(1)"),
+        ("{}", "assert key not in T | T[key] = 1"),
+        ("{}", "if key in T: return T[key] | T[key] = 0"),
+        ("{}", "self.total += key in T | T.setdefault(key, 1)"),
+        ("{}", "if key in T: self.total = print | T.setdefault(key, 1)"),
+        ("{'a': 1}", "T.pop(key, None)"),
         ("{'a': 1}", "T[key] += 1 | return T[key]"),
         ("{'a': 1}", "T = {**T, key: 2} | return 1"),
         ("{'a': {'b': 1}}", "T[key]['b'] = 2 | return 1"),
@@ -77,6 +92,28 @@ def test_a_change_that_is_certainly_lost_is_rejected_and_undone(table, steps):
     assert "'TABLE'" in host.call("run", "a").reason
     assert host.show("Shop.TABLE") == before
     assert host.runner.warnings == ()
+    assert host.show("self.total, type(Shop.TABLE) in (dict, defaultdict, list, int, SimpleNamespace)") == "(0, True)"
+
+
+def test_a_validating_method_may_use_a_memoizing_helper_and_is_repeated_only_once():
+    host = Deploy(
+        """
+        total: int = 0
+        RUNS: ClassVar[list] = []
+        RATES = dict()
+        def _rate(self, code):
+            if code not in self.RATES: self.RATES[code] = len(code)
+            return self.RATES[code]
+        def check(self, codes: list[str]) -> None:
+            self.RUNS.append(codes[0])
+            if not self._rate(codes.pop()): raise ValueError
+        """
+    )
+    assert [host.call("check", [code]) for code in ("a", "bb", "a")] == [None] * 3
+    assert host.show("Shop.RUNS, Shop.RATES, type(Shop.RATES)") == repr(
+        (["a", "a", "bb", "a"], {"a": 1, "bb": 2}, dict)
+    )
+    assert len(host.runner.warnings) == 1
 
 
 @pytest.mark.parametrize(("table", "iterator"), [("itertools.count()", "T"), ("{'ids': iter([1, 2])}", "T['ids']")])

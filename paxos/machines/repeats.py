@@ -1,0 +1,42 @@
+"""Tells a memo table from a lost write, when a call has only added entries to a dict in the body of its class.
+
+`check(code)` may fill a memo table and return None, just like `put(key, value)` with its lost write. They differ once
+the entry is present: only the second writes it again. So the runner repeats such a call on a copy that notes writes.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any, Self
+
+
+class WriteNotingDict(dict[Any, Any]):
+    """A dict that notes an assignment even if the entry already has that value."""
+
+    is_written = False
+
+    def __setitem__(self, key: Any, value: Any) -> None:
+        # A memo table that tests `get(key) is None` computes the value None again at each lookup.
+        self.is_written |= value is not None
+        super().__setitem__(key, value)
+
+    def update(self, *others: Any, **entries: Any) -> None:
+        """Assign each entry. The built-in method would bypass `__setitem__`."""
+        for key, value in dict(*others, **entries).items():
+            self[key] = value
+
+    def __ior__(self, other: Any) -> Self:  # type: ignore[misc]
+        self.update(other)
+        return self
+
+
+@contextmanager
+def noting_writes(kind: type, name: str) -> Iterator[WriteNotingDict]:
+    """Put a copy in place of a class's dict, and discard the copy afterwards."""
+    owner = next(base for base in kind.__mro__ if name in vars(base))
+    table = vars(owner)[name]
+    stand_in = WriteNotingDict(table)
+    setattr(owner, name, stand_in)
+    try:
+        yield stand_in
+    finally:
+        setattr(owner, name, table)
