@@ -52,7 +52,7 @@ x-node: &node
     retries: 3
 
 # Redis only carries the messages, and either server suffices. Without a password they are for this network alone, which is why no port
-# of them is published.
+# of them is published, unless you add publish.yaml.
 x-redis: &redis
   <<: *hardened
   image: ${REDPAXOS_REDIS_IMAGE:-redis:7-bookworm}

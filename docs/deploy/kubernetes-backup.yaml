@@ -47,13 +47,7 @@ spec:
               image: registry.example/redpaxos:latest
               args: [backup, /backups, --keep, "7", --timeout, "60"]
               env:
-                - name: REDPAXOS_REDIS
-                  valueFrom:
-                    secretKeyRef: {name: redpaxos, key: redis}
-                - {name: REDPAXOS_CLUSTER, value: main}
-                # Use the same ID as the nodes.
-                # - {name: REDPAXOS_CLUSTER_ID, value: "0123456789abcdef"}
-                - {name: REDPAXOS_SECRET_FILE, value: /etc/redpaxos/secret}
+                - {name: REDPAXOS_CONFIG, value: /etc/redpaxos/config.toml}
               # Keys and log entries are streamed. Custom state machines are held in memory, so allow more for them.
               resources:
                 requests: {cpu: 100m, memory: 256Mi}
@@ -68,4 +62,12 @@ spec:
             - name: backups
               persistentVolumeClaim: {claimName: redpaxos-backups}
             - name: secret
-              secret: {secretName: redpaxos, defaultMode: 288} # 0440
+              secret:
+                secretName: redpaxos
+                defaultMode: 288 # 0440
+                # A client must not see the nodes' logins.
+                items:
+                  - {key: config.toml, path: config.toml}
+                  - {key: ca.pem, path: ca.pem}
+                  - {key: secret, path: secret}
+                  - {key: app.login, path: login}

@@ -1,12 +1,19 @@
 # A template for three nodes and an application with a gateway sidecar.
 #
-# Build docker/Dockerfile, push the image to your registry, and name it below. Then:
+# Build docker/Dockerfile, push the image to your registry, and name it below. Create the files and configure Redis as in
+# the production setup of docs/deployment.md, with redpaxos-0, redpaxos-1 and redpaxos-2 as the nodes' names. Then:
 #
-#   head -c 32 /dev/urandom | base64 > secret
-#   kubectl create secret generic redpaxos --from-file=secret --from-literal=redis="redis://a:6379 redis://b:6379"
+#   kubectl create secret generic redpaxos --from-file=config.toml --from-file=ca.pem --from-file=secret \
+#       --from-file=app.login --from-file=redpaxos-0.login --from-file=redpaxos-1.login --from-file=redpaxos-2.login
 #   kubectl apply -f kubernetes.yaml
+#   kubectl exec redpaxos-0 -- redpaxos status
 #
-# Clients talk to Redis, not to these pods. They need the same servers, cluster name and secret.
+# Add the cluster ID to config.toml, so that empty volumes cannot start a second cluster. To update the secret, repeat the
+# first command with `--dry-run=client -o yaml | kubectl apply -f -`.
+#
+# After changing the image, or after `kubectl rollout restart statefulset/redpaxos`, run `sh kubernetes-rollout.sh`.
+#
+# Clients talk to Redis, not to these pods. The example at the end mounts the files that they need.
 apiVersion: v1
 kind: Service
 metadata:
@@ -39,7 +46,9 @@ spec:
   replicas: 3
   # After an outage no pod should wait for another, since any two are a quorum.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  # A rolling update of parallel pods ignores the disruption budget, and stops a pod while another is unready, which loses
+  # the quorum. Use kubernetes-rollout.sh instead.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app.kubernetes.io/name: redpaxos}
   template:
@@ -77,18 +86,14 @@ spec:
             - name: REDPAXOS_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            - name: REDPAXOS_REDIS
-              valueFrom:
-                secretKeyRef: {name: redpaxos, key: redis}
-            - {name: REDPAXOS_CLUSTER, value: main}
-            # After bootstrap, set the ID from `redpaxos status`, so that empty volumes cannot start a second cluster.
-            # - {name: REDPAXOS_CLUSTER_ID, value: "0123456789abcdef"}
+            - {name: REDPAXOS_CONFIG, value: /etc/redpaxos/config.toml}
+            # Each node needs its own Redis user. The pods share one template, so all of them can read all nodes' logins.
+            - {name: REDPAXOS_LOGIN_FILE, value: /etc/redpaxos/$(REDPAXOS_NAME).login}
             - {name: REDPAXOS_MEMBERS, value: "redpaxos-0,redpaxos-1,redpaxos-2"}
             # A pod with a new, empty volume takes its old place. Never reattach the old volume.
             # If it has heard another pod run under its name, it waits for `redpaxos member replace NAME`.
             - {name: REDPAXOS_REJOINS, value: "1"}
             - {name: REDPAXOS_DATA_DIR, value: /var/lib/redpaxos}
-            - {name: REDPAXOS_SECRET_FILE, value: /etc/redpaxos/secret}
           ports:
             - {name: http, containerPort: 9400}
           # /live answers while the stores are opened, so a long start needs no startup probe.
@@ -158,11 +163,7 @@ spec:
           # Only this pod can reach its loopback, so the gateway needs no users.
           args: [gateway, run, --listen, "127.0.0.1:6380", --http, "0.0.0.0:9401", --log-format, json]
           env:
-            - name: REDPAXOS_REDIS
-              valueFrom:
-                secretKeyRef: {name: redpaxos, key: redis}
-            - {name: REDPAXOS_CLUSTER, value: main}
-            - {name: REDPAXOS_SECRET_FILE, value: /etc/redpaxos/secret}
+            - {name: REDPAXOS_CONFIG, value: /etc/redpaxos/config.toml}
           ports:
             - {name: gateway-http, containerPort: 9401}
           # No readiness probe: /ready fails while the cluster has no leader, and the whole pod would then get no requests.
@@ -195,6 +196,14 @@ spec:
             capabilities: {drop: [ALL]}
       volumes:
         - name: secret
-          secret: {secretName: redpaxos, defaultMode: 288} # 0440
+          secret:
+            secretName: redpaxos
+            defaultMode: 288 # 0440
+            # A client must not see the nodes' logins.
+            items:
+              - {key: config.toml, path: config.toml}
+              - {key: ca.pem, path: ca.pem}
+              - {key: secret, path: secret}
+              - {key: app.login, path: login}
         - name: tmp
           emptyDir: {}

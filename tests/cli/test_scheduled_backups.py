@@ -24,6 +24,7 @@ from redpaxos.admin.backup.retention import verify_and_prune
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from tests.cli.conftest import DEADLINE_SECONDS, MEMBERS, lines_of, said
 from tests.integration.cluster import eventually
+from tests.pods import client_secret, environment_of, mount_secret
 
 DEPLOY = Path(__file__).parents[2] / "docs/deploy"
 UNITS = ("redpaxos@.service", "redpaxos-backup.service")
@@ -67,7 +68,8 @@ def install_cron_job(root, url):
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     directory = root / "backups"
     directory.mkdir()
-    variables = {each["name"]: each.get("value", url).replace(mounts["secret"], str(root)) for each in container["env"]}
+    mount_secret(pod["spec"], client_secret(url, (root / "secret").read_text()), root / "mounted")
+    variables = environment_of(container, root / "mounted")
     return [word.replace(mounts["backups"], str(directory)) for word in container["args"]], variables, directory
 
 

@@ -18,6 +18,7 @@ import redpaxos
 from redpaxos.testing import LocalCluster
 from tests.gateway.gateways import DEADLINE_SECONDS
 from tests.integration.cluster import eventually
+from tests.pods import client_secret, environment_of, mount_secret
 from tests.servers import free_port
 
 ROOT = Path(__file__).parents[2]
@@ -98,21 +99,16 @@ def test_the_gateway_of_compose_becomes_healthy_and_wants_its_password(redis_ser
 @pytest.mark.processes
 def test_the_sidecar_answers_its_probes_and_the_applications_url(redis_server, tmp_path):
     """It starts an interpreter."""
-    (tmp_path / "secret").write_text("s" * 32)
-    mounts = {mount["name"]: mount["mountPath"] for mount in SIDECAR["volumeMounts"]}
+    mount_secret(POD["spec"], client_secret(redis_server.url, "s" * 32), tmp_path)
     (declared,) = SIDECAR["ports"]
     http = free_port()
     replacements = {
         "0.0.0.0": "127.0.0.1",
         "6380": free_port(),
         str(declared["containerPort"]): http,
-        mounts["secret"]: tmp_path,
     }
-    values = replaced(
-        [variable.get("value", redis_server.url) for variable in SIDECAR["env"]], {mounts["secret"]: tmp_path}
-    )
-    variables = dict(zip([variable["name"] for variable in SIDECAR["env"]], values, strict=True))
-    cluster = {"cluster": variables["REDPAXOS_CLUSTER"], "secret_file": tmp_path / "secret"}
+    variables = environment_of(SIDECAR, tmp_path)
+    cluster = {"cluster": "main", "secret_file": tmp_path / "secret"}
     (url,) = replaced([variable["value"] for variable in APPLICATION["env"]], replacements)
     with (
         redpaxos.serve("n1", members="n1", redis=redis_server.url, data_dir=tmp_path / "n1", **cluster),

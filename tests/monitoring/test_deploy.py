@@ -3,15 +3,21 @@
 import configparser
 import json
 import os
+import re
 import shlex
 import subprocess
+import sys
+from contextlib import ExitStack
 from pathlib import Path
 
 import click
 import pytest
 import yaml
 
+import redpaxos
 from redpaxos.cli import cli
+from tests.pods import client_secret, environment_of, mount_secret
+from tests.servers import RedisServer
 
 ROOT = Path(__file__).parents[2]
 DEPLOY = ROOT / "docs/deploy"
@@ -41,18 +47,18 @@ def options_of(arguments, environment, monkeypatch):
     return run.make_context("run", arguments[2:], parent=click.Context(cli)).params
 
 
-def test_the_pods_are_the_members_and_keep_their_data_on_the_claim(monkeypatch):
+def test_the_pods_are_the_members_and_keep_their_data_on_the_claim(tmp_path, monkeypatch):
     stateful_set, (container,) = KINDS["StatefulSet"], POD["spec"]["containers"]
-    options = options_of(
-        container["args"], {each["name"]: each.get("value", "given") for each in container["env"]}, monkeypatch
-    )
+    mount_secret(POD["spec"], client_secret("redis://127.0.0.1:1", "s" * 32), tmp_path)
+    options = options_of(container["args"], environment_of(container, tmp_path, "redpaxos-1"), monkeypatch)
     assert options["members"] == tuple(
         f"{stateful_set['metadata']['name']}-{number}" for number in range(stateful_set["spec"]["replicas"])
     )
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
     assert options["data_dir"] == mounts[stateful_set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"]]
     assert options["rejoins"]
-    assert options["secret_file"] == f"{mounts['secret']}/secret"
+    assert options["secret_file"] == f"{tmp_path}/secret"
+    assert options["login_file"] == f"{tmp_path}/redpaxos-1.login"
     assert options["http"] == f"0.0.0.0:{container['ports'][0]['containerPort']}"
     assert f"USER {POD['spec']['securityContext']['runAsUser']}:" in (ROOT / "docker/Dockerfile").read_text()
 
@@ -61,6 +67,35 @@ def test_the_budget_and_the_service_find_the_pods_and_a_quorum_stays():
     budget = KINDS["PodDisruptionBudget"]["spec"]
     assert budget["selector"]["matchLabels"] == KINDS["Service"]["spec"]["selector"] == POD["metadata"]["labels"]
     assert budget["maxUnavailable"] < KINDS["StatefulSet"]["spec"]["replicas"] / 2
+    # A rolling update would ignore the budget.
+    assert KINDS["StatefulSet"]["spec"]["updateStrategy"] == {"type": "OnDelete"}
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+@pytest.mark.needs("openssl")
+def test_the_pods_bootstrap_with_their_own_redis_users(tmp_path, monkeypatch):
+    """The secret has the files that the manifest's opening comment names."""
+    names = [f"redpaxos-{number}" for number in range(3)]
+    users = subprocess.check_output(["sh", DEPLOY / "acl.sh", "main", *names], cwd=tmp_path, text=True)
+    (container,) = POD["spec"]["containers"]
+    with RedisServer() as server, ExitStack() as stack:
+        for line in users.splitlines()[1:]:
+            server.cli("ACL", "SETUSER", *line.split()[1:])
+        server.cli("ACL", "SETUSER", "default", "off")
+        files = client_secret(server.url, "s" * 32) | {file.name: file.read_text() for file in tmp_path.glob("*.login")}
+        secret = {key: files[key] for key in re.findall(r"--from-file=(\S+)", (DEPLOY / "kubernetes.yaml").read_text())}
+        mount_secret(POD["spec"], secret, tmp_path / "node")
+        arguments = [word.replace("0.0.0.0:9400", "127.0.0.1:0") for word in container["args"]]
+        for name in names:
+            variables = environment_of(container, tmp_path / "node", name) | {"REDPAXOS_DATA_DIR": str(tmp_path / name)}
+            node = stack.enter_context(subprocess.Popen([sys.executable, "-m", "redpaxos", *arguments], env=variables))
+            stack.callback(node.kill)
+        mount_secret(KINDS["Deployment"]["spec"]["template"]["spec"], secret, tmp_path / "client")
+        monkeypatch.setenv("REDPAXOS_CONFIG", str(tmp_path / "client/config.toml"))
+        with redpaxos.connect(timeout=120) as client:
+            assert client.propose("hello").revision == 1
 
 
 @pytest.mark.parametrize("node", ["n1", "n2", "n3"])
@@ -168,12 +203,26 @@ def make_up(tmp_path, **variables):
         ({"COMPOSE": "5.0.0", "BUILDX": "github.com/docker/buildx v0.13.1 788433"}, "found 0.13.1"),
         ({"TROUBLE": "permission denied"}, "permission denied"),
         ({"PIP_CONF": "/nowhere"}, "/nowhere"),
+        ({"PUBLISH": "no"}, "1 or 0 as PUBLISH"),
     ],
 )
 def test_make_up_says_what_it_needs_before_it_builds(tmp_path, variables, need):
     result = make_up(tmp_path, **variables)
     assert (result.returncode, result.stdout) == (2, "")
     assert need in result.stderr
+
+
+def test_make_up_publishes_the_addresses_of_the_manual_only_on_request(tmp_path):
+    published = yaml.safe_load((ROOT / "docker/publish.yaml").read_text())["services"]
+    addresses = {name: service["ports"][0].rpartition(":")[0] for name, service in published.items()}
+    assert set(addresses) <= set(SERVICES)
+    assert all(address.startswith("127.0.0.1:") for address in addresses.values())
+    urls = f"redis://{addresses['redis']} redis://{addresses['redis2']}"
+    assert f"| `{urls}` | `{addresses['port']}` |" in (ROOT / "docs/deployment.md").read_text()
+    output = make_up(tmp_path, PUBLISH="1").stdout
+    assert f"REDPAXOS_REDIS='{urls}'" in output
+    assert "publish.yaml" in output
+    assert "publish.yaml" not in make_up(tmp_path).stdout
 
 
 def test_make_up_passes_mirror_and_authority_as_one_secret_and_leaves_no_copy(tmp_path):

@@ -1,6 +1,9 @@
 """The ACL of docs/security.md lets each user do its work, and speak for no other."""
 
+import hashlib
 import json
+import re
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,18 +15,23 @@ import redpaxos
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.transport.open import open_transport
 from tests.integration.cluster import Cluster, eventually
-from tests.readme.pages import blocks
+from tests.readme.pages import ROOT, blocks
 from tests.servers import RedisServer
+
+LINES = blocks("docs/security.md")[0].text
+
+
+def run_lines(server: RedisServer, lines: str) -> None:
+    """Send each line as redis-cli does, split at spaces."""
+    for line in lines.splitlines():
+        server.cli(*line.split())
 
 
 @pytest.fixture(scope="module")
 def guarded_server() -> Iterator[RedisServer]:
     """A server with the users of the page."""
-    (example,) = blocks("docs/security.md")
     with RedisServer() as server:
-        for command in example.text.splitlines():
-            plain, *selectors = command.split(" (")
-            server.cli(*plain.split(), *(f"({selector}" for selector in selectors))
+        run_lines(server, LINES)
         yield server
 
 
@@ -73,7 +81,7 @@ def test_a_node_and_a_client_work_under_the_acl(guarded_server: RedisServer, tmp
 @pytest.mark.processes
 def test_a_node_without_the_rule_for_replies_chooses_values_and_replies_once_it_is_added(tmp_path: Path) -> None:
     rule = "&redpaxos:demo:reply:*"
-    of_node, _, of_door = blocks("docs/security.md")[0].text.splitlines()
+    of_node, _, of_door = LINES.splitlines()
     with RedisServer() as server, Cluster(server, tmp_path, ["n1"], "demo", url=url_of(server, "n1")) as cluster:
         server.cli(*of_node.replace(rule, "").split())
         server.cli(*of_door.split())
@@ -92,6 +100,76 @@ def test_a_node_without_the_rule_for_replies_chooses_values_and_replies_once_it_
             door.publish("redpaxos:demo:propose", '{"read": 1, "reply": "mine"}')
             page = json.loads(answers.get_message(timeout=60)["data"])
             assert [entry["value"] for entry in page["entries"]] == [1, 2]
+
+
+@pytest.mark.server
+@pytest.mark.parametrize("default", ["resetchannels", "allchannels"])
+def test_running_the_lines_again_replaces_passwords_and_rights(default: str) -> None:
+    changed = LINES.replace("SECRET-OF", "NEW").replace(" &redpaxos:demo:reply:*", "").replace("demo", "other")
+    with RedisServer("--acl-pubsub-default", default) as server:
+        run_lines(server, LINES)
+        run_lines(server, changed)
+        for user in ("n1", "app", "door"):
+            channel = "redpaxos:demo:propose" if user == "door" else "redpaxos:{demo.0}:proposers:from:client-1"
+            with redis.Redis.from_url(url_of(server, user)) as client, pytest.raises(redis.AuthenticationError):
+                client.publish(channel, b"")
+            with redis.Redis.from_url(url_of(server, user).replace("SECRET-OF", "NEW")) as client:
+                assert client.publish(channel.replace("demo", "other"), b"") == 0
+                with pytest.raises(NoPermissionError):
+                    client.publish(channel, b"")
+        with redis.Redis.from_url(url_of(server, "door").replace("SECRET-OF", "NEW")) as door:
+            for channel in ("redpaxos:demo:chosen", "redpaxos:demo:reply:mine", "redpaxos:other:reply:mine"):
+                with pytest.raises(NoPermissionError):
+                    door.execute_command("SUBSCRIBE", channel)
+
+
+@pytest.mark.server
+def test_a_json_client_can_set_its_name_ping_and_unsubscribe(guarded_server: RedisServer) -> None:
+    with redis.Redis.from_url(url_of(guarded_server, "door"), client_name="shop") as door, door.pubsub() as answers:
+        answers.subscribe("redpaxos:demo:chosen")
+        assert answers.get_message(timeout=60)["type"] == "subscribe"
+        answers.ping("alive")
+        assert answers.get_message(timeout=60) is not None
+        answers.unsubscribe()
+        assert answers.get_message(timeout=60)["type"] == "unsubscribe"
+
+
+@pytest.mark.needs("openssl")
+def test_the_script_prints_the_users_of_the_page_and_keeps_their_passwords(tmp_path: Path) -> None:
+    printed = acl_script(tmp_path, "demo", "n1").stdout
+    assert acl_script(tmp_path, "demo", "n1").stdout == printed
+    expected = LINES.replace("ACL SETUSER", "user")
+    for file in tmp_path.iterdir():
+        user, password = file.read_text().splitlines()
+        assert re.fullmatch("[0-9a-f]{64}", password)
+        assert file.stat().st_mode & 0o077 == 0
+        expected = expected.replace(f">SECRET-OF-{user.upper()}", f"#{hashlib.sha256(password.encode()).hexdigest()}")
+    default, admin, *users = printed.splitlines()
+    assert (default, admin.split()[1], users) == ("user default reset off", "admin", expected.splitlines())
+
+
+@pytest.mark.needs("openssl")
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        (["demo"], "usage"),
+        (["demo", "n1,n2"], "'n1,n2' is not a name"),
+        (["*", "n1"], "'*' is not a name"),
+        (["demo", "n1", "n1"], "taken: n1"),
+        (["demo", "admin"], "taken: admin"),
+        (["demo", "n1", "n2"], "n2.login must have two lines"),
+    ],
+)
+def test_the_script_prints_no_users_for_bad_input(tmp_path: Path, arguments: list[str], error: str) -> None:
+    (tmp_path / "n2.login").write_text("only a password\n")
+    result = acl_script(tmp_path, *arguments)
+    assert (result.returncode, result.stdout) == (2, "")
+    assert error in result.stderr
+
+
+def acl_script(directory: Path, *arguments: str) -> "subprocess.CompletedProcess[str]":
+    command = ["sh", ROOT / "docs/deploy/acl.sh", *arguments]
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
 
 
 def url_of(server: RedisServer, user: str) -> str:
