@@ -498,7 +498,7 @@ class Cycle:
             "refused_leader": self._peers.refused_leader,
             "is_mute": self._frame_checks.loopback.is_mute,
             "release": RELEASE,
-            "highest_release": self._wiring.context.settings.highest_release,
+            "highest_release": self._wiring.context.settings.max_cluster_version,
             "offers": self._wiring.context.releases.offered,
             "cluster_release": self._wiring.context.releases.cluster,
             "cluster_id": self._wiring.context.cluster_id.known,

@@ -81,7 +81,7 @@ def _measure(layout: str, server: RedisServer, directory: Path, entry_count: int
     members = [name for name in names if "acceptor" in _ROLES[name[0]]]
     with Cluster(server, directory, members, _CLUSTER, forks=False) as cluster:
         cluster.configure(
-            kept_entry_bytes=_KEPT_BYTES,
+            retention_bytes=_KEPT_BYTES,
             kept_log_bytes=_KEPT_BYTES,
             snapshot_bytes=_KEPT_BYTES,
             election_timeout_seconds=2.0,

@@ -21,6 +21,7 @@ Folders
 
 Words that all folders use
     ballot         proposal numbers; no two nodes own the same one
+    aliases        the former names of settings and options
     quorum         which sets of acceptors may decide
     groups         the log, and one group for each decree
     values         commands and operations, the batch in a slot, the entries of the log

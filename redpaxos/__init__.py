@@ -127,9 +127,11 @@ def connect(
     second_secret: bytes | None = None,
     secret_file: "str | PathLike[str] | None" = None,
     second_secret_file: "str | PathLike[str] | None" = None,
+    credentials_file: "str | PathLike[str] | None" = None,
+    credentials_command: "str | Sequence[str] | None" = None,
+    transport: "OwnTransport | None" = None,
     login_file: "str | PathLike[str] | None" = None,
     login_command: "str | Sequence[str] | None" = None,
-    transport: "OwnTransport | None" = None,
 ) -> "Client":
     """Return a client of a cluster. Close it when done, or use it in a `with`.
 
@@ -144,8 +146,8 @@ def connect(
       that answers.
     - `second_secret` is accepted too, but signs nothing. Use it to rotate the secret without downtime.
     - `secret_file` and `second_secret_file` name files with these secrets, for those that are not passed as bytes.
-    - `login_file` holds a rotating Redis password, or `login_command` prints one. A username may precede it on its own
-      line.
+    - `credentials_file` holds a rotating Redis password, or `credentials_command` prints one. A username may precede
+      it on its own line. `login_file` and `login_command` are their aliases.
     - `transport` replaces Redis and `url`: a custom transport, which the client closes, or a function that opens one.
 
     Unless you pass `cluster` with `url` or `transport`, the missing arguments are found as the command line finds them:
@@ -164,17 +166,21 @@ def connect(
     """
     from redpaxos.client.environment import Target
     from redpaxos.client.explicit import options_for
-    from redpaxos.config import read_options, with_arguments
+    from redpaxos.config import given_arguments, read_options, with_arguments
 
     if url is not None and transport is not None:
         raise AddressError("pass either a URL or a transport, not both")
-    given = {
-        "second_secret": second_secret,
-        "secret_file": secret_file,
-        "second_secret_file": second_secret_file,
-        "login_file": login_file,
-        "login_command": login_command,
-    }
+    given = given_arguments(
+        {
+            "second_secret": second_secret,
+            "secret_file": secret_file,
+            "second_secret_file": second_secret_file,
+            "credentials_file": credentials_file,
+            "credentials_command": credentials_command,
+            "login_file": login_file,
+            "login_command": login_command,
+        }
+    )
     names_servers = url is not None or transport is not None
     if names_servers and cluster is not None:
         options = options_for(url, cluster, {**given, "secret": secret, "timeout": timeout, "cluster_id": cluster_id})

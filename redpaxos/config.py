@@ -30,6 +30,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from redpaxos.errors import AddressError, RejectedError
 from redpaxos.invalid import why_invalid
+from redpaxos.paxos.aliases import ALIASES, alias_conflict, resolve_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
@@ -58,7 +59,7 @@ _CONFIG_BYTES = 1024 * 1024
 # The unit of each key that is a duration, by the last word of its name.
 _DURATION_UNITS = {"timeout": "s", "seconds": "s", "days": "d"}
 
-LOGIN_OPTIONS = ("login_file", "login_command")
+CREDENTIALS_OPTIONS = ("credentials_file", "credentials_command")
 
 _log = logging.getLogger("redpaxos")
 
@@ -82,8 +83,8 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     machines: list[str] | str | UnsetType = UNSET
     secret_file: str | UnsetType = UNSET
     second_secret_file: str | UnsetType = UNSET
-    login_file: str | UnsetType = UNSET
-    login_command: list[str] | str | UnsetType = UNSET
+    credentials_file: str | UnsetType = UNSET
+    credentials_command: list[str] | str | UnsetType = UNSET
     timeout: float | UnsetType = UNSET
     output: str | UnsetType = UNSET
     http: str | UnsetType = UNSET
@@ -93,7 +94,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     users_file: str | UnsetType = UNSET
     tls_cert_file: str | UnsetType = UNSET
     tls_key_file: str | UnsetType = UNSET
-    calculator: str | UnsetType = UNSET
+    redis_server_path: str | UnsetType = UNSET
     settings: Settings = Settings()
 
     def options(self) -> dict[str, Any]:
@@ -107,8 +108,8 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
         # Two lists are not joined by commas: --redis is repeated for each URL, and a command is quoted as for a shell.
         if self.redis is not UNSET:
             options["redis"] = [self.redis] if isinstance(self.redis, str) else self.redis
-        if isinstance(self.login_command, list):
-            options["login_command"] = shlex.join(self.login_command)
+        if isinstance(self.credentials_command, list):
+            options["credentials_command"] = shlex.join(self.credentials_command)
         return options
 
 
@@ -129,7 +130,21 @@ def read_options(file: str | None = None) -> dict[str, Any]:
 def read_variables() -> dict[str, Any]:
     """Return the options that environment variables set, and warn once of each unknown variable."""
     warn_of_unknown_variables()
-    return {name: value for name in ConfigFile.__struct_fields__ if (value := os.environ.get(variable_of(name)))}
+    options = ConfigFile.__struct_fields__
+    names = [*options, *(alias for alias, name in ALIASES.items() if name in options)]
+    found = {name: value for name in names if (value := os.environ.get(variable_of(name)))}
+    for alias in found.keys() & ALIASES:
+        if found.get(ALIASES[alias], found[alias]) != found[alias]:
+            raise AddressError(str(alias_conflict(variable_of(alias), variable_of(ALIASES[alias]))))
+    return resolve_aliases(found)
+
+
+def given_arguments(arguments: dict[str, Any]) -> dict[str, Any]:
+    """Return a function's arguments that are not None, under their current names."""
+    try:
+        return resolve_aliases({name: value for name, value in arguments.items() if value is not None})
+    except ConfigurationError as error:
+        raise AddressError(str(error)) from error
 
 
 def with_arguments(options: dict[str, Any], arguments: dict[str, Any]) -> dict[str, Any]:
@@ -138,8 +153,8 @@ def with_arguments(options: dict[str, Any], arguments: dict[str, Any]) -> dict[s
     None counts as left out, and one source of a login replaces the other.
     """
     given = {name: value for name, value in arguments.items() if value is not None}
-    if given.keys() & LOGIN_OPTIONS:
-        options = options | dict.fromkeys(LOGIN_OPTIONS, "")
+    if given.keys() & CREDENTIALS_OPTIONS:
+        options = options | dict.fromkeys(CREDENTIALS_OPTIONS, "")
     return options | given
 
 
@@ -188,11 +203,11 @@ def servers_in(options: dict[str, Any], servers: "Servers") -> "Servers":
 
     Its paths hold from any working directory.
     """
-    file, command = (options.get(name) for name in LOGIN_OPTIONS)
+    file, command = (options.get(name) for name in CREDENTIALS_OPTIONS)
     if file and command:
-        raise ConfigurationError("use either --login-file or --login-command; an empty value turns one off")
+        raise ConfigurationError("use either --credentials-file or --credentials-command; an empty value turns one off")
     if file and not isinstance(file, str | os.PathLike):
-        raise ConfigurationError(f"login_file must be a path, found {type(file).__name__}")
+        raise ConfigurationError(f"credentials_file must be a path, found {type(file).__name__}")
     if file:
         return WithLogin(servers, file=os.path.abspath(expand_home(file)))
     return WithLogin(servers, command=_words_of(command)) if command else servers
@@ -204,7 +219,8 @@ def _words_of(command: Any) -> tuple[str, ...]:
         program, *arguments = shlex.split(command) if isinstance(command, str) else map(os.fsdecode, command)
     except (ValueError, TypeError):
         raise ConfigurationError(
-            "--login-command must be a program and its arguments: a string with balanced quotes, or a list of strings"
+            "--credentials-command must be a program and its arguments: "
+            "a string with balanced quotes, or a list of strings"
         ) from None
     if os.sep in program:  # A path has to hold from any working directory. A bare name is looked up in PATH.
         program = os.path.abspath(os.path.expanduser(program))
@@ -235,10 +251,10 @@ def read_config(path: Path) -> ConfigFile:
     settings = _with_underscores(f"{path}: [settings] ", settings)
     settings = _with_durations(f"{path}: [settings] ", settings)
     settings = _with_sizes(f"{path}: [settings] ", settings)
-    table = _with_durations(f"{path}: ", table) | {"settings": settings}
+    table = _with_durations(f"{path}: ", table)
     # The settings come first, so that an error names the one setting, and not the whole table.
-    _check(f"{path}: [settings] ", settings, Settings)
-    _check(f"{path}: ", table, ConfigFile)
+    settings = _checked(f"{path}: [settings] ", settings, Settings)
+    table = _checked(f"{path}: ", table | {"settings": settings}, ConfigFile)
     try:
         msgspec.convert(settings, Settings).checked()
     except ConfigurationError as error:
@@ -352,15 +368,23 @@ def _with_sizes(where: str, table: dict[str, Any]) -> dict[str, Any]:
     return table | numbers
 
 
-def _check(where: str, table: dict[str, Any], kind: type[ConfigFile] | type[Settings]) -> None:
-    """Raise ConfigurationError for the first key that is unknown or has a value of the wrong type."""
+def _checked(where: str, table: dict[str, Any], kind: type[ConfigFile] | type[Settings]) -> dict[str, Any]:
+    """Return the table without aliases.
+
+    Raises ConfigurationError for the first key that is unknown, has a value of the wrong type or contradicts its alias.
+    """
+    names = [name for name in kind.__struct_fields__ if name not in ALIASES]
     for key, value in table.items():
-        if key not in kind.__struct_fields__:
-            raise ConfigurationError(f"{where}unknown key {key!r}; the keys are {', '.join(kind.__struct_fields__)}")
-        if reason := why_invalid(key, value, kind.__annotations__[key]):
+        name = ALIASES.get(key, key)
+        if name not in names:
+            raise ConfigurationError(f"{where}unknown key {key!r}; the keys are {', '.join(names)}")
+        if table.get(name, value) != value and name != key:
+            raise ConfigurationError(f"{where}{alias_conflict(key, name)}")
+        if reason := why_invalid(key, value, kind.__annotations__[name]):
             # A list of URLs or of a command's arguments may have passwords.
-            if key in ("redis", "login_command") and isinstance(value, list | dict):
+            if name in ("redis", "credentials_command") and isinstance(value, list | dict):
                 raise ConfigurationError(f"{where}{key} = …: {key} must be text, or a list of texts")
             # The message shows the value at its beginning, so the reason's own "found …" is cut off.
             expectation, _, _found = reason.rpartition(", found ")
             raise ConfigurationError(f"{where}{key} = {value!r}: {expectation}")
+    return resolve_aliases(table)

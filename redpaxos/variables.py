@@ -8,17 +8,19 @@ import os
 import re
 from collections.abc import Collection
 
+from redpaxos.paxos.aliases import ALIASES
 from redpaxos.text import printable
 
 _PREFIX = "REDPAXOS_"
 # The variables of the options, without the prefix. Importing them from config.py would slow down `--help`.
 OPTIONS = (
     *("CONFIG", "CLUSTER", "CLUSTER_ID", "REDIS", "TIMEOUT", "OUTPUT", "LOG_LEVEL", "LOG_FORMAT", "HTTP"),
-    *("SECRET_FILE", "SECOND_SECRET_FILE", "LOGIN_FILE", "LOGIN_COMMAND"),
+    *("SECRET_FILE", "SECOND_SECRET_FILE", "CREDENTIALS_FILE", "CREDENTIALS_COMMAND"),
     *("NAME", "MEMBERS", "ROLES", "DATA_DIR", "STORAGE", "MACHINES", "PRIORITY"),
     *("REPLACES", "JOINS", "WAITS", "REJOINS"),
-    *("LISTEN", "USERS_FILE", "TLS_CERT_FILE", "TLS_KEY_FILE", "CALCULATOR"),
+    *("LISTEN", "USERS_FILE", "TLS_CERT_FILE", "TLS_KEY_FILE", "REDIS_SERVER_PATH"),
 )
+_ALIASES = tuple(alias.upper() for alias, name in ALIASES.items() if name.upper() in OPTIONS)
 # redpaxos sets these for its child processes, and its Compose file reads the last two.
 _OTHERS = ("LOCK", "LOCK_TOKEN", "WATCHDOG_FILE", "LOGIN_SERVER", "REDIS_IMAGE", "PIP_SECRET")
 # The form of a variable for one command's option, such as KV_PUT_TTL. Only the command line knows which of them exist.
@@ -54,7 +56,7 @@ def command_line_warnings(command_options: Collection[str]) -> list[str]:
 
 def _unknown_variables() -> list[str]:
     """Return the variables that have the prefix, in any case, but no general meaning. An empty one counts as unset."""
-    known = {_PREFIX + name for name in (*OPTIONS, *_OTHERS)}
+    known = {_PREFIX + name for name in (*OPTIONS, *_ALIASES, *_OTHERS)}
     found = {variable for variable in os.environ if variable.upper().startswith(_PREFIX)}
     return sorted(variable for variable in found - known if os.environ.get(variable) and not _is_service_link(variable))
 

@@ -22,7 +22,7 @@ class Envelopes:
         self._incarnation = identity.incarnation
         self._fingerprint = wiring.context.quorum.fingerprint
         self._releases = wiring.context.releases
-        self._highest_release = wiring.context.settings.highest_release
+        self._highest_release = wiring.context.settings.max_cluster_version
         self._cluster_id = wiring.context.cluster_id
         self._peers = peers
         self._detector = detector

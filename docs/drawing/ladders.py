@@ -164,7 +164,7 @@ def not_done() -> str:
     for name in ACCEPTOR_NAMES:
         scene.crash(name)
     scene.client("client", "p1", _submit('"x"', "id-1"))
-    scene.remark("patience_seconds later")
+    scene.remark("request_timeout_seconds later")
     for _ in range(4):
         scene.expire("p1", SWEEP)
     return scene.draw()

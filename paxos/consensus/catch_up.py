@@ -151,8 +151,10 @@ class CatchingUpLearner(Learner):
         if is_timer_running or self.next_slot >= self.known_end:
             return NOTHING
         self._waiting_at = self.next_slot
-        patience_seconds = self._settings.retry_seconds if self._is_fetching else self._settings.ask_seconds
-        return Effects(timers=(StartTimer(CATCH_UP, patience_seconds, jitter_seconds=self._settings.ask_seconds),))
+        patience_seconds = self._settings.retry_seconds if self._is_fetching else self._settings.fetch_backoff_seconds
+        return Effects(
+            timers=(StartTimer(CATCH_UP, patience_seconds, jitter_seconds=self._settings.fetch_backoff_seconds),)
+        )
 
     # ---- asking ------------------------------------------------------------------------------------------------------
 

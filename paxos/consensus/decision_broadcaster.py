@@ -100,7 +100,9 @@ class DecisionBroadcaster:
         if not self._unsent:
             return NOTHING
         now = self._time.milliseconds
-        pause_seconds = self._settings.tell_seconds if now < self._demanded_until else self._settings.heartbeat_seconds
+        pause_seconds = (
+            self._settings.commit_linger_seconds if now < self._demanded_until else self._settings.heartbeat_seconds
+        )
         is_full = len(self._unsent) >= UNSENT_COUNT or self._unsent_bytes > SLOW_VALUE_BYTES
         is_needed = not self._may_wait or self._unsent[0].slot < self._awaited_end
         if is_full or is_needed or now >= self._sent_at + 1000 * pause_seconds:

@@ -106,7 +106,7 @@ class LeadershipTransfer:
         tick_seconds = settings.heartbeat_seconds / _TICKS_PER_HEARTBEAT
         self._timer = StartTimer(LEADERSHIP_TRANSFER, tick_seconds)
         # How long a transferee may take to get ready.
-        self._ready_ticks = max(1, round(settings.patience_seconds / tick_seconds))
+        self._ready_ticks = max(1, round(settings.request_timeout_seconds / tick_seconds))
         # How long proposing may be paused.
         self._take_over_ticks = max(1, round(settings.election_timeout_seconds / tick_seconds))
         # The leader that this node knows, or empty.

@@ -125,7 +125,7 @@ class Admission:
         self._remembers_rival = self._facts.has_heard_cluster
         self.needed_count = context.quorum.admit_count
         # The pause before the store asks again. It doubles each time.
-        self._pause_seconds = context.settings.ask_seconds
+        self._pause_seconds = context.settings.fetch_backoff_seconds
         # After a member was removed, the store has to copy the votes of a quorum (state_transfer.py).
         # `refresh` is None once it has.
         is_stale = context.membership.has_shrunk and not self._facts.is_refreshed(context.membership)

@@ -71,7 +71,7 @@ class IdProof:
         now = self._context.time.milliseconds
         if now < self._asks_at:
             return None
-        self._asks_at = now + round(1000 * self._context.settings.ask_seconds)
+        self._asks_at = now + round(1000 * self._context.settings.fetch_backoff_seconds)
         if self._store == ACCEPTOR_STORE:
             return Send(ACCEPTORS, RegisterStore(self._store_id))
         # Any answer of the acceptor in this process is a proof.

@@ -60,7 +60,7 @@ class ClusterUpgrade:
         self._identity = store_reader.identity
         # Only a store that a node of ID_RELEASE or later has made may found a cluster. Any other may belong to an older
         # cluster with an empty log.
-        self._is_new_store = self._identity.boot_count == 1 and context.settings.highest_release >= ID_RELEASE
+        self._is_new_store = self._identity.boot_count == 1 and context.settings.max_cluster_version >= ID_RELEASE
         self._may_found = self._is_new_store or FOUNDER in store_reader.peer_stores()
         self._pause_seconds = _FIRST_PAUSE_SECONDS
         # Whether this node has drawn an id for the cluster.
@@ -73,7 +73,7 @@ class ClusterUpgrade:
         self._silence_end = 0
         self._releases = context.releases
         self._members = context.quorum.members
-        self._own_offer = context.settings.highest_release
+        self._own_offer = context.settings.max_cluster_version
         self._next_slot = next_slot
         # Whether a client has asked for a release that the cluster has not turned to.
         self._is_needed_by_client = False

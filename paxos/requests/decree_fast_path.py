@@ -113,7 +113,7 @@ class DecreeFastPath(RoleGroup):
         self._client = source
         self._submit = message
         self._budget.left_bytes -= request_bytes(message.commands[0])
-        patience = StartTimer(PATIENCE, self._context.settings.patience_seconds)
+        patience = StartTimer(PATIENCE, self._context.settings.request_timeout_seconds)
         # The first ballot has round 0, which a store also returns if no round was used. So round 1 is stored instead.
         return Effects(persist=(RoundUsed(self._group, self._ballot.round + 1),), timers=(patience,))
 

@@ -321,7 +321,7 @@ class DecreeHandler:
         if self._is_timer_running or not self.requests:
             return NOTHING
         self._is_timer_running = True
-        return Effects(timers=(StartTimer(PATIENCE, self._settings.patience_seconds * 2**self._timeout_count),))
+        return Effects(timers=(StartTimer(PATIENCE, self._settings.request_timeout_seconds * 2**self._timeout_count),))
 
 
 def answered_at_once(

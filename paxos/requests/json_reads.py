@@ -148,7 +148,7 @@ class JsonReadHandler:
         if self._waiting_count >= _WAITING_COUNT or len(self._waiting.get(read.reply, ())) >= _WAITING_COUNT_PER_NAME:
             return _refuse(read, _NO_ROOM)
         self._last_number += 1
-        deadline = self._time.milliseconds + 1000 * self._settings.patience_seconds
+        deadline = self._time.milliseconds + 1000 * self._settings.request_timeout_seconds
         self._waiting.setdefault(read.reply, deque()).append(_WaitingRead(read, self._last_number, deadline))
         self._waiting_count += 1
         return NOTHING if self._is_timer_running else self._serve_next()

@@ -82,7 +82,7 @@ class OtherStores:
         if question is None:
             self._question_number += 1
             question = witness.ask(self._question_number)
-        elif now < question.sent_at + 1000 * self._context.settings.ask_seconds:
+        elif now < question.sent_at + 1000 * self._context.settings.fetch_backoff_seconds:
             return NOTHING
         question.sent_at = now
         # A log store answers for the acceptor of its node too, so the check has the marks of the node's other store.

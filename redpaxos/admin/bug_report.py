@@ -11,8 +11,6 @@ from contextlib import suppress
 from importlib import metadata
 from typing import Any
 
-import msgspec
-
 from redpaxos.admin.doctor import examine, server_version
 from redpaxos.admin.health import Health
 from redpaxos.admin.members.waiting import waiting_troubles
@@ -61,8 +59,8 @@ def shown_options(options: dict[str, Any]) -> dict[str, Any]:
 
 def changed_settings(settings: Settings) -> dict[str, Any]:
     """Return the settings that differ from their defaults."""
-    defaults = msgspec.structs.asdict(Settings())
-    return {name: value for name, value in msgspec.structs.asdict(settings).items() if value != defaults[name]}
+    defaults = Settings().as_dict()
+    return {name: value for name, value in settings.as_dict().items() if value != defaults[name]}
 
 
 def server_findings(address: Address, cluster: str, servers: object) -> dict[str, str]:
@@ -91,7 +89,7 @@ def cluster_status(answers: list[RawReport], waiting: Collection[str] = ()) -> d
     troubles = health.troubles() + waiting_troubles(health, waiting)
     warnings = [f"{trouble.node}: {trouble.text}" for trouble in troubles]
     return {
-        "well": health.well,
+        "healthy": health.healthy,
         "line": health.line,
         "release": health.release_line(),
         "warnings": health.absences(waiting) + warnings,

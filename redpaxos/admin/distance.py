@@ -28,7 +28,7 @@ def round_trip_lines(reports: list[Report]) -> list[str]:
 def priority_advice(health: Health) -> str:
     """Say which follower should lead because it is much nearer to Redis than the leader; empty if none is."""
     # A cluster that cannot write may have no leader, and has more urgent problems.
-    if not health.well:
+    if not health.healthy:
         return ""
     leader = health.nodes[health.leader]
     candidates = [report for report in health.reports if _could_replace(report, leader, health)]

@@ -39,7 +39,7 @@ _ABOUT_LOGIN = re.compile(r"login|password|credential|\bauth", re.IGNORECASE)
 _ABOUT_TLS = re.compile(r"certificate|PEM|TLS")
 _ADVICE = {
     "TLS": "check the server's certificate, and the ssl_ options of the URL",
-    "login": "check the user and password of the URL, or what --login-file or --login-command returns",
+    "login": "check the user and password of the URL, or what --credentials-file or --credentials-command returns",
     "connection": "check the address, and that the server is running and reachable from this host",
 }
 _NOT_TOLD = "not reported by the server"
@@ -139,7 +139,7 @@ def _login(server: Address) -> Finding:
     if server.login is not None:
         return Finding("login", "ok", f"accepted, from {server.login.name}")
     if server.settings.get("password"):
-        text = "accepted, from the URL; if the password expires, use --login-file or --login-command"
+        text = "accepted, from the URL; if the password expires, use --credentials-file or --credentials-command"
         return Finding("login", "ok", text)
     text = "none required, so anyone who can reach the server can forge votes; use --secret-file"
     return Finding("login", "warning", text)

@@ -67,8 +67,8 @@ class Trouble(NamedTuple):
 class Health:
     """The verdict on the reports that one question to the nodes brought.
 
-    `well` says whether a write that fits the quota would succeed now, and `line` says why. A full cluster is still well
-    and its nodes are ready, because it must stay reachable for deletions.
+    `healthy` says whether a write that fits the quota would succeed now, and `line` says why. A full cluster is still
+    healthy and its nodes are ready, because it must stay reachable for deletions.
     """
 
     def __init__(self, answers: Iterable[RawReport]) -> None:
@@ -97,7 +97,7 @@ class Health:
         can_choose = self.quorum and bool(self.leader)
         self.log_conflict = _log_conflict(reports)
         is_hindered = self.is_half_restored or bool(self._other_clusters() or self.log_conflict)
-        self.well = can_choose and not is_hindered
+        self.healthy = can_choose and not is_hindered
         self._usage = usage_in(reports)
         self.full_warning = self._usage.full_warning if self._usage else ""
         self.is_full = bool(self.full_warning)
@@ -143,7 +143,7 @@ class Health:
 
     def last_reserve(self) -> str:
         """Say that one more loss would stop a cluster of several members; empty if that is not so."""
-        if not self.well or len(self.members) == 1:
+        if not self.healthy or len(self.members) == 1:
             return ""
         if self._spare_count == 0:
             return "one more failure would stop the cluster"
@@ -247,12 +247,12 @@ class Health:
         # The leader also knows of nodes that are no members, whose reports may have come too late.
         offers = self.nodes[self.leader].offers if self.leader else {}
         needs |= {node: "is upgraded" for node, offer in offers.items() if offer <= self.release}
-        # A node's own report is the best source. `highest_release` is the setting that limits what the node offers.
+        # A node's own report is the best source. `max_cluster_version` is the setting that limits what the node offers.
         for report in self.reports:
             if report.release <= self.release:
                 needs[report.node] = "is upgraded"
             elif report.highest_release <= self.release:
-                needs[report.node] = "has a higher highest_release"
+                needs[report.node] = "has a higher max_cluster_version"
             else:
                 needs[report.node] = ""
         return " and ".join(f"{node} {need}" for node, need in sorted(needs.items()) if need)

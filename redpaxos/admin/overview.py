@@ -89,7 +89,7 @@ class Observer:
         troubles = health.troubles() + waiting_troubles(health, waiting) + replica_troubles(health)
         figures: dict[str, float] = {}
         locks = _table("Locks", "Locks cannot be listed while the cluster is unavailable.", columns=(), rows=[])
-        if health.well:
+        if health.healthy:
             figures, locks = self._read(client, max(timeout, _READ_SECONDS))
         facts = [health.release_line()] if health.reports else []
         if figures:
@@ -97,7 +97,8 @@ class Observer:
         facts += health.load_notes()
         return {
             "cluster": self._cluster,
-            "well": health.well,
+            "healthy": health.healthy,
+            "well": health.healthy,
             "full": health.is_full,
             "logs_differ": bool(health.log_conflict),
             "line": health.line,

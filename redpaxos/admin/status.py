@@ -13,8 +13,10 @@ class ClusterStatus(TypedDict):
     """The cluster's name."""
     cluster_id: str
     """The cluster id, or `""` before the cluster has one."""
-    well: bool
+    healthy: bool
     """Whether a write that fits the quota would succeed now, all logs agree, and no other cluster has this name."""
+    well: bool
+    """An alias of `healthy`."""
     full: bool
     """Whether the quota leaves too little space for any new key, or for the last write that it rejected."""
     leader: str

@@ -290,9 +290,11 @@ def connect(
     second_secret: bytes | None = None,
     secret_file: "str | PathLike[str] | None" = None,
     second_secret_file: "str | PathLike[str] | None" = None,
+    credentials_file: "str | PathLike[str] | None" = None,
+    credentials_command: "str | Sequence[str] | None" = None,
+    transport: "OwnTransport | None" = None,
     login_file: "str | PathLike[str] | None" = None,
     login_command: "str | Sequence[str] | None" = None,
-    transport: "OwnTransport | None" = None,
 ) -> _Connecting:
     """Connect to a cluster, with the arguments of redpaxos.connect().
 
@@ -310,9 +312,11 @@ def connect(
         second_secret=second_secret,
         secret_file=secret_file,
         second_secret_file=second_secret_file,
+        credentials_file=credentials_file,
+        credentials_command=credentials_command,
+        transport=transport,
         login_file=login_file,
         login_command=login_command,
-        transport=transport,
     )
     return _Connecting(connect)
 

@@ -6,6 +6,7 @@ Commands import slow modules where they use them, so that `--help` and usage err
     commands/          the commands
     options            options that several commands share, and other words for commands, such as `kv set`
     repeated           joins repeated lists, and warns when a repeated option drops a value
+    aliases            accepts the former names of options, which the help does not show
     variables          lists the environment variables of single commands
     completion         completes `--option=value` in bash
     input              values from an argument or from standard input

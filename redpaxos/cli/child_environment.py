@@ -8,6 +8,7 @@ import sys
 from urllib.parse import quote
 
 from redpaxos.cli.options import Cluster
+from redpaxos.paxos.aliases import ALIASES, with_aliases
 from redpaxos.transport.credentials import WithLogin
 
 # The options of a URL that name a file, if its path is relative. In a URL a slash may be written as %2F.
@@ -22,6 +23,8 @@ def environment_of(cluster: Cluster) -> dict[str, str]:
 
     They cover options from any source, and their paths are absolute, because the command may change its directory.
     """
+    from redpaxos.config import variable_of
+
     url = _RELATIVE_FILES.sub(lambda option: f"{option[1]}{quote(os.getcwd())}/", " ".join(cluster.redis))
     variables = {"REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": url}
     if cluster.secret:
@@ -30,7 +33,12 @@ def environment_of(cluster: Cluster) -> dict[str, str]:
         variables["REDPAXOS_SECOND_SECRET_FILE"] = _lasting_file(cluster.second_secret_file, cluster.second_secret)
     login = cluster.servers
     if isinstance(login, WithLogin):
-        variables |= {"REDPAXOS_LOGIN_FILE": login.file, "REDPAXOS_LOGIN_COMMAND": shlex.join(login.command)}
+        sources = {"credentials_file": login.file, "credentials_command": shlex.join(login.command)}
+        # Every release reads the aliases. A current name is set only if it is inherited, because it would contradict
+        # a script that overrides the alias.
+        for name, value in with_aliases(sources).items():
+            if name in ALIASES or variable_of(name) in os.environ:
+                variables[variable_of(name)] = value
     # The command inherits this variable. It has to name the file that this process has read, from any directory.
     # Without the variable the command reads no configuration file, and is given none.
     if os.environ.get("REDPAXOS_CONFIG") and os.path.isfile(cluster.config_file):

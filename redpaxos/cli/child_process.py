@@ -225,7 +225,7 @@ def _children() -> Iterator[int]:
 
 
 def _is_of_login(process: int) -> bool:
-    """Return whether a child is this process's --login-command, or an agent that the login command left running.
+    """Return whether a child is this process's --credentials-command, or an agent that the login command left running.
 
     Neither has to do with the lock. Only these children have SERVER_VARIABLE in their environment.
     """

@@ -55,8 +55,8 @@ class Cluster(NamedTuple):
     id: str = ""
     second_secret: bytes = b""
     second_secret_file: str = ""
-    login_file: str = ""
-    login_command: str = ""
+    credentials_file: str = ""
+    credentials_command: str = ""
     wait_seconds: float = 0.0  # How long the command waits for a connection that is under way.
 
     def __repr__(self) -> str:
@@ -114,8 +114,8 @@ class Cluster(NamedTuple):
         advice = "check that Redis is running at that address (--redis)"
         if not problem.endswith("not connected yet"):
             return f"{problem}; {advice}"
-        if self.login_command:
-            return f"{problem}; Redis or the --login-command may be slow, so allow a longer --timeout"
+        if self.credentials_command:
+            return f"{problem}; Redis or the --credentials-command may be slow, so allow a longer --timeout"
         return f"{problem}; {advice}, and allow a longer --timeout if latency is high"
 
 
@@ -266,7 +266,7 @@ def with_cluster(command: Command) -> Command:
         help="URL of a Redis or Valkey server: redis://, valkey://, unix://, rediss:// for TLS (add ?ssl_ca_certs=FILE"
         " for a private CA), or sentinel://HOST:PORT,HOST:PORT/SERVICE. Repeat for redundant servers.",
     )
-    @login_options
+    @credentials_options
     @env_option(
         "--secret-file",
         type=FilePath(),
@@ -289,8 +289,8 @@ def with_cluster(command: Command) -> Command:
             name=cluster_name,
             id=cluster_id,
             redis=redis,
-            login_file=options.pop("login_file"),
-            login_command=options.pop("login_command"),
+            credentials_file=options.pop("credentials_file"),
+            credentials_command=options.pop("credentials_command"),
             secret=_read_secret(secret_file, "--secret-file"),
             secret_file=secret_file or "",
             second_secret=_read_secret(second_secret_file, "--second-secret-file"),
@@ -312,14 +312,18 @@ def _wait_seconds(timeout: float | None) -> float:
     return max(seconds, _CONNECT_SECONDS) if is_default else seconds
 
 
-def login_options(command: Command) -> Command:
-    """Add --login-file and --login-command."""
+def credentials_options(command: Command) -> Command:
+    """Add --credentials-file and --credentials-command."""
     file_help = "File with the Redis password, or a user name and password on two lines. Changes need no restart."
-    command_help = "Command that prints Redis credentials in the format of --login-file. Runs without a shell."
+    command_help = "Command that prints Redis credentials in the format of --credentials-file. Runs without a shell."
     command = env_option(
-        "--login-command", shell_complete=FilePath().shell_complete, default="", metavar="COMMAND", help=command_help
+        "--credentials-command",
+        shell_complete=FilePath().shell_complete,
+        default="",
+        metavar="COMMAND",
+        help=command_help,
     )(command)
-    return env_option("--login-file", type=FilePath(), default="", metavar="FILE", help=file_help)(command)
+    return env_option("--credentials-file", type=FilePath(), default="", metavar="FILE", help=file_help)(command)
 
 
 def config_option(command: Command) -> Command:

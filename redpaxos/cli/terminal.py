@@ -37,6 +37,7 @@ def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool
                 # The view goes on, with the error in place of the verdict, until the cluster answers again.
                 overview = {
                     "cluster": cluster,
+                    "healthy": False,
                     "well": False,
                     "full": False,
                     "line": str(error),
@@ -56,7 +57,7 @@ def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool
 
 def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableType]:
     """Yield the parts of the screen from the top: the verdict, the facts, the warnings and the tables."""
-    is_writable = overview["well"] and not overview.get("full")
+    is_writable = overview["healthy"] and not overview.get("full")
     yield _text(f"{overview['cluster']}: {overview['line']}", "bold green" if is_writable else "bold red")
     yield _text("; ".join((time.strftime("%X"), *overview["facts"])), "dim")
     yield from (_text(warning, "yellow") for warning in overview["warnings"])

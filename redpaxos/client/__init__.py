@@ -345,7 +345,7 @@ class Client(Described):
 
         - With the `id` of an earlier producer, it resumes that one's work: send the same values again from the first,
           and only the missing ones are appended. A value that differs fails with IdUsedError. This works while the
-          nodes remember the ids, which is `kept_id_days` at least.
+          nodes remember the ids, which is `duplicate_window_days` at least.
         - With `if_last_revision`, its values must follow that revision with no other entry between them. Otherwise it
           fails with ConflictError.
         - It fails when a batch is not committed within `timeout` seconds. With `math.inf` it survives any outage.
@@ -510,8 +510,8 @@ class Client(Described):
     def trim(self, before: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Permanently delete the values of the entries below a revision on every node. Return the first revision left.
 
-        Their ids stay used for `kept_id_days`, a setting of the nodes. Raises RejectedError if the log has not reached
-        that revision.
+        Their ids stay used for `duplicate_window_days`, a setting of the nodes. Raises RejectedError if the log has not
+        reached that revision.
         """
         first = self._thread.run(trim_log, self._thread.engine, before, self._thread.seconds(timeout))
         self._log_reader.trimmed_end = first  # So this client's reads see the trim even at a node that lags.

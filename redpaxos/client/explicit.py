@@ -10,7 +10,7 @@ from functools import lru_cache
 from typing import Any
 
 from redpaxos.client.environment import DEFAULT_REDIS
-from redpaxos.config import LOGIN_OPTIONS, expand_home, read_options, read_variables, variable_of
+from redpaxos.config import CREDENTIALS_OPTIONS, expand_home, read_options, read_variables, variable_of
 from redpaxos.errors import AddressError
 from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.open import Servers
@@ -20,8 +20,8 @@ _ARGUMENTS = {
     "cluster_id": ("cluster_id",),
     "secret_file": ("secret", "secret_file"),
     "second_secret_file": ("second_secret", "second_secret_file"),
-    "login_file": LOGIN_OPTIONS,
-    "login_command": LOGIN_OPTIONS,
+    "credentials_file": CREDENTIALS_OPTIONS,
+    "credentials_command": CREDENTIALS_OPTIONS,
     "timeout": ("timeout",),
 }
 
@@ -39,7 +39,7 @@ def options_for(servers: "Servers | None", cluster: str, arguments: dict[str, An
     missing = [
         option
         for option, names in _ARGUMENTS.items()
-        if configured.get(option) and all(arguments[name] is None for name in names)
+        if configured.get(option) and all(arguments.get(name) is None for name in names)
     ]
     applied = {}
     has_id_for_name = "cluster_id" in missing and "cluster" in configured

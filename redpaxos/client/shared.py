@@ -22,9 +22,10 @@ from weakref import finalize, ref
 
 from redpaxos.client import Client
 from redpaxos.client.environment import Target
-from redpaxos.config import LOGIN_OPTIONS, expand_home, read_options, variable_of
+from redpaxos.config import CREDENTIALS_OPTIONS, expand_home, read_options, variable_of
 from redpaxos.errors import RejectedError
 from redpaxos.kv import KeyValueStore
+from redpaxos.paxos.aliases import with_aliases
 from redpaxos.rpc.futures import YIELD_TO_LOOP, Reply, wait_for
 from redpaxos.transport.threads import start_thread
 
@@ -38,9 +39,8 @@ class AsyncClient(Protocol):
 Cluster: TypeAlias = Client | AsyncClient | Callable[[], Client] | None
 
 _SECRET_FILES = ("secret_file", "second_secret_file")
-_VARIABLES = tuple(
-    map(variable_of, ("cluster", "cluster_id", "redis", "config", "timeout", *_SECRET_FILES, *LOGIN_OPTIONS))
-)
+_OPTIONS = ("cluster", "cluster_id", "redis", "config", "timeout", *_SECRET_FILES, *CREDENTIALS_OPTIONS)
+_VARIABLES = tuple(map(variable_of, with_aliases(dict.fromkeys(_OPTIONS))))
 _KEPT_COUNT = 4
 """So many clients are kept for one cluster, since a program may use several logins side by side."""
 _UNWATCHED = object()

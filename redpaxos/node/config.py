@@ -104,7 +104,8 @@ class NodeConfig(Struct, frozen=True):
             raise ConfigurationError(
                 f"--http: cannot listen on {self.http!r}, which is not HOST:PORT, such as 127.0.0.1:9400"
             )
-        settings = replace(self.settings, **settings_as_numbers(asdict(self.settings))).checked()
+        self.settings.apply_aliases()
+        settings = replace(self.settings, **settings_as_numbers(self.settings.as_dict())).checked()
         cluster_id = checked_cluster_id(self.cluster_id)
         checked = replace(self, cluster_id=cluster_id, settings=settings)
         return self if checked == self else checked

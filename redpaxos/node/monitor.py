@@ -161,7 +161,7 @@ class Monitor:
         if found and found != self._without_acceptor:
             _log.warning("node %s: %s", self.name, found, extra={"event": "no_acceptor"})
         self._without_acceptor = found
-        self._was_well = health.well and not found and not self._clock_troubles
+        self._was_well = health.healthy and not found and not self._clock_troubles
 
     def is_wide_look(self, look_count: int) -> bool:
         """Return whether the look with this number asks the other nodes too."""

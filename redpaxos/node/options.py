@@ -14,7 +14,7 @@ import msgspec
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.system import require_disk_stores
 from redpaxos.client.environment import Target
-from redpaxos.config import expand_home, parsed_option, read_options, with_arguments
+from redpaxos.config import expand_home, given_arguments, parsed_option, read_options, with_arguments
 from redpaxos.errors import AddressError, NodeFailedError, RejectedError
 from redpaxos.invalid import why_invalid
 from redpaxos.node.config import NodeConfig, settings_as_numbers
@@ -22,6 +22,7 @@ from redpaxos.node.node import Node
 from redpaxos.node.retries import is_fault_of_host
 from redpaxos.node.stores import disk_stores, usable
 from redpaxos.node.uwsgi import check_uwsgi
+from redpaxos.paxos.aliases import ALIASES, resolve_aliases
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.paxos.errors import ConfigurationError, MalformedError
 from redpaxos.paxos.json_channels import check_machine
@@ -61,8 +62,8 @@ class NodeOptions(TypedDict, total=False):
     secret_file: str | os.PathLike[str] | None
     second_secret: bytes | None
     second_secret_file: str | os.PathLike[str] | None
-    login_file: str | os.PathLike[str] | None
-    login_command: str | Sequence[str] | None
+    credentials_file: str | os.PathLike[str] | None
+    credentials_command: str | Sequence[str] | None
     timeout: float | timedelta | None  # Of the clients that connect() of the node returns.
     members: Sequence[str] | None  # A list, or text with commas.
     roles: Sequence[str] | None
@@ -76,6 +77,9 @@ class NodeOptions(TypedDict, total=False):
     rejoins: bool | None
     http: str | None
     settings: Settings | Mapping[str, float | timedelta] | None  # A mapping changes only these of the file's settings.
+    # Aliases of `credentials_file` and `credentials_command`.
+    login_file: str | os.PathLike[str] | None
+    login_command: str | Sequence[str] | None
 
 
 def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
@@ -265,10 +269,9 @@ def _try_out(name: str, make: Callable[[], object]) -> None:
 def _gather(name: str | None, arguments: Mapping[str, Any]) -> dict[str, Any]:
     """Return the arguments of serve() with what the environment and the file add."""
     if unknown := sorted(arguments.keys() - NodeOptions.__annotations__.keys()):
-        raise TypeError(
-            f"serve() has no option {unknown[0]!r}; its options are {', '.join(NodeOptions.__annotations__)}"
-        )
-    given = {key: value for key, value in {**arguments, "name": name}.items() if value is not None}
+        names = [key for key in NodeOptions.__annotations__ if key not in ALIASES]
+        raise TypeError(f"serve() has no option {unknown[0]!r}; its options are {', '.join(names)}")
+    given = given_arguments({**arguments, "name": name})
     if given.keys() >= {"redis", "transport"}:
         raise ConfigurationError("pass either redis or transport, not both")
     if "timeout" in given:
@@ -279,5 +282,5 @@ def _gather(name: str | None, arguments: Mapping[str, Any]) -> dict[str, Any]:
     if isinstance(changes, Mapping):
         if unknown := sorted(changes.keys() - set(Settings.__struct_fields__)):
             raise ConfigurationError(f"there is no setting {unknown[0]!r}")
-        given["settings"] = msgspec.structs.asdict(found["settings"]) | settings_as_numbers(changes)
+        given["settings"] = found["settings"].as_dict() | settings_as_numbers(resolve_aliases(changes))
     return with_arguments(found, given)

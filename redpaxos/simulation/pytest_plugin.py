@@ -87,7 +87,7 @@ def redpaxos_settings() -> Any:
 
     Override the fixture, or parametrize it::
 
-        @pytest.mark.parametrize("redpaxos_settings", [{"kept_entry_count": 3}])
+        @pytest.mark.parametrize("redpaxos_settings", [{"retention_entries": 3}])
         def test_a_trimmed_log(redpaxos_nodes): ...
     """
     return {}

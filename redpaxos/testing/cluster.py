@@ -21,6 +21,7 @@ from redpaxos.errors import AddressError
 from redpaxos.node import Node, NodeConfig
 from redpaxos.node.config import settings_as_numbers
 from redpaxos.node.options import load_machines
+from redpaxos.paxos.aliases import resolve_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.futures import TIMEOUT_SECONDS
@@ -71,7 +72,7 @@ class LocalCluster:
           transport.
         - `machines` are your own state machines by name, as in redpaxos.serve().
         - `members` and `name` replace the defaults.
-        - `settings` is a dictionary such as `{"kept_entry_count": 3}`, as in redpaxos.serve().
+        - `settings` is a dictionary such as `{"retention_entries": 3}`, as in redpaxos.serve().
 
         Raises AddressError if an argument is invalid, or the server cannot be reached.
         """
@@ -241,8 +242,8 @@ class LocalCluster:
         """Return the leader that all reachable nodes follow, or "" if there is none."""
         health = self._health()
         do_all_agree = all(report.leader == health.leader for report in health.reports)
-        # `well` means that these nodes can choose values: they have a quorum and a leader.
-        return health.leader if health.well and do_all_agree else ""
+        # `healthy` means that these nodes can choose values: they have a quorum and a leader.
+        return health.leader if health.healthy and do_all_agree else ""
 
     def _has_started(self) -> bool:
         """Return whether all nodes vote, and follow one leader."""
@@ -310,7 +311,7 @@ def changed_settings(defaults: Settings, given: Settings | Mapping[str, float | 
     if unknown := sorted(given.keys() - set(Settings.__struct_fields__), key=str):
         raise AddressError(f"there is no setting {unknown[0]!r}")
     try:
-        return msgspec.convert(msgspec.structs.asdict(defaults) | settings_as_numbers(given), Settings).checked()
+        return msgspec.convert(defaults.as_dict() | settings_as_numbers(resolve_aliases(given)), Settings).checked()
     except (msgspec.ValidationError, ConfigurationError) as error:
         raise AddressError(f"invalid settings: {error}") from error
 

@@ -28,7 +28,11 @@ ROOM = 1.1
 REQUEST_COUNT = 21
 # Timers are rare, so that a busy machine counts no more than an idle one.
 SETTINGS = Settings(
-    heartbeat_seconds=5.0, election_timeout_seconds=10.0, retry_seconds=2.0, tell_seconds=0.0001, audit_seconds=60.0
+    heartbeat_seconds=5.0,
+    election_timeout_seconds=10.0,
+    retry_seconds=2.0,
+    commit_linger_seconds=0.0001,
+    audit_seconds=60.0,
 )
 
 

@@ -33,7 +33,7 @@ SETTINGS = Settings(
     heartbeat_seconds=NEVER_SECONDS,
     election_timeout_seconds=2 * NEVER_SECONDS,
     retry_seconds=10.0,
-    tell_seconds=NEVER_SECONDS,
+    commit_linger_seconds=NEVER_SECONDS,
     audit_seconds=NEVER_SECONDS,
 )
 PUT_COUNT = 100

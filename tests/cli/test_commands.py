@@ -278,7 +278,7 @@ def test_status_reports_nodes_that_were_started_with_different_members() -> None
         for kind in ("acceptor", "proposer")
     ]
     health = Health(reports)
-    assert not health.well
+    assert not health.healthy
     assert (
         health.line
         == "nodes were started with different --members and ignore each other: n1, n2 with n1,n2,n3; n4 with n1,n2,n4"
@@ -397,7 +397,7 @@ def test_a_wrong_secret_is_suggested_if_no_node_answers(
 @pytest.fixture
 def calm_cluster(redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path) -> Iterator[Redpaxos]:
     """Return the command line of three nodes that hold no election, even if a busy machine stalls their leader."""
-    settings = {"election_timeout_seconds": 10.0, "patience_seconds": 30.0}
+    settings = {"election_timeout_seconds": 10.0, "request_timeout_seconds": 30.0}
     address = {"REDPAXOS_CLUSTER": "calm", "REDPAXOS_REDIS": redis_server.unix_url, "REDPAXOS_TIMEOUT": "60"}
     options = {"cluster": "calm", "members": MEMBERS, "redis": redis_server.unix_url, "settings": settings}
     run = partial(redpaxos, env=address)

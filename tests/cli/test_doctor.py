@@ -103,9 +103,11 @@ def test_a_login_that_is_missing_wrong_or_from_a_command(server, doctor):
     server.cli("CONFIG", "SET", "requirepass", "hush")
     assert doctor(server.url)["login"].startswith("failed")
     assert doctor(server.url.replace("//", "//:hush-not@"))["login"].endswith(
-        "what --login-file or --login-command returns"
+        "what --credentials-file or --credentials-command returns"
     )
-    assert doctor(server.url, "--login-command", "echo hush")["login"] == "ok: accepted, from the login command echo"
+    assert (
+        doctor(server.url, "--credentials-command", "echo hush")["login"] == "ok: accepted, from the login command echo"
+    )
 
 
 @pytest.mark.parametrize(

@@ -55,7 +55,7 @@ def test_health_reads_and_writes_nothing(cluster):
     (before,) = lines_of(cluster("kv", "txn", "{}", "-o", "json"))
     assert cluster("health").stdout.startswith("cluster cli is healthy: a linearizable read took ")
     (verdict,) = lines_of(cluster("health", "-o", "json"))
-    assert verdict["well"]
+    assert verdict["healthy"]
     assert verdict["read_seconds"] > 0
     assert lines_of(cluster("kv", "txn", "{}", "-o", "json")) == [before]
 
@@ -66,7 +66,7 @@ def test_health_says_what_is_missing(cluster, tmp_path):
         (("--redis", f"unix://{tmp_path}/none"), "Redis is running"),
     ]:
         result = cluster("health", "--timeout", "0.1", "-o", "json", *options)
-        assert (result.exit_code, lines_of(result)[0]["well"]) == (4, False)
+        assert (result.exit_code, lines_of(result)[0]["healthy"]) == (4, False)
         assert reason in said(result)
 
 

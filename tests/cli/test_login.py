@@ -28,19 +28,19 @@ def locked(tmp_path_factory):
         server.cli("ACL", "SETUSER", "default", "off")
         url = f"redis://app@127.0.0.1:{server.port}"
         with serve(
-            "n1", cluster="c", members=["n1"], redis=url, data_dir=file.parent / "n1", login_command=["cat", file]
+            "n1", cluster="c", members=["n1"], redis=url, data_dir=file.parent / "n1", credentials_command=["cat", file]
         ):
-            with connect(url, cluster="c", login_file=file, timeout=60) as client:
+            with connect(url, cluster="c", credentials_file=file, timeout=60) as client:
                 client.kv.put("colour", "blue")
             yield url, file
 
 
-@pytest.mark.parametrize("name", ["login_file", "login_command"])
+@pytest.mark.parametrize("name", ["credentials_file", "credentials_command"])
 def test_a_login_is_a_flag_a_variable_a_key_and_an_argument(name, locked, redpaxos, monkeypatch, tmp_path):
     url, file = locked
-    value = str(file) if name == "login_file" else f"cat '{file}'"
+    value = str(file) if name == "credentials_file" else f"cat '{file}'"
     (config := tmp_path / "config.toml").write_text(
-        f"{name} = {value if name == 'login_file' else ['cat', str(file)]!r}"
+        f"{name} = {value if name == 'credentials_file' else ['cat', str(file)]!r}"
     )
     get = ("kv", "get", "colour", "--cluster", "c", "--redis", url, "--timeout", "60")
     assert "blue" in redpaxos(*get, "--" + name.replace("_", "-"), value).stdout
@@ -57,12 +57,14 @@ def test_a_login_is_a_flag_a_variable_a_key_and_an_argument(name, locked, redpax
             return (await client.kv.get("colour")).value
 
     monkeypatch.setenv("REDPAXOS_REDIS", url)
-    monkeypatch.setenv("REDPAXOS_LOGIN_FILE" if name == "login_command" else "REDPAXOS_LOGIN_COMMAND", "overridden")
+    monkeypatch.setenv(
+        "REDPAXOS_CREDENTIALS_FILE" if name == "credentials_command" else "REDPAXOS_CREDENTIALS_COMMAND", "overridden"
+    )
     assert asyncio.run(read()) == b"blue"
 
 
 def test_no_shell_reads_the_command():
-    assert servers_in({"login_command": "echo $HOME `id` ; '*' >x"}, "").command == (
+    assert servers_in({"credentials_command": "echo $HOME `id` ; '*' >x"}, "").command == (
         "echo",
         "$HOME",
         "`id`",
@@ -75,12 +77,12 @@ def test_no_shell_reads_the_command():
 @pytest.mark.parametrize(
     ("options", "code", "words"),
     [
-        (("--login-command", "echo 'hush"), 2, "balanced quotes"),
-        (("--login-command", " "), 2, "a program and its arguments"),
-        (("--login-command", "echo hush", "--login-file", "f"), 2, "either"),
-        (("--login-command", "false hush"), 4, "the login command false: it exited with code 1"),
-        (("--login-command", "echo hush too"), 4, "check what the login command echo returns"),
-        (("--login-file", "/no/such/file"), 4, "the login file /no/such/file: No such file"),
+        (("--credentials-command", "echo 'hush"), 2, "balanced quotes"),
+        (("--credentials-command", " "), 2, "a program and its arguments"),
+        (("--credentials-command", "echo hush", "--credentials-file", "f"), 2, "either"),
+        (("--credentials-command", "false hush"), 4, "the login command false: it exited with code 1"),
+        (("--credentials-command", "echo hush too"), 4, "check what the login command echo returns"),
+        (("--credentials-file", "/no/such/file"), 4, "the login file /no/such/file: No such file"),
     ],
 )
 def test_a_login_that_does_not_work_is_one_line_without_the_secret(options, code, words, locked, redpaxos):
@@ -92,18 +94,28 @@ def test_a_login_that_does_not_work_is_one_line_without_the_secret(options, code
 def test_a_command_that_is_slower_than_the_timeout_is_named(locked, redpaxos, monkeypatch):
     monkeypatch.setattr(threaded, "ANSWER_SECONDS", 0.0)
     done = redpaxos(
-        "kv", "get", "colour", "--cluster", "c", "--redis", locked[0], "--timeout", "0.01", "--login-command", "sleep 2"
+        "kv",
+        "get",
+        "colour",
+        "--cluster",
+        "c",
+        "--redis",
+        locked[0],
+        "--timeout",
+        "0.01",
+        "--credentials-command",
+        "sleep 2",
     )
-    assert "the --login-command may be slow" in said(done)
+    assert "the --credentials-command may be slow" in said(done)
 
 
 def test_a_login_of_the_wrong_type_is_refused(locked, tmp_path, redpaxos):
-    for given in ({"login_file": 3}, {"login_command": 3}, {"login_command": ["cat", 3]}):
-        with pytest.raises(AddressError, match="login"):
+    for given in ({"credentials_file": 3}, {"credentials_command": 3}, {"credentials_command": ["cat", 3]}):
+        with pytest.raises(AddressError, match="credentials"):
             connect(locked[0], cluster="c", **given)
-    (config := tmp_path / "config.toml").write_text("login_command = ['echo', 'hush', 3]")
+    (config := tmp_path / "config.toml").write_text("credentials_command = ['echo', 'hush', 3]")
     assert said(redpaxos("status", "--config", str(config))).endswith(
-        "login_command = …: login_command must be text, or a list of texts"
+        "credentials_command = …: credentials_command must be text, or a list of texts"
     )
 
 
@@ -112,7 +124,9 @@ def test_the_command_under_a_lock_gets_the_login_in_any_directory(locked, redpax
     url, file = locked
     monkeypatch.chdir(file.parent)
     inner = ("sh", "-c", 'cd / && "$0" -P -m redpaxos kv get colour --timeout 60', sys.executable)
-    done = redpaxos("lock", "run", "job", "--cluster", "c", "--redis", url, "--login-file", file.name, "--", *inner)
+    done = redpaxos(
+        "lock", "run", "job", "--cluster", "c", "--redis", url, "--credentials-file", file.name, "--", *inner
+    )
     assert done.exit_code == 0, done.stderr
 
 
@@ -149,6 +163,6 @@ def test_each_command_waits_for_a_login_that_is_under_way(command, variables, se
         return SimpleNamespace(stats=lambda: stats, close=lambda: None)
 
     monkeypatch.setattr("redpaxos.transport.open.open_transport", open_in_vain)
-    done = redpaxos(*command.split(), "--cluster", "c", "--login-command", "slow", env=variables)
+    done = redpaxos(*command.split(), "--cluster", "c", "--credentials-command", "slow", env=variables)
     assert (waits, done.exit_code) == ([seconds], 4)
-    assert "the --login-command may be slow" in said(done)
+    assert "the --credentials-command may be slow" in said(done)

@@ -13,7 +13,7 @@ from redpaxos.config import read_config, read_options, timeout_in
 from redpaxos.gateway.passwords import DECOY
 from redpaxos.gateway.users import read_users
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.settings import SETTING_NAMES
 from redpaxos.text import parse_duration
 from tests.cli.conftest import lines_of, said
 
@@ -53,14 +53,14 @@ def test_an_ambiguous_duration_is_invalid(text):
 def test_a_duration_is_converted_to_the_unit_of_its_setting(tmp_path):
     (tmp_path / "c.toml").write_text('[settings]\nheartbeat-seconds = "50ms"\nkept_entry_days = "36h"')
     settings = read_config(tmp_path / "c.toml").settings
-    assert (settings.heartbeat_seconds, settings.kept_entry_days) == (0.05, 1.5)
+    assert (settings.heartbeat_seconds, settings.retention_days) == (0.05, 1.5)
 
 
 @pytest.mark.parametrize(
     ("text", "size"), [("4096", 4096), ("64KiB", 65536), ("1.5 mb", 1_500_000), ("2 MiB", 2 << 20)]
 )
 def test_every_size_in_the_file_may_have_a_unit(tmp_path, text, size):
-    names = [name for name in Settings.__struct_fields__ if name.endswith("_bytes")]
+    names = [name for name in SETTING_NAMES if name.endswith("_bytes")]
     (tmp_path / "c.toml").write_text("[settings]\n" + "".join(f'{name} = "{text}"\n' for name in names))
     settings = read_config(tmp_path / "c.toml").settings
     assert {getattr(settings, name) for name in names} == {size}

@@ -104,7 +104,7 @@ def test_status_and_health_report_a_full_cluster_and_still_pass_as_probes(start)
         results = [one.run(command, "-o", "json") for command in ("status", "health")]
         assert [result.exit_code for result in results] == [0, 0]
         status, health = (json.loads(result.stdout) for result in results)
-        assert (status["well"], health["well"], status["not_ready"]) == (True, True, {})
+        assert (status["healthy"], health["healthy"], status["not_ready"]) == (True, True, {})
         assert status["full"] == health["full"] == any(each["kind"] == "quota_full" for each in status["warnings"])
         return status["full"]
 
@@ -199,5 +199,5 @@ def test_the_node_that_has_learned_the_most_warns_from_80_percent(state_bytes, q
 @pytest.mark.slow
 @pytest.mark.parametrize(("days", "count"), [(0, 0), (0.0001, 1), (1 / 24, 0)])
 def test_a_node_warns_if_it_keeps_ids_for_less_than_an_hour(start, caplog, days, count):
-    start(f"ids{count}", kept_id_days=days)
-    assert caplog.text.count("kept_id_days") == count
+    start(f"ids{count}", duplicate_window_days=days)
+    assert caplog.text.count("duplicate_window_days") == count

@@ -68,7 +68,12 @@ def test_lists_from_different_sources_override_each_other(monkeypatch, tmp_path)
 @pytest.mark.parametrize(
     ("line", "option", "parameter", "value"),
     [
-        ("kv get key --cluster c --login-command one --login-command=two", "--login-command", "login_command", "two"),
+        (
+            "kv get key --cluster c --credentials-command one --credentials-command=two",
+            "--credentials-command",
+            "credentials_command",
+            "two",
+        ),
         ("kv get key --cluster c --output text -ojson", "--output", "as_json", True),
         ("lock run --cluster c --ttl 5 job --ttl 7 true", "--ttl", "ttl", 7),
     ],

@@ -30,7 +30,7 @@ def test_it_has_versions_settings_servers_and_nodes_but_no_key_or_value(cluster,
     assert report["settings"] == {"heartbeat_seconds": 0.07}
     (server,) = report["servers"].values()
     assert server["version"].startswith(("redis ", "valkey "))
-    assert report["status"]["well"]
+    assert report["status"]["healthy"]
     assert tuple(report["status"]["nodes"]) == MEMBERS
     assert "leading" in {actors["proposer"]["phase"] for actors in report["status"]["nodes"].values()}
 
@@ -53,12 +53,12 @@ def test_without_redis_it_prints_the_rest_and_why(redpaxos, tmp_path):
     assert "hush" not in result.output
     assert result.stdout.startswith(f"versions:\n  redpaxos: {__version__}\n")
     assert f"servers:\n  {tmp_path}/none:\n    connection: failed: " in result.stdout
-    assert "status:\n  well: false\n  line: " in result.stdout
+    assert "status:\n  healthy: false\n  line: " in result.stdout
 
 
 @pytest.mark.parametrize("command", ["echo hush", "PASSWORD=hush fetch", "/hush/fetch --token hush"])
 def test_no_word_of_a_login_command_is_shown(redpaxos, redis_server, command):
-    options = ("--cluster", "demo", "--redis", redis_server.unix_url, "--login-command", command)
+    options = ("--cluster", "demo", "--redis", redis_server.unix_url, "--credentials-command", command)
     result = redpaxos("report", *options, "-o", "json")
     report = report_of(result)
     assert "the login command" in report["status"]["line"]

@@ -39,7 +39,7 @@ def test_the_alias_hashes_a_password():
 
 
 @both_names
-@pytest.mark.parametrize("key", ["listen", "users_file", "tls_cert_file", "tls_key_file", "calculator", "http"])
+@pytest.mark.parametrize("key", ["listen", "users_file", "tls_cert_file", "tls_key_file", "redis_server_path", "http"])
 def test_each_option_has_its_flag_variables_and_file_key(name, key, tmp_path, monkeypatch):
     seen = []
     monkeypatch.setattr(cli.commands[name].commands["run"], "callback", lambda **options: seen.append(options[key]))
@@ -62,7 +62,7 @@ def test_only_the_start_up_line_and_the_log_depend_on_the_name(name, log_format,
     """It starts an interpreter."""
     listen, http = (f"127.0.0.1:{free_port()}" for _ in range(2))
     command = [sys.executable, "-m", "redpaxos", name, "run", "--redis", redis_server.url, "--cluster", "alias"]
-    command += ["--listen", listen, "--http", http, "--calculator", find_server(), "--log-format", log_format]
+    command += ["--listen", listen, "--http", http, "--redis-server-path", find_server(), "--log-format", log_format]
     with (
         LocalCluster(redis_server.url, name="alias") as cluster,
         cluster.connect() as python,

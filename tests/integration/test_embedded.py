@@ -220,7 +220,7 @@ def test_an_argument_goes_before_a_variable_and_that_before_the_file(tmp_path, m
     )
     machines = 'machines = ["sum=tests.integration.test_own_machine:Sum"]'
     (tmp_path / "file.toml").write_text(
-        "\n".join((*lines, machines, "[settings]", "kept_id_days = 5", "retry_seconds = 1"))
+        "\n".join((*lines, machines, "[settings]", "duplicate_window_days = 5", "retry_seconds = 1"))
     )
     for name, value in {
         "CONFIG": "file.toml",
@@ -235,7 +235,7 @@ def test_an_argument_goes_before_a_variable_and_that_before_the_file(tmp_path, m
         node.connect() as client,
     ):
         assert client.machine("sum").call(b"3") == b"3"
-    settings = Settings(kept_id_days=5, retry_seconds=0.5)
+    settings = Settings(duplicate_window_days=5, retry_seconds=0.5)
     assert node.config == NodeConfig(
         "n1", "argument", ("n1",), secret=b"secret", storage="sqlite", settings=settings, priority=3, waits=True
     )

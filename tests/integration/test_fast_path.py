@@ -33,7 +33,7 @@ CALM = {
     "heartbeat_seconds": 5.0,
     "election_timeout_seconds": 10.0,
     "election_jitter_seconds": 0.01,
-    "ask_seconds": 0.01,
+    "fetch_backoff_seconds": 0.01,
 }
 NO_PATTERNS = ("--rename-command", "PSUBSCRIBE", "")
 
@@ -227,7 +227,7 @@ def test_over_a_users_transport_puts_go_to_a_quorum_without_the_fast_paths(nodes
 def test_no_frame_is_on_a_partners_channel_before_the_turn_or_with_the_setting_off(nodes, redis_server, tmp_path, way):
     (file := tmp_path / "redpaxos.toml").write_text("[settings]\nquorum_first = false\n")
     options = {
-        "release 4": {"settings": {"highest_release": 4}},
+        "release 4": {"settings": {"max_cluster_version": 4}},
         "settings": {"settings": {"quorum_first": False}},
         "file": {"config": file},
     }

@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.server, pytest.mark.processes]
 @pytest.fixture(autouse=True)
 def _patient(cluster: Cluster) -> None:
     """Let no leader be replaced because this machine is busy, and soon give up a transferee that does not answer."""
-    cluster.configure(election_timeout_seconds=3.0, patience_seconds=0.5)
+    cluster.configure(election_timeout_seconds=3.0, request_timeout_seconds=0.5)
 
 
 def test_leadership_can_be_transferred_under_load(cluster: Cluster) -> None:

@@ -110,7 +110,7 @@ def test_a_start_completes_the_setting_aside_that_a_crash_interrupted_and_founds
 def test_a_log_store_that_has_forgotten_a_ballot_is_set_aside_before_the_turn_too(cluster):
     """Starts a node four times."""
     with Cluster(cluster.server, cluster.directory, ("n1",), cluster.name) as alone, alone.client() as client:
-        alone.configure(highest_release=3)
+        alone.configure(max_cluster_version=3)
         directory, copy = alone.directory / "n1", alone.directory / "copy"
         for _ in range(3):
             alone.start_and_settle(client)

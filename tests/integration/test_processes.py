@@ -27,7 +27,7 @@ def test_every_acknowledged_write_survives_kill_9_of_any_node_and_of_all(cluster
 
 def test_without_a_majority_calls_fail_and_the_cluster_recovers_by_itself(cluster: Cluster) -> None:
     """Two calls wait in vain."""
-    cluster.configure(patience_seconds=0.5)
+    cluster.configure(request_timeout_seconds=0.5)
     with cluster.client() as client:
         cluster.start_and_settle(client)
         cluster.kill("n2", "n3")

@@ -24,7 +24,7 @@ from tests.histories import Chronicle
 from tests.integration.cluster import eventually
 
 MEMBERS = ("n1", "n2", "n3")
-SLOW = Settings(tell_seconds=10.0, heartbeat_seconds=0.15)
+SLOW = Settings(commit_linger_seconds=10.0, heartbeat_seconds=0.15)
 
 
 def make_storage(node: str, store: str) -> MemoryStorage:
@@ -69,7 +69,7 @@ def read(client: Client, consistency: Consistency, node: str = "") -> bytes:
 
 
 @pytest.mark.parametrize(
-    "settings", [Settings(tell_seconds=600.0, heartbeat_seconds=600.0, election_timeout_seconds=1200.0)]
+    "settings", [Settings(commit_linger_seconds=600.0, heartbeat_seconds=600.0, election_timeout_seconds=1200.0)]
 )
 def test_a_reader_at_a_follower_does_not_wait_for_the_next_heartbeat(hub: MemoryHub) -> None:
     with Client(MemoryTransport(hub), "test") as client:

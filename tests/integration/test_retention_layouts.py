@@ -33,7 +33,7 @@ def warnings_of_status(cluster: Cluster) -> str:
 @pytest.mark.server
 def test_a_new_proposer_takes_over_from_a_learner_after_the_acceptors_have_dropped_their_votes(tmp_path: Path) -> None:
     with RedisServer() as server, Cluster(server, tmp_path, ACCEPTORS) as cluster, cluster.client() as client:
-        cluster.configure(kept_entry_count=5, kept_log_bytes=1000, snapshot_bytes=1000, election_timeout_seconds=1.0)
+        cluster.configure(retention_entries=5, kept_log_bytes=1000, snapshot_bytes=1000, election_timeout_seconds=1.0)
         cluster.start(roles="acceptor")
         cluster.start("p1", roles="proposer")
         cluster.start("l1", roles="learner")
@@ -60,7 +60,7 @@ def test_a_new_proposer_takes_over_from_a_learner_after_the_acceptors_have_dropp
 @pytest.mark.server
 def test_a_backup_of_a_compacted_log_keeps_revisions_and_ids(tmp_path: Path) -> None:
     with RedisServer() as server, Cluster(server, tmp_path / "old", ("n1",)) as cluster, cluster.client() as client:
-        cluster.configure(kept_entry_count=5, kept_log_bytes=1000, snapshot_bytes=1000)
+        cluster.configure(retention_entries=5, kept_log_bytes=1000, snapshot_bytes=1000)
         cluster.start()
         cluster.settle(client)
         batch = client.propose_many(range(5), id="batch")

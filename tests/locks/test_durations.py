@@ -184,9 +184,9 @@ def test_functions_and_drop_in_locks_take_timedeltas(hub):
 
 @pytest.mark.parametrize("kind", [dict, Settings])
 def test_settings_take_timedeltas_in_their_own_units(kind, tmp_path):
-    settings = kind(heartbeat_seconds=MOMENT, kept_id_days=timedelta(weeks=1))
+    settings = kind(heartbeat_seconds=MOMENT, duplicate_window_days=timedelta(weeks=1))
     transport = MemoryTransport(MemoryHub())
     with redpaxos.serve(
         "n1", cluster="one", members=["n1"], transport=transport, data_dir=tmp_path, settings=settings
     ) as node:
-        assert node.config.settings == Settings(heartbeat_seconds=0.02, kept_id_days=7)
+        assert node.config.settings == Settings(heartbeat_seconds=0.02, duplicate_window_days=7)

@@ -42,13 +42,16 @@ def test_the_id_applies_however_the_server_is_written(configure, caplog):
 
 
 def test_an_argument_overrides_its_option_without_a_warning(configure, caplog):
-    configure(secret_file="key", login_file="login", timeout=3)
-    assert redpaxos.connect(URL, cluster="shop", cluster_id="", secret=b"", login_file="", timeout=5).cluster_id == ""
+    configure(secret_file="key", credentials_file="login", timeout=3)
+    assert (
+        redpaxos.connect(URL, cluster="shop", cluster_id="", secret=b"", credentials_file="", timeout=5).cluster_id
+        == ""
+    )
     assert caplog.messages == []
 
 
 def test_another_cluster_gets_no_option_and_no_warning(configure, caplog):
-    configure(secret_file="key", login_file="login", timeout=3)
+    configure(secret_file="key", credentials_file="login", timeout=3)
     assert redpaxos.connect(URL, cluster="bank") == (URL, "bank", b"", 10, "")
     assert caplog.messages == []
 
@@ -63,7 +66,7 @@ def test_an_id_that_may_be_of_another_cluster_is_ignored_with_one_warning(config
 
 
 def test_secrets_logins_and_the_timeout_are_ignored_with_a_warning(configure, caplog):
-    options = dict.fromkeys(("secret_file", "second_secret_file", "login_file", "login_command"), "private")
+    options = dict.fromkeys(("secret_file", "second_secret_file", "credentials_file", "credentials_command"), "private")
     configure(**options, timeout=3)
     assert redpaxos.connect(URL, cluster="shop") == (URL, "shop", b"", 10, ID)
     assert all(f"REDPAXOS_{name.upper()}" in caplog.text for name in (*options, "timeout"))

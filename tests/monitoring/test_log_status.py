@@ -17,7 +17,7 @@ def health_with(**of_n2):
 )
 def test_a_cluster_is_not_well_while_two_nodes_have_revisions_of_different_logs(revisions):
     health = health_with(slot_revisions=revisions)
-    assert not health.well
+    assert not health.healthy
     assert health.line.startswith("the logs differ: slot ")
     assert "on n1" in health.line
     assert "on n2" in health.line
@@ -25,7 +25,7 @@ def test_a_cluster_is_not_well_while_two_nodes_have_revisions_of_different_logs(
 
 @pytest.mark.parametrize("revisions", [[], [[280, 330]], [[256, 300], [281, 330], [900, 1000]], [[100, 300]]])
 def test_nodes_at_different_slots_of_one_log_agree(revisions):
-    assert health_with(slot_revisions=revisions).well
+    assert health_with(slot_revisions=revisions).healthy
 
 
 @pytest.mark.parametrize(("release", "advice"), [(6, "finalize the upgrade"), (7, "start the other nodes")])

@@ -31,7 +31,7 @@ def test_the_counts_of_a_nodes_actors_are_added():
 
 def test_a_whole_cluster_is_well_without_remarks():
     health = Health(ALL)
-    assert (health.well, health.absences(), health.line) == (
+    assert (health.healthy, health.absences(), health.line) == (
         True,
         [],
         "n1 is the leader with ballot 1.n1; 3 of 3 acceptors respond, which is a quorum",
@@ -94,8 +94,8 @@ def test_the_verdict_says_when_one_more_loss_would_stop_the_cluster():
 
 
 def test_the_foremost_replica_tells_whether_a_restore_is_finished():
-    assert not Health([*answers("n1", slots=11, is_half_restored=True), *answers("n2")]).well
-    assert Health([*answers("n1"), *answers("n2", slots=9, is_half_restored=True)]).well
+    assert not Health([*answers("n1", slots=11, is_half_restored=True), *answers("n2")]).healthy
+    assert Health([*answers("n1"), *answers("n2", slots=9, is_half_restored=True)]).healthy
 
 
 def test_a_first_start_names_the_member_that_is_no_acceptor():
@@ -153,7 +153,7 @@ def test_replacing_a_member_is_advised_only_while_a_majority_votes(waiting):
 @pytest.mark.parametrize(("state_bytes", "is_full"), [(9743, False), (9744, True), (20_000, True)])
 def test_a_cluster_without_space_for_any_key_is_full_before_the_first_rejection(state_bytes, is_full):
     health = Health(each | {"state_bytes": state_bytes, "quota_bytes": 10_000} for each in ALL)
-    assert (health.is_full, "is full" in health.line, health.well, health.absences()) == (is_full, is_full, True, [])
+    assert (health.is_full, "is full" in health.line, health.healthy, health.absences()) == (is_full, is_full, True, [])
 
 
 def test_failing_trial_connections_of_one_actor_are_a_warning():

@@ -106,7 +106,7 @@ def test_a_login_command_supplies_the_password(python):
     with RedisServer() as server, LocalCluster(server.url) as nodes:
         server.cli("ACL", "SETUSER", "app", "on", ">word", "&*", "+@all")
         address = ("--redis", server.url, "--cluster", nodes.name, "--timeout", "60")
-        python("-m", "redpaxos", "kv", "put", "a", "1", *address, "--login-command", "printf 'app\nword'")
+        python("-m", "redpaxos", "kv", "put", "a", "1", *address, "--credentials-command", "printf 'app\nword'")
         assert nodes.connect().kv.get("a").value == b"1"
 
 

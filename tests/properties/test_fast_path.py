@@ -202,7 +202,7 @@ class Leader(Side):
 
     def __init__(self, members, settings, release, *, votes_at_once):
         super().__init__(
-            ProposerCycle, members, settings, release=release, offer=settings.highest_release, machines=MACHINES
+            ProposerCycle, members, settings, release=release, offer=settings.max_cluster_version, machines=MACHINES
         )
         self._votes_at_once = votes_at_once
         self.wiring.vote_inline = self._vote_inline
@@ -249,12 +249,12 @@ class Surroundings:
         self.counts = counts
         self.members = tuple(f"n{number}" for number in range(1, seed % 5 + 2))
         self.votes_at_once = chance.random() < 0.6
-        release, highest_release = chance.choice(((4, 4), (4, 5), (5, 5), (6, 6)))
+        release, max_cluster_version = chance.choice(((4, 4), (4, 5), (5, 5), (6, 6)))
         settings = Settings(
-            highest_release=highest_release,
+            max_cluster_version=max_cluster_version,
             quorum_first=chance.random() < 0.8,
             snapshot_bytes=chance.choice((1024, 1 << 20)),
-            kept_entry_bytes=chance.choice((0, 1 << 20)),
+            retention_bytes=chance.choice((0, 1 << 20)),
             value_bytes=1024,
         )
         self.pair = Pair(lambda: Leader(self.members, settings, release, votes_at_once=self.votes_at_once), counts)
@@ -487,8 +487,7 @@ def handlers_of(roles, kind):
 )
 def test_the_leaders_fast_path_knows_every_role_that_it_passes(kind, known):
     assert (
-        handlers_of(assemble_proposer(context(settings=Settings(kept_entry_bytes=1)), LOG, empty_store()), kind)
-        == known
+        handlers_of(assemble_proposer(context(settings=Settings(retention_bytes=1)), LOG, empty_store()), kind) == known
     )
 
 

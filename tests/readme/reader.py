@@ -216,7 +216,7 @@ class Reader:
         deadline = time.monotonic() + _READY_SECONDS
         with redpaxos.connect(self.server.url, cluster="demo") as client:
             while (
-                not Health(reports := client.status(timeout=0.2)).well
+                not Health(reports := client.status(timeout=0.2)).healthy
                 or len({report["node"] for report in reports}) < node_count
             ):
                 assert time.monotonic() < deadline, reports

@@ -7,7 +7,8 @@ from redpaxos import errors
 from redpaxos.cli import cli
 from redpaxos.cli.exit_codes import ExitCode, exit_code_of
 from redpaxos.config import ConfigFile, read_config
-from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.aliases import ALIASES
+from redpaxos.paxos.settings import SETTING_NAMES, Settings
 from tests.readme.api import REFERENCE
 from tests.readme.pages import PAGES, ROOT, blocks, quoted, read, table
 
@@ -28,6 +29,8 @@ _UNITS = {"": 1, "KiB": 1024, "MiB": 1024 * 1024}
 
 def test_every_option_of_a_node_is_listed_with_its_variable_and_default():
     for parameter in cli.commands["node"].commands["run"].params:
+        if parameter.name in ALIASES:
+            continue
         name = parameter.opts[-1] if parameter.param_type_name == "option" else "NAME"
         default = parameter.default[0] if isinstance(parameter.default, list) else parameter.default
         assert OPTIONS.get(name) == (parameter.envvar, str(default) if type(default) in (str, int) else ""), name
@@ -40,7 +43,7 @@ def test_the_listed_options_are_the_keys_of_the_file():
 
 def variables_of(command):
     """Return the variables of a command's options, and of the commands below it."""
-    own = {parameter.envvar for parameter in command.params if parameter.envvar}
+    own = {parameter.envvar for parameter in command.params if parameter.envvar and parameter.name not in ALIASES}
     return own.union(*map(variables_of, getattr(command, "commands", {}).values()))
 
 
@@ -56,13 +59,13 @@ def test_every_setting_is_listed_with_its_default():
         for name, default in zip(quoted(names), defaults.split(", "), strict=True):
             number, _, unit = default.partition(" ")
             listed[name] = True if default == "true" else float(number) * _UNITS[unit]
-    assert listed == {name: getattr(Settings(), name) for name in Settings.__struct_fields__}
+    assert listed == {name: getattr(Settings(), name) for name in SETTING_NAMES}
 
 
 def test_the_settings_that_other_pages_name_exist_and_have_the_values_given():
     # The names of metrics look the same.
     text = "".join(read(page) for page in PAGES if page != "docs/monitoring.md")
-    assert set(re.findall(r"`(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(Settings.__struct_fields__)
+    assert set(re.findall(r"`(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(SETTING_NAMES)
     assert [
         name
         for name, value in re.findall(r"`(\w+_seconds)` \(([\d.]+)\)", text)

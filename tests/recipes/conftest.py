@@ -25,7 +25,7 @@ def release():
 
 @pytest.fixture(scope="module")
 def hub(release):
-    hub, config = MemoryHub(), NodeConfig("n1", "test", ("n1",), settings=Settings(highest_release=release))
+    hub, config = MemoryHub(), NodeConfig("n1", "test", ("n1",), settings=Settings(max_cluster_version=release))
     node = Node(config, MemoryTransport(hub), lambda _: MemoryStorage(cluster="test", node="n1"))
     node.start()
     with Client(MemoryTransport(hub), "test") as client:

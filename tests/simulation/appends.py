@@ -49,7 +49,9 @@ def plan_with_appends(seed: int) -> Plan:
 
 def _expiring_ids(plan: Plan, chance: Random) -> Plan:
     """Return the plan with ids that expire well within the run."""
-    return replace(plan, settings=replace(plan.settings, kept_id_days=chance.choice((0.01, 0.3)) / _DAY_SECONDS))
+    return replace(
+        plan, settings=replace(plan.settings, duplicate_window_days=chance.choice((0.01, 0.3)) / _DAY_SECONDS)
+    )
 
 
 def coverage(result: Result) -> Counter[str]:

@@ -83,7 +83,7 @@ class LibrarySimulation(ClientSimulation):
 
     def __init__(self, plan: Plan) -> None:
         # A call that outlasts its id may be executed twice (docs/guarantees.md), and no history would explain that.
-        super().__init__(replace(plan, settings=replace(plan.settings, kept_id_days=_KEPT_ID_DAYS)))
+        super().__init__(replace(plan, settings=replace(plan.settings, duplicate_window_days=_KEPT_ID_DAYS)))
         self.chronicle = Chronicle()
         self.users = [User(self, f"{USER}{number}") for number in range(_USER_COUNT)]
 

@@ -252,7 +252,7 @@ def _have_a_history(cluster: Cluster, client: Client, options: tuple[str, ...]) 
 def test_what_real_nodes_said_is_a_behaviour_of_the_model(tmp_path: Path) -> None:
     chronicle = Chronicle()
     # From release 4 on, Redis does not carry a leader's own votes. The simulated runs show these.
-    (config := tmp_path / "redpaxos.toml").write_text("[settings]\nhighest_release = 3\n")
+    (config := tmp_path / "redpaxos.toml").write_text("[settings]\nmax_cluster_version = 3\n")
     with RedisServer() as server:
         recorder = Recorder(server)
         with Cluster(server, tmp_path / "nodes", connect=chronicle.connect) as cluster, cluster.client() as client:

@@ -9,16 +9,16 @@ from redpaxos.testing import LocalCluster
 
 
 def test_a_dictionary_changes_only_the_settings_that_it_names():
-    with LocalCluster("memory", members=["n1"], settings={"kept_id_days": timedelta(hours=12)}) as nodes:
+    with LocalCluster("memory", members=["n1"], settings={"duplicate_window_days": timedelta(hours=12)}) as nodes:
         settings = nodes._nodes["n1"].config.settings  # noqa: SLF001
-    assert (settings.kept_id_days, settings.heartbeat_seconds) == (0.5, 0.05)
+    assert (settings.duplicate_window_days, settings.heartbeat_seconds) == (0.5, 0.05)
 
 
 @pytest.mark.parametrize(
     ("settings", "problem"),
     [
         ({"kept_entries": 3}, "no setting 'kept_entries'"),
-        ({"kept_entry_count": "3"}, "kept_entry_count"),
+        ({"retention_entries": "3"}, "retention_entries"),
         ({"heartbeat_seconds": -1}, "heartbeat_seconds"),
         ([3], "dictionary"),
     ],

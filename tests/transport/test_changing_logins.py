@@ -378,5 +378,5 @@ def test_a_url_with_a_password_keeps_it_and_a_sentinel_gets_no_token():
 
 
 def test_a_url_cannot_name_a_command():
-    with pytest.raises(TransportUrlError, match="unknown option login_command"):
-        find_addresses("redis://127.0.0.1:1?login_command=true")
+    with pytest.raises(TransportUrlError, match="unknown option credentials_command"):
+        find_addresses("redis://127.0.0.1:1?credentials_command=true")

@@ -7,10 +7,10 @@ import pytest
 
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
-from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.settings import SETTING_NAMES, Settings
 
-UNLIMITED_BY_ZERO = ("kept_entry_count", "kept_entry_bytes", "kept_entry_days", "kept_id_days", "scrub_seconds")
-NUMBERS = [name for name in Settings.__struct_fields__ if name != "quorum_first"]
+UNLIMITED_BY_ZERO = ("retention_entries", "retention_bytes", "retention_days", "duplicate_window_days", "scrub_seconds")
+NUMBERS = [name for name in SETTING_NAMES if name != "quorum_first"]
 
 
 def test_the_defaults_work_together() -> None:
@@ -39,7 +39,7 @@ def test_an_election_that_starts_before_the_second_heartbeat_is_refused() -> Non
         Settings(heartbeat_seconds=0.2, election_timeout_seconds=0.39).checked()
 
 
-@pytest.mark.parametrize("name", [name for name in Settings.__struct_fields__ if name.endswith("_seconds")])
+@pytest.mark.parametrize("name", [name for name in SETTING_NAMES if name.endswith("_seconds")])
 @pytest.mark.parametrize("value", [math.inf, 1e300, 86_401])
 def test_a_time_of_more_than_a_day_is_refused_by_its_name(name: str, value: float) -> None:
     with pytest.raises(ConfigurationError, match=f"{name} must be at most 86400, found"):
@@ -56,4 +56,4 @@ def test_sizes_that_would_not_fit_a_frame_are_refused(name: str) -> None:
 
 
 def test_a_time_of_a_whole_day_is_taken() -> None:
-    Settings(patience_seconds=86_400).checked()
+    Settings(request_timeout_seconds=86_400).checked()

@@ -58,7 +58,8 @@ def find_addresses(servers: object) -> list[Address]:
     # A server with a login of its own keeps it. If all have one, the source would never be asked.
     if source is not None and all(map(_has_login, addresses)):
         raise TransportUrlError(
-            "--login-file and --login-command are for servers without a password: remove it from the URL or the client"
+            "--credentials-file and --credentials-command are for servers without a password: "
+            "remove it from the URL or the client"
         )
     for address in addresses:
         for each in (address, *address.sentinels):

@@ -10,10 +10,11 @@ import click
 
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, Urls, config_option, env_option, login_options, output_option
+from redpaxos.cli.options import Cluster, Urls, config_option, credentials_options, env_option, output_option
 from redpaxos.cli.output import print_json, print_line
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError
+from redpaxos.paxos.aliases import with_aliases
 
 # The longest wait for the reports of the nodes, in which a node that is down never answers.
 _REPORT_SECONDS = 1.0
@@ -26,7 +27,7 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
 
     Prints one line, and exits with 4 if the cluster is unhealthy. A healthy cluster serves a linearizable read, which
     requires a leader and a quorum, has no unfinished restore, and has one log on all nodes. Nothing is written. With
-    -o json, prints the fields cluster, well, full, read_seconds and line.
+    -o json, prints the fields cluster, healthy, full, read_seconds and line.
 
     A cluster that has reached its quota is reported as full. It exits with 0, so that a probe does not take it out of
     service while keys have to be deleted.
@@ -36,7 +37,7 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     from redpaxos.admin.health import Health
     from redpaxos.admin.overview import read_seconds
 
-    is_well = False
+    is_healthy = False
     is_full = False
     seconds = None
     try:
@@ -48,9 +49,9 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
                 line = str(error)
             verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
         is_full = verdict.is_full
-        is_well = seconds is not None and not (verdict.is_half_restored or verdict.log_conflict)
+        is_healthy = seconds is not None and not (verdict.is_half_restored or verdict.log_conflict)
         # If the read has failed although the reports show no fault, only the read's error can explain that.
-        if is_well or verdict.well:
+        if is_healthy or verdict.healthy:
             notes = (verdict.full_warning, line, *verdict.absences(), verdict.last_reserve())
             line = "; ".join(filter(None, notes))
         else:
@@ -59,18 +60,27 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     except NotDoneError as error:  # There is no connection to Redis.
         line = str(error)
     if as_json:
-        print_json({"cluster": cluster.name, "well": is_well, "full": is_full, "read_seconds": seconds, "line": line})
-    if not is_well:
+        print_json(
+            {
+                "cluster": cluster.name,
+                "healthy": is_healthy,
+                "well": is_healthy,
+                "full": is_full,
+                "read_seconds": seconds,
+                "line": line,
+            }
+        )
+    if not is_healthy:
         say(f"cluster {cluster.name} is not healthy: {line}")
     elif not as_json:
         print_line(f"cluster {cluster.name} is {'full' if is_full else 'healthy'}: {line}")
-    return ExitCode.DONE if is_well else ExitCode.NOT_DONE
+    return ExitCode.DONE if is_healthy else ExitCode.NOT_DONE
 
 
 @click.command(cls=CheckedCommand)
 @click.argument("urls", nargs=-1, metavar="[URL]...")
 @env_option("--redis", type=Urls(), multiple=True, metavar="URL", help="Server to check if no URL argument is given.")
-@login_options
+@credentials_options
 @env_option(
     "--cluster",
     "cluster_name",
@@ -143,7 +153,7 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     addresses = find_addresses(servers)
     options = read_options(cluster.config_file) | _options_of(cluster)
     settings = options.pop("settings")
-    parts = {
+    parts: dict[str, dict[str, Any]] = {
         "versions": versions(),
         "options": shown_options(options),
         "settings": changed_settings(settings),
@@ -151,7 +161,7 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
         "status": _status(cluster, timeout),
     }
     if as_json:
-        print_json(parts)
+        print_json(parts | {part: with_aliases(parts[part]) for part in ("options", "settings", "status")})
     else:
         _print_outline(parts)
 
@@ -164,8 +174,8 @@ def _options_of(cluster: Cluster) -> dict[str, Any]:
         "redis": cluster.redis,
         "secret_file": cluster.secret_file,
         "second_secret_file": cluster.second_secret_file,
-        "login_file": cluster.login_file,
-        "login_command": cluster.login_command,
+        "credentials_file": cluster.credentials_file,
+        "credentials_command": cluster.credentials_command,
     }
 
 
@@ -178,7 +188,7 @@ def _status(cluster: Cluster, timeout: float) -> dict[str, Any]:
         with cluster.connect() as client:
             return cluster_status(client.status(timeout=timeout), waiting_stores(client))
     except NotDoneError as error:  # There is no connection to Redis.
-        return {"well": False, "line": without_login_command(str(error), cluster.servers)}
+        return {"healthy": False, "line": without_login_command(str(error), cluster.servers)}
 
 
 def _print_outline(parts: dict[str, Any], indent: str = "") -> None:

@@ -159,9 +159,9 @@ def slots(
 def trim(*, before: int, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Permanently delete the log entries before a revision.
 
-    Their request IDs stay reserved for `kept_id_days` (default 30) after they were proposed. Each node reuses the disk
-    space immediately, and returns it to the file system at its next start. To trim automatically, set
-    `kept_entry_count`, `kept_entry_days` or `kept_entry_bytes` in the nodes' [settings].
+    Their request IDs stay reserved for `duplicate_window_days` (default 30) after they were proposed. Each node reuses
+    the disk space immediately, and returns it to the file system at its next start. To trim automatically, set
+    `retention_entries`, `retention_days` or `retention_bytes` in the nodes' [settings].
     """
     with cluster.connect() as client:
         first = client.trim(before, timeout=timeout)

@@ -97,7 +97,8 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
         fields: ClusterStatus = {
             "cluster": cluster.name,
             "cluster_id": health.cluster_id,
-            "well": health.well,
+            "healthy": health.healthy,
+            "well": health.healthy,
             "full": health.is_full,
             "leader": health.leader,
             "ballot": health.ballot,
@@ -126,13 +127,13 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             print_line((line, "yellow"))
         if advice:
             print_line(f"advice: {advice}")
-        print_line((health.line, "green" if health.well and not health.is_full else "red"))
+        print_line((health.line, "green" if health.healthy and not health.is_full else "red"))
     if not as_json:
         _print_warnings(of_cluster)
     is_verdict_printed = bool(health.reports) and not as_json
-    if not health.well and not is_verdict_printed:
+    if not health.healthy and not is_verdict_printed:
         say(f"cluster {cluster.name}: {health.line}")
-    return ExitCode.DONE if health.well else ExitCode.NOT_DONE
+    return ExitCode.DONE if health.healthy else ExitCode.NOT_DONE
 
 
 def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) -> int:
@@ -170,7 +171,7 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
     answering = list(health.nodes[name].answers) if own else []
     problem = health.why_unhealthy(name)
     if as_json:
-        print_json({"node": name, "well": not problem, "actors": answering})
+        print_json({"node": name, "healthy": not problem, "well": not problem, "actors": answering})
     elif not problem:
         print_line(f"node {name} is healthy: {', '.join(answering)} responded")
     if problem:

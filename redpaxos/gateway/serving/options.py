@@ -13,7 +13,7 @@ class GatewayOptions(NamedTuple):
     """The options of `redpaxos gateway run`. An empty one is left out."""
 
     listen: str
-    calculator: str  # The path of the server's program.
+    redis_server_path: str  # The path of the server's program.
     users_file: str = ""
     tls_cert_file: str = ""
     tls_key_file: str = ""

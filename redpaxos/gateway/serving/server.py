@@ -79,7 +79,7 @@ class Gateway:
             client = await asyncio.to_thread(connect)
             held.push_async_callback(asyncio.to_thread, client.close)
             held.enter_context(polled_by_loop(thread_of(client).transport))
-            self.parts = GatewayParts(client, options.calculator, self._users.value if self._users else {})
+            self.parts = GatewayParts(client, options.redis_server_path, self._users.value if self._users else {})
             held.callback(self.parts.logins.close)
             held.callback(self.parts.scripts.close)
             held.callback(self.parts.embedded_redis.close)

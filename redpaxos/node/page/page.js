@@ -122,7 +122,7 @@ function show(overview) {
   setText(find("#cluster"), overview.cluster);
   setText(find("#source"), `served by ${overview.served_by} at ${new Date().toLocaleTimeString()} ·`);
   if (overview.logs_differ) showVerdict("bad", "Logs differ", overview.line);
-  else if (!overview.well) showVerdict("bad", "Unavailable", overview.line);
+  else if (!overview.healthy) showVerdict("bad", "Unavailable", overview.line);
   else if (overview.full) showVerdict("bad", "Full", overview.line);
   else if (overview.warnings.length) showVerdict("warn", "Healthy, with warnings", overview.line);
   else showVerdict("good", "Healthy", overview.line);

@@ -140,6 +140,6 @@ def _settings(settings: Settings, chance: Random) -> Settings:
         retry_seconds=chance.choice((2, 5)) * seconds,
         backoff_base_seconds=chance.choice((0.1, 1)) * seconds,
         backoff_cap_seconds=chance.choice((2, 10)) * seconds,
-        patience_seconds=chance.choice((10, 50)) * seconds,
-        ask_seconds=chance.choice((1, 4)) * seconds,
+        request_timeout_seconds=chance.choice((10, 50)) * seconds,
+        fetch_backoff_seconds=chance.choice((1, 4)) * seconds,
     )

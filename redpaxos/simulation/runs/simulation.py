@@ -111,6 +111,7 @@ class Simulation:
             self.network = Network(self.world, plan.links, plan.heard)
         else:
             self.network = RoundNetwork(self.world, plan.rounds, [node.name for node in plan.nodes], plan.heard)
+        plan.settings.apply_aliases()
         self.cluster = SimulatedCluster(self.world, self.network, plan.members, plan.settings, plan.secret)
         self.cluster.actors = actors
         self.cluster.machines = tuple(machines.items())

@@ -27,7 +27,7 @@ Delivery = tuple[str, str, str, int]
 """The name of a delivery: sender, receiver, kind of message, and its number among those on this link."""
 
 CATCH_UP_ASKS = 8
-"""The calm gives a learner so many times `ask_seconds`, on its own clock, to get the slots that it lacks."""
+"""The calm gives a learner so many times `fetch_backoff_seconds`, on its own clock, to get the slots that it lacks."""
 
 
 class NodePlan(Struct, frozen=True):

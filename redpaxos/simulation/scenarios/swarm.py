@@ -171,7 +171,7 @@ def _draw_for(chance: Random, seed: int, nodes: tuple[NodePlan, ...], members: t
     # The calm is long enough for some election timeouts, and for clients and messages still on their way. A learner on
     # the slowest clock may ask several times for missing slots, because the first nodes are down or do not know them.
     election_seconds = settings.election_timeout_seconds + settings.election_jitter_seconds
-    catch_up_seconds = CATCH_UP_ASKS * settings.ask_seconds * max(node.clock_rate for node in nodes)
+    catch_up_seconds = CATCH_UP_ASKS * settings.fetch_backoff_seconds * max(node.clock_rate for node in nodes)
     return Plan(
         seed=seed,
         nodes=nodes,
@@ -241,8 +241,8 @@ def _draw_settings(chance: Random, seed: int) -> Settings:
         retry_seconds=chance.choice((0.05, 0.25, 0.6)),
         backoff_base_seconds=chance.choice((0.001, 0.02, 0.1)),
         backoff_cap_seconds=chance.choice((0.05, 1.0)),
-        patience_seconds=chance.choice((0.5, 1.0, 3.0)),
-        ask_seconds=chance.choice((0.02, 0.05, 0.3)),
+        request_timeout_seconds=chance.choice((0.5, 1.0, 3.0)),
+        fetch_backoff_seconds=chance.choice((0.02, 0.05, 0.3)),
         batch_bytes=chance.choice((1, 40, 1000)) if tight else 64 * 1024,
         window_slots=chance.choice((1, 2, 5)) if tight else 64,
         window_bytes=chance.choice((1, 100, 10_000)) if tight else 8 * 1024 * 1024,

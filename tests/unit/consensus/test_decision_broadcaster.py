@@ -13,7 +13,7 @@ from redpaxos.paxos.values import SLOW_VALUE_BYTES, Command, Entry
 from tests.unit.node_context import BLUE, FIRST, RIVAL, SETTINGS, batch, context
 
 SECOND = Ballot(2, "p1")
-WAIT = Effects(timers=(StartTimer(BROADCAST, SETTINGS.tell_seconds),))
+WAIT = Effects(timers=(StartTimer(BROADCAST, SETTINGS.commit_linger_seconds),))
 WAIT_LONG = Effects(timers=(StartTimer(BROADCAST, SETTINGS.heartbeat_seconds),))
 
 

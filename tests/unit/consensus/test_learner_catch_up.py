@@ -12,7 +12,7 @@ from redpaxos.paxos.storage.records import Learned, Truncated
 from tests.unit.node_context import BLUE, FIRST, SETTINGS, batch, context, empty_store
 
 VALUE = batch(BLUE)
-WAIT = Effects(timers=(StartTimer(CATCH_UP, SETTINGS.ask_seconds, SETTINGS.ask_seconds),))
+WAIT = Effects(timers=(StartTimer(CATCH_UP, SETTINGS.fetch_backoff_seconds, SETTINGS.fetch_backoff_seconds),))
 LEADER_KNOWS_FIVE = Heartbeat(Ballot(3, "p1"), 5)
 
 
@@ -170,7 +170,7 @@ def test_a_learner_that_has_caught_up_during_its_pause_requests_no_page() -> Non
 
 def test_while_pages_arrive_no_other_node_is_asked_before_one_is_overdue() -> None:
     learner = new_learner()
-    patient = StartTimer(CATCH_UP, SETTINGS.retry_seconds, SETTINGS.ask_seconds)
+    patient = StartTimer(CATCH_UP, SETTINGS.retry_seconds, SETTINGS.fetch_backoff_seconds)
     assert learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9)).timers == (patient,)
     learner.handle("p1", ChosenPage(1, ((FIRST, VALUE),), 9))
     assert learner.handle("n9", Expired(CATCH_UP)) == Effects(timers=(patient,)), "it moved on"

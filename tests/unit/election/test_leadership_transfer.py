@@ -47,7 +47,7 @@ from redpaxos.paxos.messages.wire import LeadershipTransferred, OutcomeKind, Pro
 from redpaxos.paxos.settings import Settings
 from tests.unit.node_context import FIRST, RIVAL, context, empty_store
 
-SETTINGS = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, patience_seconds=0.3)
+SETTINGS = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, request_timeout_seconds=0.3)
 TICK = StartTimer(LEADERSHIP_TRANSFER, 0.05)
 TAKE_OVER_TICKS = 4
 READY_TICKS = 6
@@ -266,7 +266,7 @@ def test_an_answered_request_is_not_answered_again_with_the_next() -> None:
 
 
 def test_a_transfer_waits_for_at_least_one_tick() -> None:
-    settings = Settings(heartbeat_seconds=0.1, patience_seconds=0.01)
+    settings = Settings(heartbeat_seconds=0.1, request_timeout_seconds=0.01)
     transfer = LeadershipTransfer(context(settings=settings), LogProposer(LOG, context(), empty_store()))
     transfer.handle("p1", Elected(FIRST, 0))
     transfer.handle("client", REQUEST)

@@ -64,7 +64,7 @@ def test_the_first_leader_of_a_new_cluster_draws_the_id_at_once_and_only_once():
 def test_a_founder_that_has_restarted_draws_the_id_at_once_unless_its_store_is_of_an_older_release(
     first_release, count
 ):
-    first = Leader(next_slot=0, boot_count=1, highest_release=first_release)
+    first = Leader(next_slot=0, boot_count=1, max_cluster_version=first_release)
     restarted = Leader(next_slot=0, boot_count=2, offers=NEW, records=first.at_start.persist)
     assert len(draws(restarted.at_election)) == restarted.context.cluster_id.is_awaited == count
 

@@ -80,7 +80,7 @@ def test_the_cluster_turns_at_once_to_the_lowest_release_that_all_offer():
     latest = dict.fromkeys(ALL_NEW, 3)
     assert Leader().beats(4, latest) == ASKS + sending_local(Propose((Upgrade(3),)))
     assert Leader().beats(4, latest | {"learner": 2}) == ASKS + PROPOSES
-    assert Leader(highest_release=2).beats(4, latest) == ASKS + PROPOSES
+    assert Leader(max_cluster_version=2).beats(4, latest) == ASKS + PROPOSES
 
 
 def test_a_member_that_is_about_to_leave_keeps_the_cluster_back_only_if_it_answers():
@@ -100,9 +100,9 @@ def test_a_member_that_should_have_left_long_ago_keeps_the_cluster_back():
 
 
 def test_a_setting_keeps_the_cluster_back():
-    assert Leader(highest_release=1).beats(50, ALL_NEW) == NOTHING
+    assert Leader(max_cluster_version=1).beats(50, ALL_NEW) == NOTHING
     with pytest.raises(ConfigurationError, match="at most 7"):
-        Settings(highest_release=8).checked()
+        Settings(max_cluster_version=8).checked()
 
 
 def test_the_release_is_written_with_its_slot_and_hidden_from_readers_of_slots():

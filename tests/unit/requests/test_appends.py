@@ -158,7 +158,7 @@ def test_a_value_waits_for_its_predecessor_which_may_share_its_slot():
 
 
 def test_a_predecessor_may_be_trimmed_but_not_expired():
-    leader = Leader(kept_id_days=1)
+    leader = Leader(duplicate_window_days=1)
     leader.publish({"id": "a", "value": 1})
     leader.hear(TrimLog(7, 2, False), "c")
     assert leader.publish({"id": "b", "value": 2, "after": "a"})[0]["revision"] == 2
@@ -168,7 +168,7 @@ def test_a_predecessor_may_be_trimmed_but_not_expired():
 
 
 def test_an_id_does_not_expire_while_a_part_of_its_list_is_kept():
-    leader = Leader(kept_id_days=1)
+    leader = Leader(duplicate_window_days=1)
     request = {"id": "list", "values": [2, 3, 4]}
     leader.publish({"id": "a", "value": 1}, request, {"id": "x", "value": 9, "if_last_revision": 0})
     leader.hear(TrimLog(7, 4, False), "c")

@@ -23,7 +23,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
 from tests.unit.node_context import BLUE, FIRST, MEMBERS, RED, RIVAL, SETTINGS, batch, context, empty_store, end_cycle
 
-SWEEPING = Effects(timers=(StartTimer(SWEEP, SETTINGS.patience_seconds / 4),))
+SWEEPING = Effects(timers=(StartTimer(SWEEP, SETTINGS.request_timeout_seconds / 4),))
 BLUE_ENTRY = Entry(1, 0, FIRST, BLUE.id, BLUE.value)
 
 

@@ -41,8 +41,8 @@ from tests.unit.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, co
 GROUP = decree_group("colour")
 WINNER = Entry(1, 0, FIRST, BLUE.id, BLUE.value)
 DECIDED = Executed(0, FIRST, (WINNER,))
-WAITING = Effects(timers=(StartTimer(PATIENCE, SETTINGS.patience_seconds),))
-WAITING_LONG = Effects(timers=(StartTimer(PATIENCE, Settings().patience_seconds),))
+WAITING = Effects(timers=(StartTimer(PATIENCE, SETTINGS.request_timeout_seconds),))
+WAITING_LONG = Effects(timers=(StartTimer(PATIENCE, Settings().request_timeout_seconds),))
 NOBODY_WAITS = Effects(timers=(CancelTimer("patience"),))
 
 
@@ -192,7 +192,7 @@ def test_only_a_proposal_that_was_never_sent_is_called_not_done() -> None:
     handler = new_handler()
     handler.handle("c1", submit(BLUE))
     handler.handle("c2", submit(RED))
-    twice_as_long = Effects(timers=(StartTimer(PATIENCE, 2 * SETTINGS.patience_seconds),))
+    twice_as_long = Effects(timers=(StartTimer(PATIENCE, 2 * SETTINGS.request_timeout_seconds),))
     assert handler.handle("p1", Expired(PATIENCE)) == sending_local(Withdraw((BLUE, RED))) + twice_as_long
     assert handler.handle("p1", Withdrawn((RED,))) == sending("c2", refused(RED.id, OutcomeKind.NOT_DONE, NO_QUORUM))
     assert handler.handle("p1", Withdrawn(())) == NOTHING

@@ -123,7 +123,7 @@ def test_an_empty_log_can_begin_later():
 
 
 def test_the_id_of_a_trimmed_entry_is_used_until_it_expires():
-    leader = leading("a", "b", kept_id_days=2)
+    leader = leading("a", "b", duplicate_window_days=2)
     leader.hear(TrimLog(7, 2, False), "c")
     leader.wait(1.5)
     again, other = leader.propose(command("a"), Command("a", b"0"))
@@ -137,9 +137,7 @@ def test_the_id_of_a_trimmed_entry_is_used_until_it_expires():
     assert [leader.propose(command(name))[0].revision for name in "aab"] == [3, 3, 2]
 
 
-@pytest.mark.parametrize(
-    "setting", [{"kept_entry_count": 2}, {"kept_entry_bytes": 20}, {"kept_entry_days": 1}], ids=str
-)
+@pytest.mark.parametrize("setting", [{"retention_entries": 2}, {"retention_bytes": 20}, {"retention_days": 1}], ids=str)
 def test_a_setting_keeps_the_latest_entries(setting):
     leader = leading("ab", "c", **setting)
     leader.hear(TrimLog(7, 2, False), "c")
@@ -204,7 +202,7 @@ def test_a_replica_whose_horizon_is_ahead_of_its_log_starts_without_state():
 
 
 def test_the_bytes_from_before_a_restart_count_too():
-    leader = leading("ab", "c", "d", kept_entry_bytes=30)
+    leader = leading("ab", "c", "d", retention_bytes=30)
     leader.restart()
     leader.hear(StartCampaign(FIRST))
     for acceptor in ("a1", "a2"):
@@ -215,7 +213,7 @@ def test_the_bytes_from_before_a_restart_count_too():
 
 
 def test_an_entry_that_is_not_in_the_store_yet_counts_as_young():
-    leader = leading(kept_entry_days=1)
+    leader = leading(retention_days=1)
     leader.replica.handle("p1", Chosen(leader.replica.next_slot, FIRST, encode_batch(FIRST, (command("a"),))))
     leader.context.time.milliseconds += 2 * DAY
     retention = leader.roles.role(Retention)
@@ -224,16 +222,18 @@ def test_an_entry_that_is_not_in_the_store_yet_counts_as_young():
     assert proposed == [Propose((Trim(1, 1),))], "it only records the clock"
 
 
-@pytest.mark.parametrize("setting", ["kept_entry_days", "kept_id_days"])
+@pytest.mark.parametrize("setting", ["retention_days", "duplicate_window_days"])
 def test_a_quiet_log_ages_across_restarts(setting):
     leader, ballot = leading("a", **{setting: 1}), FIRST
-    if setting == "kept_id_days":
+    if setting == "duplicate_window_days":
         leader.hear(TrimLog(7, 2, False), "c")
     for has_aged in (False, False, True):
         leader.wait()
         leader.wait(0.4)
         horizon = leader.replica.horizon
-        assert (horizon.first_id_revision if setting == "kept_id_days" else horizon.first_revision) == 1 + has_aged
+        assert (
+            horizon.first_id_revision if setting == "duplicate_window_days" else horizon.first_revision
+        ) == 1 + has_aged
         leader.restart()
         leader.hear(StartCampaign(ballot))
         ballot = ballot.above("p1")

@@ -59,7 +59,7 @@ _SPARE_FILE_COUNT = 256
 )
 @env_option("--tls-key-file", type=FilePath(), default="", metavar="FILE", help="Private key for --tls-cert-file.")
 @env_option(
-    "--calculator",
+    "--redis-server-path",
     type=FilePath(),
     default="",
     metavar="PROGRAM",
@@ -84,7 +84,7 @@ def run(
     context: click.Context,
     /,
     *,
-    calculator: str,
+    redis_server_path: str,
     log_format: str,
     log_level: str,
     cluster: Cluster,
@@ -105,7 +105,7 @@ def run(
 
     if not hasattr(socket, "AF_UNIX"):  # The gateway talks to its embedded Redis through a Unix socket.
         raise ConfigurationError("a gateway needs Linux or macOS: on Windows, run it in WSL or Docker")
-    gateway = Gateway(GatewayOptions(calculator=_find_embedded_redis(calculator), **options))
+    gateway = Gateway(GatewayOptions(redis_server_path=_find_embedded_redis(redis_server_path), **options))
     # Scripts that run the alias `redpaxos port` expect that word in the start-up line and in JSON logs.
     name = context.find_root().invoked_subcommand or "gateway"
     write_in_background()  # A stalled log reader must not block the gateway.
@@ -157,7 +157,7 @@ def _find_embedded_redis(given: str) -> str:
     except ServerError as error:
         raise click.ClickException(f"the gateway needs Redis or Valkey: {error}") from error
     if found is None:
-        raise click.BadParameter(f"program not found: {given}", param_hint="--calculator")
+        raise click.BadParameter(f"program not found: {given}", param_hint="--redis-server-path")
     return os.path.abspath(found)
 
 

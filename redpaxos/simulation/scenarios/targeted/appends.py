@@ -27,7 +27,7 @@ def with_appends(plan: Plan) -> Plan:
     """
     chance = Random(f"log appends {plan.seed}")
     settings = plan.settings
-    trims = settings.kept_entry_count or settings.kept_entry_bytes or settings.kept_entry_days
+    trims = settings.retention_entries or settings.retention_bytes or settings.retention_days
     # A published request names no cluster id, so it could reach the cluster that follows the emptied disks.
     is_emptied = any(fault.kind == EMPTIED for fault in plan.faults)
     is_drawn = chance.random() < (_TRIMMING_RUN_SHARE if trims else _RUN_SHARE)

@@ -46,7 +46,7 @@ QUICK = Settings(
     heartbeat_seconds=0.05,
     election_timeout_seconds=0.3,
     election_jitter_seconds=0.1,
-    ask_seconds=0.05,
+    fetch_backoff_seconds=0.05,
     retry_seconds=0.1,
 )
 

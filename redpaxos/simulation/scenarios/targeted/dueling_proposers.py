@@ -100,7 +100,7 @@ def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
     ]
     links = LinkPlan(delay_seconds=0.001, spread_seconds=0.004, reorders=True)
     # The slow clocks stay slow in the calm, whose length assumed clocks that are about right. So it gets longer.
-    longer_seconds = CATCH_UP_ASKS * settings.ask_seconds * (max(node.clock_rate for node in slow) - 1.0)
+    longer_seconds = CATCH_UP_ASKS * settings.fetch_backoff_seconds * (max(node.clock_rate for node in slow) - 1.0)
     return replace(duel, nodes=slow, faults=tuple(alone), links=links, calm_seconds=duel.calm_seconds + longer_seconds)
 
 
@@ -163,7 +163,7 @@ def with_short_timeouts(settings: Settings, chance: Random) -> Settings:
         election_timeout_seconds=2 * heartbeat,
         election_jitter_seconds=chance.choice((0.01, 0.05, 0.5 * heartbeat, heartbeat)),
         retry_seconds=chance.choice((0.02, 0.1)),
-        patience_seconds=chance.choice((0.1, 0.5)),
+        request_timeout_seconds=chance.choice((0.1, 0.5)),
     )
 
 

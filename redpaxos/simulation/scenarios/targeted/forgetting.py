@@ -115,8 +115,8 @@ def with_forgetting(plan: Plan) -> Plan:
 
 def forgetting(plan: Plan, chance: Random) -> Plan:
     """Return the plan with a log that keeps little, and with clients that repeat a few ids and names."""
-    limit = chance.choice(({"kept_entry_count": 2}, {"kept_entry_bytes": 15}, {"kept_entry_days": 0.1 * _SECOND_DAYS}))
-    settings = replace(plan.settings, kept_id_days=chance.choice((0, 0.01, 0.3)) * _SECOND_DAYS, **limit)
+    limit = chance.choice(({"retention_entries": 2}, {"retention_bytes": 15}, {"retention_days": 0.1 * _SECOND_DAYS}))
+    settings = replace(plan.settings, duplicate_window_days=chance.choice((0, 0.01, 0.3)) * _SECOND_DAYS, **limit)
     requests = []
     for place, at in enumerate(sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(40))):
         number = chance.randrange(12)

@@ -1,0 +1,46 @@
+"""The former public names, which keep working without a warning.
+
+An option's alias applies to its flag, environment variable, key in the configuration file and keyword argument.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from redpaxos.paxos.errors import ConfigurationError
+
+ALIASES = {
+    # Settings.
+    "kept_entry_count": "retention_entries",
+    "kept_entry_bytes": "retention_bytes",
+    "kept_entry_days": "retention_days",
+    "kept_id_days": "duplicate_window_days",
+    "patience_seconds": "request_timeout_seconds",
+    "tell_seconds": "commit_linger_seconds",
+    "ask_seconds": "fetch_backoff_seconds",
+    "highest_release": "max_cluster_version",
+    # Options.
+    "login_file": "credentials_file",
+    "login_command": "credentials_command",
+    "calculator": "redis_server_path",
+    # A status field. Output has both names.
+    "well": "healthy",
+}
+"""The current name for each alias."""
+
+
+def resolve_aliases(given: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values under their current names. Raises ConfigurationError if two names of one value disagree."""
+    for alias, name in ALIASES.items():
+        if alias in given and name in given and given[alias] != given[name]:
+            raise alias_conflict(alias, name)
+    return {ALIASES.get(key, key): value for key, value in given.items()}
+
+
+def with_aliases(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the values under their current names and also under their aliases, for output that programs read."""
+    return {**values, **{alias: values[name] for alias, name in ALIASES.items() if name in values}}
+
+
+def alias_conflict(alias: str, name: str) -> ConfigurationError:
+    """Return the error for two names with different values. It shows neither value, because one may be a secret."""
+    return ConfigurationError(f"{alias} is an alias of {name}, but their values differ: use only {name}")

@@ -1,0 +1,76 @@
+"""The former names of settings keep working on Settings objects and in their encoded form."""
+
+from copy import deepcopy
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from redpaxos.paxos.aliases import ALIASES, resolve_aliases, with_aliases
+from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.settings import SETTING_NAMES, Settings
+
+SETTINGS = {
+    "kept_entry_count": "retention_entries",
+    "kept_entry_bytes": "retention_bytes",
+    "kept_entry_days": "retention_days",
+    "kept_id_days": "duplicate_window_days",
+    "patience_seconds": "request_timeout_seconds",
+    "tell_seconds": "commit_linger_seconds",
+    "ask_seconds": "fetch_backoff_seconds",
+    "highest_release": "max_cluster_version",
+}
+OPTIONS = {"login_file": "credentials_file", "login_command": "credentials_command", "calculator": "redis_server_path"}
+
+each_setting = pytest.mark.parametrize(("alias", "name"), SETTINGS.items())
+
+
+def test_no_alias_is_ever_removed():
+    assert SETTINGS | OPTIONS | {"well": "healthy"} == ALIASES
+    assert set(Settings.__struct_fields__) == {*SETTING_NAMES, *SETTINGS}
+
+
+@each_setting
+def test_an_alias_is_an_argument_and_an_attribute(alias, name):
+    settings = Settings(**{alias: 5})
+    assert settings == Settings(**{name: 5}) == Settings(**{alias: 5, name: 5}) != Settings()
+    assert getattr(settings, alias) == getattr(settings, name) == 5
+    assert deepcopy(settings) == settings
+    assert f"{name}=5" in repr(settings)
+    assert alias not in repr(settings)
+
+
+@each_setting
+def test_replace_takes_either_name(alias, name):
+    changed = replace(Settings(**{name: 4}), **{alias: 5})
+    assert getattr(changed, alias) == 5
+    assert changed == Settings(**{name: 5})
+    assert getattr(replace(changed, **{name: 6}), alias) == 6
+
+
+@each_setting
+def test_settings_are_encoded_as_earlier_releases_read_them(alias, name):
+    encoded = msgspec.to_builtins(Settings(**{name: 5}))
+    assert (encoded[alias], name in encoded) == (5, False)
+    for given in (encoded, {alias: 5}, {name: 5}):
+        assert msgspec.json.decode(msgspec.json.encode(given), type=Settings) == Settings(**{name: 5})
+
+
+@each_setting
+def test_two_names_with_different_values_are_an_error(alias, name):
+    for make in (resolve_aliases, lambda given: Settings(**given)):
+        with pytest.raises(ConfigurationError, match=f"{alias} is an alias of {name}"):
+            make({alias: 4, name: 5})
+
+
+def test_input_loses_its_aliases_and_output_gains_them():
+    both = {"well": True, "healthy": True, "line": ""}
+    assert resolve_aliases(both) == {"healthy": True, "line": ""}
+    assert with_aliases(resolve_aliases(both)) == both
+
+
+@each_setting
+def test_null_is_rejected_under_either_name(alias, name):
+    for key in (alias, name):
+        with pytest.raises(msgspec.ValidationError, match=key):
+            msgspec.convert({key: None}, Settings)
