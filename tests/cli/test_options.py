@@ -51,7 +51,7 @@ def test_an_ambiguous_duration_is_invalid(text):
 
 
 def test_a_duration_is_converted_to_the_unit_of_its_setting(tmp_path):
-    (tmp_path / "c.toml").write_text('[settings]\nheartbeat-seconds = "50ms"\nkept_entry_days = "36h"')
+    (tmp_path / "c.toml").write_text('[settings]\nheartbeat-seconds = "50ms"\nretention_days = "36h"')
     settings = read_config(tmp_path / "c.toml").settings
     assert (settings.heartbeat_seconds, settings.retention_days) == (0.05, 1.5)
 
