@@ -2,7 +2,7 @@
 # Print a Redis ACL file for a cluster: sh acl.sh CLUSTER NODE... > users.acl
 #
 # It has the users of docs/security.md and `admin`, and disables `default`. Each user's name and password are in
-# USER.login in the current directory, in the format of --login-file. Missing files get a random password.
+# USER.login in the current directory, in the format of --credentials-file. Missing files get a random password.
 # The output contains only hashes of the passwords.
 set -eu
 umask 077

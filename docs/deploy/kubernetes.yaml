@@ -88,7 +88,7 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
             - {name: REDPAXOS_CONFIG, value: /etc/redpaxos/config.toml}
             # Each node needs its own Redis user. The pods share one template, so all of them can read all nodes' logins.
-            - {name: REDPAXOS_LOGIN_FILE, value: /etc/redpaxos/$(REDPAXOS_NAME).login}
+            - {name: REDPAXOS_CREDENTIALS_FILE, value: /etc/redpaxos/$(REDPAXOS_NAME).login}
             - {name: REDPAXOS_MEMBERS, value: "redpaxos-0,redpaxos-1,redpaxos-2"}
             # A pod with a new, empty volume takes its old place. Never reattach the old volume.
             # If it has heard another pod run under its name, it waits for `redpaxos member replace NAME`.
