@@ -106,10 +106,11 @@ class _Scope:
                 parent = self._evaluate(path)
                 if isinstance(parent, ModuleType):
                     return _Scope(parent).has_literal(name, getattr(parent, name))
-                if isinstance(parent, type) and parent not in _PURE_CALLABLES:
-                    value = getattr(parent, name)
-                    is_member = isinstance(value, Enum) and type(value) is parent
-                    return is_member or _is_literal_attribute(parent, name, value)
+                if not isinstance(parent, type) or parent in _PURE_CALLABLES:
+                    return self._is_fixed(path, target, bound)
+                value = getattr(parent, name)
+                is_member = isinstance(value, Enum) and type(value) is parent
+                return is_member or _is_literal_attribute(parent, name, value)
             case ast.expr(generators=list(loops)):  # type: ignore[misc]
                 targets = [part for loop in loops for part in ast.walk(loop.target)]
                 bound = bound | {part.id for part in targets if isinstance(part, ast.Name)}
