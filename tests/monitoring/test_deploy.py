@@ -58,7 +58,7 @@ def test_the_pods_are_the_members_and_keep_their_data_on_the_claim(tmp_path, mon
     assert options["data_dir"] == mounts[stateful_set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"]]
     assert options["rejoins"]
     assert options["secret_file"] == f"{tmp_path}/secret"
-    assert options["login_file"] == f"{tmp_path}/redpaxos-1.login"
+    assert options["credentials_file"] == f"{tmp_path}/redpaxos-1.login"
     assert options["http"] == f"0.0.0.0:{container['ports'][0]['containerPort']}"
     assert f"USER {POD['spec']['securityContext']['runAsUser']}:" in (ROOT / "docker/Dockerfile").read_text()
 
