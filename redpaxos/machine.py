@@ -67,8 +67,7 @@ from typing import Any, TypeVar, cast
 import msgspec
 
 from redpaxos.errors import CommandRaisedError, NotDoneError, RedpaxosError, RejectedError
-from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.replicated import (
+from redpaxos.paxos.machines.classes.replicated import (
     Answer,
     Method,
     NoResult,
@@ -78,6 +77,7 @@ from redpaxos.paxos.machines.replicated import (
     read,
     split_warnings,
 )
+from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.releases import CHANGES_RELEASE, RAISED_RELEASE
 from redpaxos.raised import also, copy_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT

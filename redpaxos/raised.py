@@ -1,7 +1,7 @@
 """Make the caller's copy of an exception that a method of a replicated class has raised.
 
 The copy is an instance of two classes: the exception's own, and the error of redpaxos that says whether the call ran.
-It has the text, the `args` and the attributes of the original (paxos/machines/exceptions.py). No module is imported for
+It has the text, the `args` and the attributes of the original (paxos/machines/classes/exceptions.py). No module is imported for
 it, and no constructor is called.
 """
 
@@ -12,7 +12,7 @@ from functools import cache
 from typing import Any
 
 from redpaxos.errors import RedpaxosError
-from redpaxos.paxos.machines.exceptions import ARGUMENTS, Details, attribute_of
+from redpaxos.paxos.machines.classes.exceptions import ARGUMENTS, Details, attribute_of
 from redpaxos.paxos.machines.raised import Raised
 
 # These would end a loop or a generator of the caller in silence, or tell another outcome than the call had.

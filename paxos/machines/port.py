@@ -15,8 +15,8 @@ from functools import partial
 from typing import Protocol, cast, runtime_checkable
 
 from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.raised import Raised, is_fault_of_node
-from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.releases import RAISED_RELEASE
 
 LARGE_BYTES = 64 * 1024

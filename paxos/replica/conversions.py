@@ -1,14 +1,14 @@
 """Orders the changes of replicated classes against their old calls, until each class is converted.
 
 The leader computes a change from the state that it has. If an old call reaches the log before that change does, the
-change would undo the call. So every replica drops it as stale (paxos/machines/stored.py).
+change would undo the call. So every replica drops it as stale (paxos/machines/classes/stored.py).
 """
 
 from collections.abc import Mapping
 
+from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.loading import LOADER
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.values import ClassChange
 
 

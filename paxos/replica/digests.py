@@ -17,8 +17,8 @@ from collections.abc import Iterable, Mapping
 
 from redpaxos.paxos.batch import chosen_checksum
 from redpaxos.paxos.errors import LogDiffersError, NoMajorityDigestError, StateDiffersError
+from redpaxos.paxos.machines.classes.stored import OLD_STATE_ADVICE, StoredClass
 from redpaxos.paxos.machines.port import Machine
-from redpaxos.paxos.machines.stored import OLD_STATE_ADVICE, StoredClass
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.releases import CHECKSUM_RELEASE
 from redpaxos.paxos.replica.sessions import Sessions, raised_in

@@ -1,6 +1,6 @@
 """Hands the calls and reads of replicated classes to their runners, and proposes what the calls have changed.
 
-Each class has one runner on each node (paxos/machines/runner.py), which gets one job at a time:
+Each class has one runner on each node (paxos/machines/classes/runner.py), which gets one job at a time:
 - A job has all reads and calls that wait. It begins on the replica's state, so reads see only what is executed.
 - The leader gives it calls only when the slots of former leaders are executed, which may have their results.
 - The leader proposes each change under its call's session and number, so a call counts once, however often it runs.
@@ -30,9 +30,9 @@ from typing import assert_never, get_args
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending_local
+from redpaxos.paxos.machines.classes.runner import Runner, RunnerJob
+from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.runner import Runner, RunnerJob
-from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.local import Deposed, Elected, JobDone, Propose, RunJob
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.releases import CHANGES_RELEASE

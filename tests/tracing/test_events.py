@@ -9,8 +9,8 @@ from redpaxos.cli.slot_printer import describe_operation
 from redpaxos.cli.trace_printer import Selection
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.machines.classes.replicated import methods_of
 from redpaxos.paxos.machines.kv.messages import Put, encode
-from redpaxos.paxos.machines.replicated import methods_of
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
 from redpaxos.paxos.messages.repeats import SentOriginals
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise, Vote

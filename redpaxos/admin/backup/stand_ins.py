@@ -1,7 +1,7 @@
 """Stand in for the users' machines that a backup of directories lacks, so that its keys are those of the cluster.
 
 The fields of replicated classes count against the quota. So which writes of keys were rejected depends on them, and
-a program that executes the log has to follow them. That takes no code of the class (paxos/machines/stored.py).
+a program that executes the log has to follow them. That takes no code of the class (paxos/machines/classes/stored.py).
 """
 
 from collections.abc import Iterable
@@ -10,8 +10,8 @@ from itertools import chain
 
 import msgspec
 
-from redpaxos.paxos.machines.replicated import MissingClass
-from redpaxos.paxos.machines.stored import OF_TABLES, StoredClass
+from redpaxos.paxos.machines.classes.replicated import MissingClass
+from redpaxos.paxos.machines.classes.stored import OF_TABLES, StoredClass
 
 
 class _Missing(MissingClass):

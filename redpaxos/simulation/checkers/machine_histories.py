@@ -20,6 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from redpaxos.paxos.batch import decode_batch
+from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     Add,
@@ -48,7 +49,6 @@ from redpaxos.paxos.machines.kv.messages import (
     question_decoder,
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.recorded_request import Inconsistency, RecordedRequest

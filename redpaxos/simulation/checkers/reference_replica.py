@@ -14,7 +14,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import ZERO
-from redpaxos.paxos.machines.changes import decode_outcome
+from redpaxos.paxos.machines.classes.changes import decode_outcome
+from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     CompareAndSet,
@@ -34,7 +35,6 @@ from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.releases import KEEP_RELEASE, RAISED_RELEASE, TTL_RELEASE
 from redpaxos.paxos.replica.sessions import Session, Sessions
 from redpaxos.paxos.values import (

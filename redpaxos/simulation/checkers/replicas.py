@@ -1,5 +1,6 @@
 """Check that all replicas of the log have the same state: the invariants "one state" and "ephemeral"."""
 
+from redpaxos.paxos.machines.classes.stored import OLD_STATE_ADVICE
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     Found,
@@ -8,7 +9,6 @@ from redpaxos.paxos.machines.kv.messages import (
     encode,
 )
 from redpaxos.paxos.machines.port import Machine
-from redpaxos.paxos.machines.stored import OLD_STATE_ADVICE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.simulation.checkers.facts import Fail
 from redpaxos.simulation.checkers.reference_replica import (

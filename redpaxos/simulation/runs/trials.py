@@ -15,8 +15,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from redpaxos.machine import Proxy
+from redpaxos.paxos.machines.classes.replicated import Method
 from redpaxos.paxos.machines.port import Machine, checked
-from redpaxos.paxos.machines.replicated import Method
 from redpaxos.simulation.checkers.reference_replica import Machines
 from redpaxos.simulation.runs.campaign import Totals, summarize
 from redpaxos.simulation.runs.drawing import page, picture

@@ -15,8 +15,8 @@ from redpaxos.actors.incoming.mailbox import LocalDelivery
 from redpaxos.actors.timers import TimerSource
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.changes import CHANGE_BYTES
-from redpaxos.paxos.machines.runner import Runner, RunnerJob
+from redpaxos.paxos.machines.classes.changes import CHANGE_BYTES
+from redpaxos.paxos.machines.classes.runner import Runner, RunnerJob
 from redpaxos.paxos.messages.local import JobDone, RunJob
 from redpaxos.simulation.world.cluster import SimulatedCluster
 

@@ -11,7 +11,7 @@ from functools import partial
 from types import CellType, FunctionType, GeneratorType, ModuleType
 from typing import Any
 
-from redpaxos.paxos.machines.noting import NotingDict
+from redpaxos.paxos.machines.classes.noting import NotingDict
 
 _UNCHANGING = (type, ModuleType, Enum, str, bytes, int, float)
 

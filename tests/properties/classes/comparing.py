@@ -16,10 +16,10 @@ from types import ModuleType
 from msgspec.msgpack import decode
 
 from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.machines.classes.replicated import Answer, NoResult, methods_of
+from redpaxos.paxos.machines.classes.runner import Runner
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.replicated import Answer, NoResult, methods_of
-from redpaxos.paxos.machines.runner import Runner
 from tests.properties.classes.sources import draw_design, source_of
 
 CALLS = (

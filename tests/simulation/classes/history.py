@@ -10,8 +10,8 @@ from itertools import permutations
 
 from msgspec.msgpack import decode
 
+from redpaxos.paxos.machines.classes.replicated import Answer, NoResult, describe_call
 from redpaxos.paxos.machines.port import Machine
-from redpaxos.paxos.machines.replicated import Answer, NoResult, describe_call
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.simulation.checkers.recorded_request import RecordedRequest
 from tests.simulation.classes.books import Line, Receipt, TippedAccount, checksum_of

@@ -6,8 +6,8 @@ from functools import partial
 from msgspec.structs import replace
 
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.classes.replicated import NoResult
 from redpaxos.paxos.machines.port import checked
-from redpaxos.paxos.machines.replicated import NoResult
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.simulation.runs.simulation import Result, Simulation

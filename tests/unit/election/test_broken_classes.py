@@ -9,7 +9,7 @@ from redpaxos.paxos.effects import NOTHING, PROPOSERS, Send
 from redpaxos.paxos.election.leadership_transfer import LeadershipTransfer, NotTransferring, ProposingPaused
 from redpaxos.paxos.election.transferee import Transferee
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.replicated import missing_class
+from redpaxos.paxos.machines.classes.replicated import missing_class
 from redpaxos.paxos.messages.leadership import AskReady, Ready
 from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired, JobDone
 from redpaxos.paxos.messages.wire import Heartbeat

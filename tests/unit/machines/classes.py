@@ -2,9 +2,9 @@
 
 from msgspec.msgpack import decode
 
+from redpaxos.paxos.machines.classes.replicated import Answer, methods_of
+from redpaxos.paxos.machines.classes.runner import Runner
 from redpaxos.paxos.machines.port import checked
-from redpaxos.paxos.machines.replicated import Answer, methods_of
-from redpaxos.paxos.machines.runner import Runner
 
 
 def stored(kind, parts=()):

@@ -7,7 +7,7 @@ from types import ModuleType
 
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.changes import CallOutcome, Edit
+from redpaxos.paxos.machines.classes.changes import CallOutcome, Edit
 from tests.unit.machines.classes import Host
 
 SOURCE = """

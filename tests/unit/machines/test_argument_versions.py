@@ -8,8 +8,8 @@ import pytest
 from msgspec import Meta, defstruct
 from msgspec.msgpack import decode
 
+from redpaxos.paxos.machines.classes.replicated import Answer, asking_for_details, methods_of
 from redpaxos.paxos.machines.port import checked
-from redpaxos.paxos.machines.replicated import Answer, asking_for_details, methods_of
 from tests.unit.machines.classes import Host
 
 MORNING = datetime(2030, 1, 1, 9, tzinfo=timezone(timedelta(hours=3)))

@@ -10,10 +10,10 @@ import pytest
 from msgspec import Struct
 
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.machines.changes import CHANGE_BYTES, FIRST_VERSION
+from redpaxos.paxos.machines.classes.changes import CHANGE_BYTES, FIRST_VERSION
+from redpaxos.paxos.machines.classes.replicated import methods_of, read
+from redpaxos.paxos.machines.classes.runner import FieldError
 from redpaxos.paxos.machines.port import checked
-from redpaxos.paxos.machines.replicated import methods_of, read
-from redpaxos.paxos.machines.runner import FieldError
 from tests.unit.machines.classes import Host, stored
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=ZoneInfo("Europe/Berlin"))

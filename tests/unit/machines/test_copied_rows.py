@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 from msgspec import structs
 
-from redpaxos.paxos.machines.copies import CopyWatch, replace_struct
-from redpaxos.paxos.machines.records import Mismatch
+from redpaxos.paxos.machines.classes.copies import CopyWatch, replace_struct
+from redpaxos.paxos.machines.classes.records import Mismatch
 from tests.unit.machines.deploys import Deploy
 
 BODY = "rows: dict[int, Row] = {}; queue: list[Row] = []"

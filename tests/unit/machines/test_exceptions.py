@@ -13,9 +13,9 @@ import msgspec
 import pytest
 
 from redpaxos.errors import CommandRaisedError, NotDoneError
-from redpaxos.paxos.machines.exceptions import VALUE_BYTES, Details, details_of
+from redpaxos.paxos.machines.classes.exceptions import VALUE_BYTES, Details, details_of
+from redpaxos.paxos.machines.classes.replicated import Answer, asking_for_details, methods_of, result_of_exception
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.replicated import Answer, asking_for_details, methods_of, result_of_exception
 from redpaxos.raised import copy_of
 
 

@@ -6,12 +6,12 @@ from msgspec.msgpack import encode
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.classes.replicated import methods_of
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, Restore
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, Image, LoadPiece
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.replicated import methods_of
 from redpaxos.paxos.messages.backups import ReadBackup, Section
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.replica.executor import Executor

@@ -6,7 +6,12 @@ import pytest
 from msgspec.msgpack import decode, encode
 
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.machines.replicated import asking_for_details, asking_for_warnings, methods_of, split_warnings
+from redpaxos.paxos.machines.classes.replicated import (
+    asking_for_details,
+    asking_for_warnings,
+    methods_of,
+    split_warnings,
+)
 from tests.unit.machines.deploys import Deploy
 
 BODY = """
@@ -131,7 +136,7 @@ def test_a_factory_that_fails_rejects_only_its_call():
 def test_a_large_table_that_has_caused_a_warning_is_only_counted(monkeypatch):
     host = deploy("dict.fromkeys(range(2000), 1)", FILL)
     assert host.call("run", "a") == 1
-    monkeypatch.delattr("redpaxos.paxos.machines.body.describe")
+    monkeypatch.delattr("redpaxos.paxos.machines.classes.body.describe")
     assert [host.call("run", key) for key in ("a", "bb")] == [1, 2]
 
 

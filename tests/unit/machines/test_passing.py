@@ -14,9 +14,9 @@ import pydantic
 import pytest
 from msgspec import Meta, Struct
 
-from redpaxos.paxos.machines.fields import Annotation
-from redpaxos.paxos.machines.passing import Passed
-from redpaxos.paxos.machines.zones import without_zones
+from redpaxos.paxos.machines.classes.fields import Annotation
+from redpaxos.paxos.machines.classes.passing import Passed
+from redpaxos.paxos.machines.classes.zones import without_zones
 
 DAY = date(2030, 5, 6)
 

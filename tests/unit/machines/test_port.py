@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.machines.classes.replicated import missing_class, require_loaded
 from redpaxos.paxos.machines.port import LARGE_BYTES, RAISED_RELEASE, batch_executor, checked, watched
 from redpaxos.paxos.machines.raised import is_fault_of_node
-from redpaxos.paxos.machines.replicated import missing_class, require_loaded
 from tests.unit.machines.deploys import Deploy
 
 

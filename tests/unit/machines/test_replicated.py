@@ -15,9 +15,9 @@ import pytest
 from msgspec import Struct
 
 from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.machines.classes.replicated import Answer, describe_call, methods_of, read
 from redpaxos.paxos.machines.port import batch_executor, checked
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.replicated import Answer, describe_call, methods_of, read
 
 
 @dataclass

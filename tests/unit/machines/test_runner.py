@@ -19,9 +19,9 @@ import pytest
 from msgspec import Meta, Struct
 from msgspec.msgpack import decode, encode
 
-from redpaxos.paxos.machines.changes import CHANGE_BYTES, decode_edits, decode_outcome
+from redpaxos.paxos.machines.classes.changes import CHANGE_BYTES, decode_edits, decode_outcome
+from redpaxos.paxos.machines.classes.replicated import NO_SUCH_METHOD, Answer, methods_of, read
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.replicated import NO_SUCH_METHOD, Answer, methods_of, read
 from tests.unit.machines.classes import Host
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.machines.changes import CHANGE_BYTES
-from redpaxos.paxos.machines.values import is_mutable
+from redpaxos.paxos.machines.classes.changes import CHANGE_BYTES
+from redpaxos.paxos.machines.classes.values import is_mutable
 from tests.unit.machines.deploys import Deploy
 
 ROWS = "rows: dict[int, Row] = {}"

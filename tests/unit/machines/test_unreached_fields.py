@@ -11,7 +11,7 @@ from typing import Any, Generic, TypeVar
 import msgspec
 import pytest
 
-from redpaxos.paxos.machines.replicated import read
+from redpaxos.paxos.machines.classes.replicated import read
 from tests.unit.machines.classes import Host
 
 KEPT = {}

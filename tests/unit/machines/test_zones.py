@@ -11,9 +11,9 @@ from msgspec import Struct
 from msgspec.msgpack import decode
 
 from redpaxos.machine import read
-from redpaxos.paxos.machines.passing import Passed
-from redpaxos.paxos.machines.replicated import ReplicatedClass, asking_for_details, methods_of
-from redpaxos.paxos.machines.zones import without_zones
+from redpaxos.paxos.machines.classes.passing import Passed
+from redpaxos.paxos.machines.classes.replicated import ReplicatedClass, asking_for_details, methods_of
+from redpaxos.paxos.machines.classes.zones import without_zones
 from tests.unit.machines.classes import Host
 
 BERLIN = datetime(2030, 7, 1, 0, 30, tzinfo=ZoneInfo("Europe/Berlin"))

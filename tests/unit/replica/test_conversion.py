@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import MachineError, NoMajorityDigestError, RestoreFailedError
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.classes.replicated import methods_of
 from redpaxos.paxos.machines.loading import LOADER
 from redpaxos.paxos.machines.port import checked
-from redpaxos.paxos.machines.replicated import methods_of
 from redpaxos.paxos.messages.local import Begin, Chosen, Stopping
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica

@@ -10,11 +10,11 @@ from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.errors import DamagedStateError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.changes import CallOutcome, Edit
+from redpaxos.paxos.machines.classes.changes import CallOutcome, Edit
+from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.kv import snapshot, store
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Add, Delete, Expiring, Put, Restore, SavedKey, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.machines.stored import StoredClass
 from redpaxos.paxos.messages.local import HEARTBEAT, Expired
 from redpaxos.paxos.releases import CHECKSUM_RELEASE
 from redpaxos.paxos.replica import state_check

@@ -10,7 +10,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.errors import ConfigurationError, NoMajorityDigestError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.replicated import missing_class, require_loaded
+from redpaxos.paxos.machines.classes.replicated import missing_class, require_loaded
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Upgrade
 from tests.unit.node_context import FIRST, context, empty_store

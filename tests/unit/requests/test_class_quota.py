@@ -3,11 +3,11 @@
 from msgspec.msgpack import decode
 
 from redpaxos.paxos.consensus.upgrades import upgrade_for_next_batch
+from redpaxos.paxos.machines.classes.replicated import methods_of
 from redpaxos.paxos.machines.kv.messages import Delete, Put, SetQuota, encode
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import checked
-from redpaxos.paxos.machines.replicated import methods_of
 from redpaxos.paxos.messages.wire import Results
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import Batch, Operations, Upgrade

@@ -10,9 +10,9 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import action_size
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.classes.replicated import methods_of, missing_class, read
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import checked
-from redpaxos.paxos.machines.replicated import methods_of, missing_class, read
 from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Propose, RunJob
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import OVERLOADED, Call, CallDeclined, ResultKind, Results

@@ -13,9 +13,9 @@ from typing import cast
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.body import BodyChange, BodyWatch, Constants, field_hints
-from redpaxos.paxos.machines.cached import USES, CacheUse
-from redpaxos.paxos.machines.changes import (
+from redpaxos.paxos.machines.classes.body import BodyChange, BodyWatch, Constants, field_hints
+from redpaxos.paxos.machines.classes.cached import USES, CacheUse
+from redpaxos.paxos.machines.classes.changes import (
     CHANGE_BYTES,
     FIRST_VERSION,
     CallOutcome,
@@ -24,16 +24,15 @@ from redpaxos.paxos.machines.changes import (
     decode_edits,
     next_version,
 )
-from redpaxos.paxos.machines.copies import CopyWatch
-from redpaxos.paxos.machines.exact import ValueCodec
-from redpaxos.paxos.machines.exceptions import details_of
-from redpaxos.paxos.machines.live import LiveField, Shared
-from redpaxos.paxos.machines.mismatches import hiding_unstored, why_unstored
-from redpaxos.paxos.machines.noting import FieldWatch, Places
-from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.records import Mismatch, set_attribute
-from redpaxos.paxos.machines.repeats import noting_writes
-from redpaxos.paxos.machines.replicated import (
+from redpaxos.paxos.machines.classes.copies import CopyWatch
+from redpaxos.paxos.machines.classes.exact import ValueCodec
+from redpaxos.paxos.machines.classes.exceptions import details_of
+from redpaxos.paxos.machines.classes.live import LiveField, Shared
+from redpaxos.paxos.machines.classes.mismatches import hiding_unstored, why_unstored
+from redpaxos.paxos.machines.classes.noting import FieldWatch, Places
+from redpaxos.paxos.machines.classes.records import Mismatch, set_attribute
+from redpaxos.paxos.machines.classes.repeats import noting_writes
+from redpaxos.paxos.machines.classes.replicated import (
     NO_SUCH_METHOD,
     Answer,
     Method,
@@ -44,9 +43,10 @@ from redpaxos.paxos.machines.replicated import (
     why_missing,
     with_warnings,
 )
-from redpaxos.paxos.machines.unreadable import Unreadable
-from redpaxos.paxos.machines.values import is_same
-from redpaxos.paxos.machines.zones import has_zones
+from redpaxos.paxos.machines.classes.unreadable import Unreadable
+from redpaxos.paxos.machines.classes.values import is_same
+from redpaxos.paxos.machines.classes.zones import has_zones
+from redpaxos.paxos.machines.raised import Raised
 
 # After so many bytes of answers, the other reads wait for the next job.
 _ANSWER_BYTES = 512 * 1024

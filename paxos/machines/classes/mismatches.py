@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from redpaxos.paxos.machines.records import Mismatch, set_attribute
-from redpaxos.paxos.machines.unreadable import Unreadable
+from redpaxos.paxos.machines.classes.records import Mismatch, set_attribute
+from redpaxos.paxos.machines.classes.unreadable import Unreadable
 
 
 def why_unstored(mismatch: Mismatch, name: str) -> str:

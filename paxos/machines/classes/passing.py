@@ -22,9 +22,9 @@ from msgspec import MsgspecError, Struct
 from msgspec import inspect as types
 from msgspec.msgpack import decode, encode
 
-from redpaxos.paxos.machines.fields import Annotation, without_sets
-from redpaxos.paxos.machines.undeclared import default_paths, undeclared_paths
-from redpaxos.paxos.machines.zones import Originals, decode_zoned, is_zoned, with_zones, without_zones
+from redpaxos.paxos.machines.classes.fields import Annotation, without_sets
+from redpaxos.paxos.machines.classes.undeclared import default_paths, undeclared_paths
+from redpaxos.paxos.machines.classes.zones import Originals, decode_zoned, is_zoned, with_zones, without_zones
 
 _ANY = types.AnyType()
 _PLAIN = frozenset({str, int, float, bool, bytes, type(None)})

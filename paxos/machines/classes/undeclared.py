@@ -13,7 +13,7 @@ from msgspec import NODEFAULT, Raw
 from msgspec import inspect as types
 from msgspec.msgpack import Decoder, decode, encode
 
-from redpaxos.paxos.machines.fields import without_sets
+from redpaxos.paxos.machines.classes.fields import without_sets
 
 # By the first byte of a MessagePack map or array: the size of its header.
 _MAP_HEADER_BYTES = dict.fromkeys(range(0x80, 0x90), 1) | {0xDE: 3, 0xDF: 5}

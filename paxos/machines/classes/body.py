@@ -12,11 +12,11 @@ from inspect import getattr_static
 from io import BytesIO, StringIO
 from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin, get_type_hints
 
-from redpaxos.paxos.machines.bytecode import assigned_names, class_attribute_names, code_of_call, written_names
-from redpaxos.paxos.machines.cached import WatchedProperty
-from redpaxos.paxos.machines.literals import is_literal
-from redpaxos.paxos.machines.lookups import Lookups
-from redpaxos.paxos.machines.values import (
+from redpaxos.paxos.machines.classes.bytecode import assigned_names, class_attribute_names, code_of_call, written_names
+from redpaxos.paxos.machines.classes.cached import WatchedProperty
+from redpaxos.paxos.machines.classes.literals import is_literal
+from redpaxos.paxos.machines.classes.lookups import Lookups
+from redpaxos.paxos.machines.classes.values import (
     SCALARS,
     describe,
     held_by,

@@ -29,13 +29,12 @@ from typing import Any
 
 from msgspec.msgpack import decode, encode
 
-from redpaxos.paxos.machines.changes import Edit, Table, edit_between
-from redpaxos.paxos.machines.exact import ValueCodec
-from redpaxos.paxos.machines.noting import Fingerprint, Places, has_alias, has_alias_of_vars, ignore, noting
-from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.records import Unknown, remove_attribute, set_attribute
-from redpaxos.paxos.machines.unreadable import Unreadable, reason_of, reject_use
-from redpaxos.paxos.machines.values import (
+from redpaxos.paxos.machines.classes.changes import Edit, Table, edit_between
+from redpaxos.paxos.machines.classes.exact import ValueCodec
+from redpaxos.paxos.machines.classes.noting import Fingerprint, Places, has_alias, has_alias_of_vars, ignore, noting
+from redpaxos.paxos.machines.classes.records import Unknown, remove_attribute, set_attribute
+from redpaxos.paxos.machines.classes.unreadable import Unreadable, reason_of, reject_use
+from redpaxos.paxos.machines.classes.values import (
     WITHOUT_PARTS,
     is_mutable,
     is_record,
@@ -45,6 +44,7 @@ from redpaxos.paxos.machines.values import (
     parts_of,
     transient_attributes,
 )
+from redpaxos.paxos.machines.raised import Raised
 
 _HEAD = b""
 _ABSENT = object()

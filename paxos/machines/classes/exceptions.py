@@ -1,7 +1,7 @@
 """The details of an exception that a method of a replicated class has raised, for the caller's copy of it.
 
 The details are the exception's classes, its `args`, its attributes and, for a group, its members. Each value travels
-like an argument (paxos/machines/passing.py), by the annotation of that name in the class or its `__init__`. A value
+like an argument (paxos/machines/classes/passing.py), by the annotation of that name in the class or its `__init__`. A value
 that would not arrive as it is stays behind, and the details say so.
 """
 
@@ -13,7 +13,7 @@ from typing import Any, get_type_hints
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.passing import Passed
+from redpaxos.paxos.machines.classes.passing import Passed
 from redpaxos.paxos.machines.raised import Raised
 
 VALUE_BYTES = 16 * 1024

@@ -13,8 +13,8 @@ from typing import Any, get_origin
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import force_setattr
 
-from redpaxos.paxos.machines.bytecode import assigned_names
-from redpaxos.paxos.machines.values import (
+from redpaxos.paxos.machines.classes.bytecode import assigned_names
+from redpaxos.paxos.machines.classes.values import (
     STORABLE,
     attributes_of,
     declared_fields,

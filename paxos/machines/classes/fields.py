@@ -19,10 +19,10 @@ from msgspec import Struct
 from msgspec.inspect import CustomType, Field, type_info
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.body import class_hints, field_hints
-from redpaxos.paxos.machines.exact import EXTRA_COLLECTIONS, ValueCodec
-from redpaxos.paxos.machines.plain import types_in
-from redpaxos.paxos.machines.values import parts_of
+from redpaxos.paxos.machines.classes.body import class_hints, field_hints
+from redpaxos.paxos.machines.classes.exact import EXTRA_COLLECTIONS, ValueCodec
+from redpaxos.paxos.machines.classes.plain import types_in
+from redpaxos.paxos.machines.classes.values import parts_of
 
 _SCALARS = frozenset({int, str, bytes, bool, type(None)})
 _BUILT_IN = _SCALARS | {float, list, dict, set, tuple}

@@ -1,9 +1,9 @@
 """The state machine of a replicated class: it stores the fields as bytes, and applies the changes in the log.
 
-It runs no code of the class. The leader's runner does that (paxos/machines/runner.py).
+It runs no code of the class. The leader's runner does that (paxos/machines/classes/runner.py).
 
 Before the cluster turns to release 5, the log carries calls, and every replica runs them
-(paxos/machines/replicated.py). What they have made is the *old state*. The leader ends it by the *conversion*: a change
+(paxos/machines/classes/replicated.py). What they have made is the *old state*. The leader ends it by the *conversion*: a change
 that carries all fields. An old state that cannot be stored stays, and its calls go on as before.
 
 An old state depends on the node's version of the class, so it never decides whether a change applies. The conversion is
@@ -19,7 +19,8 @@ from typing import Protocol, cast
 
 from msgspec.msgpack import decode, encode
 
-from redpaxos.paxos.machines.changes import (
+from redpaxos.paxos.machines.checksums import verified_sizes
+from redpaxos.paxos.machines.classes.changes import (
     CHANGE_BYTES,
     FIRST_VERSION,
     CallOutcome,
@@ -30,11 +31,10 @@ from redpaxos.paxos.machines.changes import (
     decode_outcome,
     next_version,
 )
-from redpaxos.paxos.machines.checksums import verified_sizes
+from redpaxos.paxos.machines.classes.replicated import NoResult, ReplicatedClass
+from redpaxos.paxos.machines.classes.runner import Blueprint, FieldError, Runner, RunnerJob
+from redpaxos.paxos.machines.classes.zones import KEEP_UTC
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.replicated import NoResult, ReplicatedClass
-from redpaxos.paxos.machines.runner import Blueprint, FieldError, Runner, RunnerJob
-from redpaxos.paxos.machines.zones import KEEP_UTC
 from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.paxos.storage.snapshot import split_into_parts
 

@@ -14,7 +14,7 @@ from msgspec import inspect as types
 from msgspec.msgpack import decode
 from msgspec.structs import astuple
 
-from redpaxos.paxos.machines.records import Unknown, build_record
+from redpaxos.paxos.machines.classes.records import Unknown, build_record
 
 _LEAVES: dict[type, Any] = {
     types.AnyType: Any,

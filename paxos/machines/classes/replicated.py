@@ -16,11 +16,11 @@ from msgspec import Struct
 from msgspec.msgpack import encode
 
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.machines.exceptions import Details, details_of
-from redpaxos.paxos.machines.fields import Fields
-from redpaxos.paxos.machines.passing import Passed
+from redpaxos.paxos.machines.classes.exceptions import Details, details_of
+from redpaxos.paxos.machines.classes.fields import Fields
+from redpaxos.paxos.machines.classes.passing import Passed
+from redpaxos.paxos.machines.classes.zones import is_zoned, without_zones
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.machines.zones import is_zoned, without_zones
 from redpaxos.paxos.storage.snapshot import PART_BYTES
 
 F = TypeVar("F", bound=Callable[..., object])

@@ -22,8 +22,8 @@ from uuid import UUID
 
 from msgspec import NODEFAULT
 
-from redpaxos.paxos.machines.records import hook_of
-from redpaxos.paxos.machines.values import COLLECTIONS, declared_fields, is_named_tuple, is_record, is_same
+from redpaxos.paxos.machines.classes.records import hook_of
+from redpaxos.paxos.machines.classes.values import COLLECTIONS, declared_fields, is_named_tuple, is_record, is_same
 
 _PURE_CALLABLES = (
     *(bool, bytearray, bytes, dict, float, frozenset, int, list, set, str, tuple),

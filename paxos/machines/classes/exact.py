@@ -23,11 +23,11 @@ import msgspec
 from msgspec.inspect import type_info
 from msgspec.msgpack import Decoder, decode, encode
 
-from redpaxos.paxos.machines.body import class_hints
-from redpaxos.paxos.machines.plain import class_of, entries_of, items_of, load_plain, types_in
-from redpaxos.paxos.machines.records import Unknown, build_record, hook_of, runs_code, underived
-from redpaxos.paxos.machines.unreadable import Unreadable, stored_bytes
-from redpaxos.paxos.machines.values import (
+from redpaxos.paxos.machines.classes.body import class_hints
+from redpaxos.paxos.machines.classes.plain import class_of, entries_of, items_of, load_plain, types_in
+from redpaxos.paxos.machines.classes.records import Unknown, build_record, hook_of, runs_code, underived
+from redpaxos.paxos.machines.classes.unreadable import Unreadable, stored_bytes
+from redpaxos.paxos.machines.classes.values import (
     COLLECTIONS,
     MAPPINGS,
     SCALARS,

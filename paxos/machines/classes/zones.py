@@ -16,10 +16,10 @@ import msgspec
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.changes import Edit, Tables
-from redpaxos.paxos.machines.exact import ValueCodec
-from redpaxos.paxos.machines.fields import without_sets
-from redpaxos.paxos.machines.values import declared_fields, is_record
+from redpaxos.paxos.machines.classes.changes import Edit, Tables
+from redpaxos.paxos.machines.classes.exact import ValueCodec
+from redpaxos.paxos.machines.classes.fields import without_sets
+from redpaxos.paxos.machines.classes.values import declared_fields, is_record
 
 Originals = dict[int, datetime]
 """By the id of a decoded `datetime`: the same moment as it was sent, in another zone."""

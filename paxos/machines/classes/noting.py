@@ -16,7 +16,7 @@ from sys import getrefcount
 from typing import Any
 from weakref import getweakrefcount
 
-from redpaxos.paxos.machines.values import (
+from redpaxos.paxos.machines.classes.values import (
     declared_fields,
     describe,
     is_mutable,

@@ -10,7 +10,7 @@ from copy import copy
 from functools import cached_property
 from typing import Any
 
-from redpaxos.paxos.machines.values import SCALARS, describe, held_by, holds_data, is_data
+from redpaxos.paxos.machines.classes.values import SCALARS, describe, held_by, holds_data, is_data
 
 USES: ContextVar[dict[tuple[int, str], "CacheUse"] | None] = ContextVar("cache_uses", default=None)
 """The cached values that the running call has used, by the row's id and their name; None outside a call."""

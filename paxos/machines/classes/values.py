@@ -27,7 +27,7 @@ from uuid import UUID
 from msgspec import Struct
 from msgspec.inspect import Field, type_info
 
-from redpaxos.paxos.machines.unreadable import Unreadable
+from redpaxos.paxos.machines.classes.unreadable import Unreadable
 
 SCALARS = frozenset({int, str, bytes, bool, NoneType})
 COLLECTIONS = (list, tuple, set, frozenset, deque)

@@ -10,8 +10,8 @@ from inspect import getattr_static
 from types import CodeType, MemberDescriptorType
 from typing import Any, NamedTuple
 
-from redpaxos.paxos.machines.bytecode import with_expressions
-from redpaxos.paxos.machines.values import held_by, holds_data, is_mutable
+from redpaxos.paxos.machines.classes.bytecode import with_expressions
+from redpaxos.paxos.machines.classes.values import held_by, holds_data, is_mutable
 
 _TESTS = ("CONTAINS_OP", "COMPARE_OP", "IS_OP", "POP_", "TO_BOOL", "UNARY_NOT", "FORMAT_")
 _ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD")

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import structs
 
-from redpaxos.paxos.machines.records import Mismatch, Unknown
+from redpaxos.paxos.machines.classes.records import Mismatch, Unknown
 
 # The variable that holds the original, by the package and name of each function that returns a copy.
 _ORIGINALS = {
