@@ -18,9 +18,9 @@ from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending
 from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.json_channels import chosen
 from redpaxos.paxos.messages.local import Doubted, Expired, Message
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Outcome, OutcomeKind, Submit
+from redpaxos.paxos.published.channels import chosen
 from redpaxos.paxos.requests.commands import rejection_reason
 from redpaxos.paxos.requests.decrees import PATIENCE, DecreeBudget, request_bytes
 from redpaxos.paxos.role_group import Role, RoleGroup

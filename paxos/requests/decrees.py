@@ -21,7 +21,6 @@ from redpaxos.paxos.batch import decode_batch, entry_at
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import decides_members, decree_group, decree_name
-from redpaxos.paxos.json_channels import as_replies, chosen, rejection, repetition, with_replies
 from redpaxos.paxos.membership.changes import objection
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON, NAME_COUNT, DecreesPage, ListDecrees, ListedDecree
 from redpaxos.paxos.messages.local import (
@@ -36,6 +35,7 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import NO_QUORUM, OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
+from redpaxos.paxos.published.channels import as_replies, chosen, rejection, repetition, with_replies
 from redpaxos.paxos.requests.commands import rejection_reason
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader

@@ -23,9 +23,9 @@ from redpaxos.paxos.batch import entries_of
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Announcement, Effects, StartTimer, merge_effects, sending_local
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import chosen_texts, reply_channel
 from redpaxos.paxos.messages.local import Deposed, Elected, Expired, JsonRead
 from redpaxos.paxos.messages.wire import OVERLOADED
+from redpaxos.paxos.published.channels import chosen_texts, reply_channel
 from redpaxos.paxos.requests.queries import ConfirmEnd, EndConfirmed
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned

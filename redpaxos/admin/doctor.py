@@ -16,7 +16,7 @@ import redis
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
 from redpaxos.paxos.effects import BROADCAST_TARGETS
-from redpaxos.paxos.json_channels import PROPOSE, reply_channel
+from redpaxos.paxos.published.channels import PROPOSE, reply_channel
 from redpaxos.transport.base import MAX_PAYLOAD_BYTES, TransportDownError
 from redpaxos.transport.channel_names import HEARTBEAT_PREFIX, glob_pattern
 from redpaxos.transport.redis.address import Address

@@ -91,7 +91,7 @@ def _json_in(content: bytes) -> Any:
     """Return the JSON as a msgspec.Raw, or None for other text. Refuse what is empty, or only looks like JSON."""
     import msgspec
 
-    from redpaxos.paxos.json_channels import why_not_json
+    from redpaxos.paxos.published.channels import why_not_json
 
     try:
         return msgspec.json.decode(content, type=msgspec.Raw)

@@ -79,7 +79,7 @@ def print_decision(group: str, decision: "Decision", *, as_json: bool) -> None:
 
 def print_entry(group: str, entry: "Entry", *, as_json: bool) -> None:
     """Print one entry of the log. As JSON it is the same text as on the `chosen` channel."""
-    from redpaxos.paxos.json_channels import chosen_text
+    from redpaxos.paxos.published.channels import chosen_text
 
     if as_json:
         _print_json_text(chosen_text(group, entry))

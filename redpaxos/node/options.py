@@ -25,9 +25,9 @@ from redpaxos.node.uwsgi import check_uwsgi
 from redpaxos.paxos.aliases import ALIASES, resolve_aliases
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.paxos.errors import ConfigurationError, MalformedError
-from redpaxos.paxos.json_channels import check_machine
 from redpaxos.paxos.machines.classes.replicated import missing_class, require_loaded
 from redpaxos.paxos.machines.port import checked
+from redpaxos.paxos.published.channels import check_machine
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.thread import AFTER_LAST_UNLOCK
 from redpaxos.transport.base import TransportUrlError

@@ -12,8 +12,8 @@ from msgspec import Raw
 from redpaxos.errors import RejectedError
 from redpaxos.invalid import why_invalid
 from redpaxos.paxos.errors import MalformedError
-from redpaxos.paxos.json_channels import check_id, check_json, why_not_text
 from redpaxos.paxos.messages.codec import FRAME_BYTES
+from redpaxos.paxos.published.channels import check_id, check_json, why_not_text
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 

@@ -8,7 +8,6 @@ from msgspec.structs import astuple, replace
 
 from redpaxos.errors import RejectedError
 from redpaxos.invalid import why_invalid
-from redpaxos.paxos.json_channels import why_not_text
 from redpaxos.paxos.machines.kv.messages import (
     LONGEST_TTL_SECONDS,
     Add,
@@ -36,6 +35,7 @@ from redpaxos.paxos.machines.kv.messages import (
     encode,
 )
 from redpaxos.paxos.machines.kv.traits import Traits, traits_of
+from redpaxos.paxos.published.channels import why_not_text
 from redpaxos.rpc.arguments import WrongTypeError, check_type
 from redpaxos.transport.durations import to_seconds
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from redpaxos.actors.incoming.json_queue import JsonQueue
 from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.published.queue import JsonQueue
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.messages.wire import Accept, FindLeader, LeaderInfo
@@ -98,7 +98,7 @@ def test_large_proposals_are_bounded_by_their_bytes_and_refused_by_id() -> None:
 
 
 def test_a_flood_of_reads_takes_no_room_from_proposals(monkeypatch) -> None:
-    monkeypatch.setattr("redpaxos.actors.incoming.json_queue._READ_QUEUE_BYTES", 100 * 226)
+    monkeypatch.setattr("redpaxos.actors.published.queue._READ_QUEUE_BYTES", 100 * 226)
     proposal = b'{"value": {"read": 1}}'
     queue = queue_of(*[b'{"read": 1, "reply": "me"}'] * 105, proposal, limit_bytes=1000)
     assert queue.take_proposals(TERM, 1) == ([proposal], 0)

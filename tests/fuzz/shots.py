@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import PROPOSE
 from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, Letter
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
+from redpaxos.paxos.published.channels import PROPOSE
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT
 from tests.fuzz.values import message
 

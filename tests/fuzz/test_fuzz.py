@@ -16,8 +16,8 @@ import pytest
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.channels.names import Channels
 from redpaxos.channels.sequence_numbers import DuplicateFilter
-from redpaxos.paxos import json_channels
 from redpaxos.paxos.messages.codec import Codec, Envelope
+from redpaxos.paxos.published import channels as json_channels
 from redpaxos.rpc.connection import Connection
 from tests.fuzz.campaign import BLOCK_COUNT, replay, run
 from tests.fuzz.range import TARGETS

@@ -14,9 +14,9 @@ from redpaxos.paxos.election.leadership_transfer import LeadershipTransfer
 from redpaxos.paxos.election.responder import ElectionResponder
 from redpaxos.paxos.election.transferee import Transferee
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.json_channels import JsonAnnouncer
 from redpaxos.paxos.membership.state_transfer import StateSource
 from redpaxos.paxos.messages.local import Begin, Deposed, FindDecision, Following, Message, Undecided
+from redpaxos.paxos.published.channels import JsonAnnouncer
 from redpaxos.paxos.replica.compaction import Compaction
 from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
 from redpaxos.paxos.replica.purge import Purge

@@ -23,7 +23,7 @@ from redpaxos.cli.demo.stage import CLUSTER, NODES, DemoError, Stage
 from redpaxos.cli.output import ballot_text
 from redpaxos.client import Client
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import chosen_text
+from redpaxos.paxos.published.channels import chosen_text
 from redpaxos.transport.open import open_transport
 
 _DEADLINE_SECONDS = 60.0

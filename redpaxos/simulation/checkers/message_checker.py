@@ -11,7 +11,6 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import CHOSEN, REJECTED, reply_channel
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.membership import OtherCluster, StoreRegistered
 from redpaxos.paxos.messages.reads import LeaderConfirmed
@@ -37,6 +36,7 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
     WireMessage,
 )
+from redpaxos.paxos.published.channels import CHOSEN, REJECTED, reply_channel
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 from redpaxos.paxos.values import Entry
 from redpaxos.simulation.checkers.appends import RejectedText

@@ -36,10 +36,10 @@ from redpaxos.errors import (
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.effects import CLIENT_PREFIX, EVERYONE
 from redpaxos.paxos.groups import LOG, decree_group, members_group
-from redpaxos.paxos.json_channels import PROPOSE
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.decrees import ForgetDecrees
 from redpaxos.paxos.messages.wire import LogPage, OutcomeKind, Query, ReadLog, Submit, SubmitAppend, WireMessage
+from redpaxos.paxos.published.channels import PROPOSE
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.paxos.values import Append, Command, LogCommand
 from redpaxos.rpc.engine import Engine

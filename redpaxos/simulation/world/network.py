@@ -14,7 +14,7 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.json_channels import PROPOSE
+from redpaxos.paxos.published.channels import PROPOSE
 from redpaxos.simulation.scenarios.plan import CHANNELS, Delivery, LinkPlan
 from redpaxos.simulation.world.servers import Connections, Outage
 from redpaxos.simulation.world.trace import kind_of

@@ -92,7 +92,7 @@ MISTAKES = (
     ),
     Mistake(
         "the answer to a reused id is not marked as repeated",
-        "json_channels:repetition",
+        "channels:repetition",
         "repeated=True",
         "repeated=False",
         "a publisher can tell its own entry from another's",

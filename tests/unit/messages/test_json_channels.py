@@ -8,13 +8,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from redpaxos.paxos import json_channels
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.json_address import Address, address_of, is_read
-from redpaxos.paxos.json_channels import (
+from redpaxos.paxos.published import channels as json_channels
+from redpaxos.paxos.published.address import Address, address_of, is_read
+from redpaxos.paxos.published.channels import (
     CHOSEN,
     REJECTED,
     check_decree,

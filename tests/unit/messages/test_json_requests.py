@@ -6,9 +6,9 @@ import pytest
 
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_address import Address, address_of
-from redpaxos.paxos.json_channels import Proposal, malformed, parse_request
 from redpaxos.paxos.messages.local import JsonRead
+from redpaxos.paxos.published.address import Address, address_of
+from redpaxos.paxos.published.channels import Proposal, malformed, parse_request
 from redpaxos.paxos.values import Command
 
 PLAIN = Proposal(LOG, Command("", b"1"))

@@ -8,7 +8,6 @@ from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.batch import append_start, decode_batch, encode_batch, entries_from, trimmed_value
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import parse_request
 from redpaxos.paxos.messages.local import (
     Deposed,
     Elected,
@@ -34,6 +33,7 @@ from redpaxos.paxos.messages.wire import (
     Promise,
     SubmitAppend,
 )
+from redpaxos.paxos.published.channels import parse_request
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.replica.appender import Appender
 from redpaxos.paxos.replica.purge import PURGE

@@ -10,7 +10,6 @@ from redpaxos.paxos.assembly import assemble_learner
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import decree_group, members_group
-from redpaxos.paxos.json_channels import repetition
 from redpaxos.paxos.members import encode_members, first_members
 from redpaxos.paxos.messages.local import (
     Chosen,
@@ -24,6 +23,7 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import NO_QUORUM, OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
+from redpaxos.paxos.published.channels import repetition
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.decrees import (
     DEFERRED,

@@ -8,9 +8,9 @@ import pytest
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.json_channels import chosen_text
 from redpaxos.paxos.messages.local import Chosen, Deposed, Elected, Expired, JsonRead, Message
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
+from redpaxos.paxos.published.channels import chosen_text
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.json_reads import NEXT_READ, JsonReadHandler
 from redpaxos.paxos.requests.queries import EndConfirmed, QueryHandler

@@ -24,9 +24,9 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.effects import NOTHING, Announcement, Effects
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group, decree_name
-from redpaxos.paxos.json_address import REPLY_NAME, Address, address_of
 from redpaxos.paxos.messages.local import Elected, Executed, JsonCommands, JsonRead, Refusal, RefusalCause
 from redpaxos.paxos.messages.wire import NO_PREDECESSOR, OVERLOADED
+from redpaxos.paxos.published.address import REPLY_NAME, Address, address_of
 from redpaxos.paxos.releases import APPEND_RELEASE, DEPTH_RELEASE, REPLY_RELEASE
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Command, Entry, LogCommand
 

@@ -11,18 +11,18 @@ from collections.abc import Callable, Sequence
 from msgspec.structs import replace
 
 from redpaxos.actors.incoming.decree_queue import DecreeQueue
-from redpaxos.actors.incoming.json_queue import JsonQueue
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.metering.latency import SAMPLE_MILLISECONDS
 from redpaxos.actors.outgoing.outbox import Outbox
+from redpaxos.actors.published.queue import JsonQueue
 from redpaxos.actors.wiring import Wiring
-from redpaxos.paxos import json_channels
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer_phases import Leading
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_name
-from redpaxos.paxos.json_address import Address
 from redpaxos.paxos.messages.local import JsonCommands, JsonRead, JsonRequest, Message
+from redpaxos.paxos.published import channels as json_channels
+from redpaxos.paxos.published.address import Address
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.values import LogCommand

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.json_address import Address, address_of, is_read
+from redpaxos.paxos.published.address import Address, address_of, is_read
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 
 # The work of one cycle. A node that does not lead only keeps proposals, which is cheap.
