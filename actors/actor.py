@@ -19,7 +19,7 @@ from pykka.messages import ProxyCall, ProxyGetAttr
 
 from redpaxos.actors.cycle import Cycle
 from redpaxos.actors.incoming.mailbox import Mailbox
-from redpaxos.transport.threads import AdoptedThread
+from redpaxos.support.threads import AdoptedThread
 
 _log = logging.getLogger("redpaxos")
 

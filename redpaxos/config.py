@@ -34,7 +34,7 @@ from redpaxos.paxos.aliases import ALIASES, alias_conflict, resolve_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
-from redpaxos.text import (
+from redpaxos.support.text import (
     DURATION_EXAMPLES,
     SIZE_EXAMPLES,
     decode_text,

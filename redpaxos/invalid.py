@@ -10,7 +10,7 @@ import msgspec
 from msgspec import Struct, UnsetType
 
 from redpaxos.paxos.published.channels import why_not_json
-from redpaxos.text import shortened_utf8
+from redpaxos.support.text import shortened_utf8
 
 S = TypeVar("S", bound=Struct)
 

@@ -76,7 +76,7 @@ from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.reads import Consistency
 from redpaxos.rpc.reprs import Described
 from redpaxos.rpc.sessions import PendingOperation
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 __all__ = [
     "Append",

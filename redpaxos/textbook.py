@@ -60,11 +60,11 @@ from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import decree_group
 from redpaxos.rpc.futures import TimeBudget
+from redpaxos.support.durations import to_seconds
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import EventKind, ProtocolEvent, draw_events
 from redpaxos.tracing.listener import Listener
 from redpaxos.transport.base import Transport, TransportUrlError
-from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
 from redpaxos.variables import warn_of_unknown_variables

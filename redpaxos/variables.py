@@ -9,7 +9,7 @@ import re
 from collections.abc import Collection
 
 from redpaxos.paxos.aliases import ALIASES
-from redpaxos.text import printable
+from redpaxos.support.text import printable
 
 _PREFIX = "REDPAXOS_"
 # The variables of the options, without the prefix. Importing them from config.py would slow down `--help`.

@@ -27,9 +27,9 @@ from functools import partial
 from typing import Any
 from weakref import WeakSet
 
+from redpaxos.support.threads import start_thread
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.passwords import has_outer_space, in_utf8, warn_of_spaces
-from redpaxos.transport.threads import start_thread
 
 SERVER_VARIABLE = "REDPAXOS_LOGIN_SERVER"
 """Tells a login command which server the login is for."""

@@ -15,9 +15,9 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Protocol, TypeAlias, cast
 
+from redpaxos.support.signatures import signature_of
 from redpaxos.transport.base import Deliver, Transport, TransportClosedError, TransportError, TransportUrlError
 from redpaxos.transport.channel_names import decode_name, is_prefix
-from redpaxos.transport.signatures import signature_of
 
 _log = logging.getLogger(__name__)
 # Has the deliveries that are due on each thread; see _delivering_afterwards().

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, TypeAlias
 
+from redpaxos.support.durations import to_seconds
 from redpaxos.transport.base import ServerTransport
 from redpaxos.transport.credentials import WithLogin
-from redpaxos.transport.durations import to_seconds
 
 if TYPE_CHECKING:
     from redis import Redis, RedisCluster

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
-from redpaxos.transport.threads import make_thread
+from redpaxos.support.threads import make_thread
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ import pykka
 from pykka.messages import ProxyGetAttr
 
 from redpaxos.decisions import Decision
-from redpaxos.transport.threads import start_thread
+from redpaxos.support.threads import start_thread
 
 _log = logging.getLogger("redpaxos")
 

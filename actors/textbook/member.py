@@ -17,8 +17,8 @@ from redpaxos.actors.textbook.interception import Interceptor
 from redpaxos.actors.textbook.messages import receipt_of
 from redpaxos.actors.textbook.reference import MemberRef, reference_for_caller
 from redpaxos.actors.textbook.runtime import Directory, Network, Runtime
-from redpaxos.transport.signatures import signature_of
-from redpaxos.transport.threads import start_thread
+from redpaxos.support.signatures import signature_of
+from redpaxos.support.threads import start_thread
 
 T = TypeVar("T")
 

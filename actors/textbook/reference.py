@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 import pykka
 
-from redpaxos.transport.signatures import signature_of
+from redpaxos.support.signatures import signature_of
 
 A = TypeVar("A", bound=pykka.Actor)
 

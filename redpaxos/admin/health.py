@@ -17,7 +17,7 @@ from redpaxos.admin.report import RawReport, Report, read_reports
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 from redpaxos.paxos.errors import AFRESH_ADVICE
 from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, STORE_CHECK_RELEASE
-from redpaxos.text import printable
+from redpaxos.support.text import printable
 
 TROUBLE_KINDS = (
     "disk_low",

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from redpaxos.paxos.members import Membership
-from redpaxos.text import printable
+from redpaxos.support.text import printable
 
 RawReport = dict[str, Any]
 """The answer of one actor, as `Client.status()` and `Node.reports()` return it."""

@@ -27,7 +27,7 @@ except ImportError as error:
 from redpaxos.iteration import never_ends_silently
 from redpaxos.locks.holding import ACQUIRING
 from redpaxos.rpc.futures import FOREVER_SECONDS, YIELD_TO_LOOP, Reply
-from redpaxos.transport.threads import start_thread
+from redpaxos.support.threads import start_thread
 
 P = ParamSpec("P")
 S = TypeVar("S")

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from redpaxos.client import Client
 from redpaxos.errors import NodeFailedError, NotAwaitedError
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 if TYPE_CHECKING:
     from redpaxos import node

@@ -31,8 +31,8 @@ from redpaxos.once.keys import Key, key_function, key_of_all_arguments
 from redpaxos.once.note import Note
 from redpaxos.once.results import ResultCodec, result_classes
 from redpaxos.rpc.futures import FOREVER_SECONDS
-from redpaxos.text import printable
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
+from redpaxos.support.text import printable
 
 _PAUSE_SECONDS = 1.0
 """A delivery that goes back into its queue takes at least this long, because the broker delivers it again at once."""

@@ -7,7 +7,7 @@ from hashlib import blake2b
 from logging import getLogger
 from typing import Any
 
-from redpaxos.text import printable
+from redpaxos.support.text import printable
 
 CLOCK_ERROR = timedelta(minutes=1)
 """The clocks of two hosts may differ by this much. What the faster one has sent must not be due again on the other."""

@@ -13,7 +13,7 @@ import click
 
 from redpaxos.cli.options import place_in_file
 from redpaxos.cli.output import print_line
-from redpaxos.text import shortened
+from redpaxos.support.text import shortened
 from redpaxos.transport.open import fill_standard_descriptors
 
 _PROGRAM = "redpaxos"

@@ -14,7 +14,7 @@ from typing import Any, BinaryIO
 import click
 
 from redpaxos.errors import RejectedError
-from redpaxos.text import read_all, shortened, shortened_utf8, to_utf8, trimmed
+from redpaxos.support.text import read_all, shortened, shortened_utf8, to_utf8, trimmed
 
 # Text is meant as JSON if it begins like JSON, even behind invisible characters or a quote that cmd.exe has left.
 _LIKE_JSON = re.compile(r"""[\s\u200b\ufeff']*[{\["]""")

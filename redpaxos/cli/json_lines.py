@@ -10,7 +10,7 @@ from msgspec import Raw
 
 from redpaxos.errors import RejectedError
 from redpaxos.rpc.arguments import SIZE_LIMIT, to_json
-from redpaxos.text import has_byte_order_mark, shortened
+from redpaxos.support.text import has_byte_order_mark, shortened
 
 _LINE_CHARACTERS = 16 * 1024 * 1024
 """No cluster takes a value of this size, so a longer line is not read to its end."""

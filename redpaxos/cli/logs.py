@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import TextIO, cast
 
-from redpaxos.text import printable
+from redpaxos.support.text import printable
 
 _LINE = "%(asctime)s %(levelname)s %(message)s"
 _BURST_SECONDS = 10.0

@@ -13,7 +13,7 @@ import click
 from click.core import ParameterSource
 
 from redpaxos.errors import NotDoneError
-from redpaxos.text import DURATION_EXAMPLES, parse_duration, trimmed
+from redpaxos.support.text import DURATION_EXAMPLES, parse_duration, trimmed
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from redpaxos.text import printable
+from redpaxos.support.text import printable
 
 if TYPE_CHECKING:
     from redpaxos.decisions import Decision

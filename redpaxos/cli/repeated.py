@@ -11,7 +11,7 @@ import click
 from redpaxos.cli.aliases import alias_options, merge_aliases
 from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Seconds
-from redpaxos.text import DURATION_EXAMPLES
+from redpaxos.support.text import DURATION_EXAMPLES
 
 JOINED = "redpaxos.joined"
 """The key in click's `Context.meta` of the lists that were overridden: by option, the names of all its flags."""

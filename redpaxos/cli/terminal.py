@@ -13,7 +13,7 @@ from redpaxos.admin.overview import Observer
 from redpaxos.cli.output import print_json
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError
-from redpaxos.text import printable
+from redpaxos.support.text import printable
 
 _PAUSE_SECONDS = 1.0
 _ROW_COUNT = 20

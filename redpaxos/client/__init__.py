@@ -45,8 +45,8 @@ from redpaxos.rpc.log_reader import LoggedSlot, LogReader
 from redpaxos.rpc.reprs import Described
 from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
 from redpaxos.rpc.thread import ClientThread
+from redpaxos.support.durations import to_seconds
 from redpaxos.transport.custom import IncompleteTransportError, PubSub, completed
-from redpaxos.transport.durations import to_seconds
 
 __all__ = ["Client"]
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from redpaxos.errors import RejectedError
 from redpaxos.rpc.futures import log_failure
 from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
-from redpaxos.transport.signatures import signature_of
-from redpaxos.transport.threads import start_thread
+from redpaxos.support.signatures import signature_of
+from redpaxos.support.threads import start_thread
 
 
 def check_callback(callback: Callable[[], object]) -> None:

@@ -27,7 +27,7 @@ from redpaxos.errors import RejectedError
 from redpaxos.kv import KeyValueStore
 from redpaxos.paxos.aliases import with_aliases
 from redpaxos.rpc.futures import YIELD_TO_LOOP, Reply, wait_for
-from redpaxos.transport.threads import start_thread
+from redpaxos.support.threads import start_thread
 
 
 class AsyncClient(Protocol):

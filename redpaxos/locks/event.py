@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 from redpaxos.rpc.futures import Reply, wait_for
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 
 class Event:

@@ -38,7 +38,7 @@ from redpaxos.rpc.kept import Removal
 from redpaxos.rpc.kv_messages import expect
 from redpaxos.rpc.loop import Timer, cancel_timer
 from redpaxos.rpc.sessions import SURE_PART, ClientSession, PendingOperation
-from redpaxos.transport.threads import start_thread
+from redpaxos.support.threads import start_thread
 
 ROUND_TRIP_SECONDS = 2.0
 """How long an answer may take that is still needed after a deadline, or as the process ends. An election is shorter."""

@@ -28,8 +28,8 @@ from redpaxos.locks.holding import Holding, log
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, Reply
 from redpaxos.rpc.reprs import Described
 from redpaxos.rpc.sessions import SURE_PART
-from redpaxos.transport.durations import to_seconds
-from redpaxos.transport.threads import start_thread
+from redpaxos.support.durations import to_seconds
+from redpaxos.support.threads import start_thread
 
 _PAUSE_SECONDS = 1.0
 """The pause between two campaigns, so that work which fails at once does not flood the log."""

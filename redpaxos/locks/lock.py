@@ -32,7 +32,7 @@ from redpaxos.locks.losses import Losses
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, checked_seconds
 from redpaxos.rpc.keywords import hides_unknown, unknown_keyword
 from redpaxos.rpc.reprs import Described
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")

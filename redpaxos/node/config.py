@@ -16,7 +16,7 @@ from redpaxos.paxos.members import first_members
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.cluster_id import checked_cluster_id
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 ROLES = ("acceptor", "proposer", "learner")
 STORAGES: dict[str, type[SqliteStorage]] = {"journal": JournalStorage, "sqlite": SqliteStorage}

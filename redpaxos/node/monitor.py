@@ -13,7 +13,7 @@ from redpaxos.admin.overview import Observer
 from redpaxos.admin.report import RawReport
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, RedpaxosError
-from redpaxos.transport.threads import make_thread
+from redpaxos.support.threads import make_thread
 
 _log = logging.getLogger("redpaxos")
 

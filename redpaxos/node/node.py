@@ -37,11 +37,11 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.rpc.futures import SLICE_SECONDS, TIMEOUT_SECONDS
+from redpaxos.support.durations import to_seconds
+from redpaxos.support.threads import start_thread
 from redpaxos.transport.custom import OwnTransport, completed, open_own
-from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.open import fill_standard_descriptors
 from redpaxos.transport.shared import SharedTransport
-from redpaxos.transport.threads import start_thread
 
 _DAY_SECONDS = 86_400
 # A client may well retry a proposal this much later, for example after an outage.

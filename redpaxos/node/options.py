@@ -30,9 +30,9 @@ from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.published.channels import check_machine
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.thread import AFTER_LAST_UNLOCK
+from redpaxos.support.durations import to_seconds
 from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.custom import OwnTransport, open_own
-from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.open import Servers, open_transport
 
 # The directory of each node that serve() has started in this process.

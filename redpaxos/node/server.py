@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from redpaxos.errors import RedpaxosError
 from redpaxos.node.metrics import NodeMetrics
 from redpaxos.node.monitor import Monitor
-from redpaxos.transport.threads import make_thread, start_thread
+from redpaxos.support.threads import make_thread, start_thread
 
 _FILES = {
     "/": ("index.html", "text/html"),

@@ -15,7 +15,7 @@ from redpaxos.once.keys import Key, key_function
 from redpaxos.once.results import ResultCodec, codec_of
 from redpaxos.rpc.futures import FOREVER_SECONDS
 from redpaxos.rpc.keywords import checks_keywords
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")

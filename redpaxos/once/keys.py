@@ -17,7 +17,7 @@ from types import FunctionType, ModuleType
 from typing import Any, NamedTuple
 
 from redpaxos.errors import RejectedError
-from redpaxos.transport.signatures import signature_of
+from redpaxos.support.signatures import signature_of
 
 # A number that may be the id() of an object. A shorter id, such as that of None in some builds of Python, is not looked
 # for, because it could as well be the number of an order.

@@ -21,7 +21,7 @@ from msgspec.structs import astuple, replace
 from redpaxos.errors import RejectedError
 from redpaxos.once.exact import COLLECTIONS, ExactJson, UnstorableError, drop_cache, is_model
 from redpaxos.once.note import Note
-from redpaxos.transport.signatures import annotations_of
+from redpaxos.support.signatures import annotations_of
 
 WHY_AT_QUOTA = "the cluster has reached its quota"
 """Why a note has neither a result nor a reason: there was no room for them."""

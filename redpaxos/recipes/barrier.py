@@ -18,7 +18,7 @@ from redpaxos.locks.holding import ROUND_TRIP_SECONDS, Holding
 from redpaxos.recipes.keys import Deadline, checked_count, prefix_of
 from redpaxos.rpc.kv_messages import expect
 from redpaxos.rpc.reprs import Described
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 _LOST = "the caller lost its place"
 

@@ -47,7 +47,7 @@ from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, can_wait
 from redpaxos.rpc.keywords import hides_unknown, unknown_keyword
 from redpaxos.rpc.kv_messages import checked_value, expect, with_ttl
 from redpaxos.rpc.reprs import Described
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 _PAGE_COUNT = 64
 """How many keys a worker that races reads at first."""

@@ -27,7 +27,7 @@ from redpaxos.redis.clients import client_for, login_of
 from redpaxos.redis.local import Local, ThreadLocal
 from redpaxos.rpc.futures import FOREVER_SECONDS, can_wait
 from redpaxos.rpc.reprs import Described
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 _UNLOCKED = "a lock that's not owned or is already unlocked."
 

@@ -9,7 +9,7 @@ from typing import Any
 import redis
 
 from redpaxos.redis.lock import Lock
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 __all__ = ["Redis"]
 

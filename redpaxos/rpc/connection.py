@@ -39,7 +39,7 @@ from redpaxos.paxos.storage.cluster_id import is_cluster_id
 from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.loop import Loop
-from redpaxos.text import printable
+from redpaxos.support.text import printable
 from redpaxos.transport.base import (
     PayloadTooLargeError,
     Transport,

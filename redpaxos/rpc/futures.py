@@ -19,8 +19,8 @@ from datetime import timedelta
 from typing import Any, Generic, TypeVar
 
 from redpaxos.errors import RejectedError
-from redpaxos.transport.durations import to_seconds
-from redpaxos.transport.threads import OWN_FLAG
+from redpaxos.support.durations import to_seconds
+from redpaxos.support.threads import OWN_FLAG
 
 T = TypeVar("T")
 

@@ -37,7 +37,7 @@ from redpaxos.paxos.machines.kv.messages import (
 from redpaxos.paxos.machines.kv.traits import Traits, traits_of
 from redpaxos.paxos.published.channels import why_not_text
 from redpaxos.rpc.arguments import WrongTypeError, check_type
-from redpaxos.transport.durations import to_seconds
+from redpaxos.support.durations import to_seconds
 
 KEY_LENGTH = 1024
 

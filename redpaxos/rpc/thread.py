@@ -41,8 +41,8 @@ from redpaxos.rpc.futures import (
 from redpaxos.rpc.kept import ClientLocks
 from redpaxos.rpc.loop import Work
 from redpaxos.rpc.sessions.closing import CONFIRM_SECONDS, CloseConfirmation
+from redpaxos.support.threads import start_thread
 from redpaxos.transport.base import HostingTransport, Transport
-from redpaxos.transport.threads import start_thread
 
 T = TypeVar("T")
 

@@ -25,9 +25,9 @@ from redpaxos.paxos.aliases import resolve_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.futures import TIMEOUT_SECONDS
+from redpaxos.support.durations import to_seconds
 from redpaxos.transport.base import Deliver, ServerTransport, Transport, TransportDownError, TransportUrlError
 from redpaxos.transport.custom import open_own
-from redpaxos.transport.durations import to_seconds
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
 

@@ -22,7 +22,7 @@ from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise
 from redpaxos.paxos.releases import HAND_OVER_RELEASE
-from redpaxos.text import printable, shortened
+from redpaxos.support.text import printable, shortened
 from redpaxos.tracing.events import EventKind, ProtocolEvent, ReportedVote
 from redpaxos.tracing.ladder import DescribeOperation, describe_value
 

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG, decree_name
-from redpaxos.text import printable, shortened
+from redpaxos.support.text import printable, shortened
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Row, describe_ballot, draw
 
 EventKind = Literal[

@@ -10,7 +10,7 @@ import pytest
 
 from redpaxos.actors.actor import RoleActor
 from redpaxos.actors.incoming.mailbox import Mailbox
-from redpaxos.transport.threads import OWN_FLAG
+from redpaxos.support.threads import OWN_FLAG
 
 ROOT = Path(__file__).resolve().parents[2]
 ACTOR = ROOT / "actors/actor.py"

@@ -14,7 +14,7 @@ from redpaxos.gateway.passwords import DECOY
 from redpaxos.gateway.users import read_users
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import SETTING_NAMES
-from redpaxos.text import parse_duration
+from redpaxos.support.text import parse_duration
 from tests.cli.conftest import lines_of, said
 
 DURATIONS = {

@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 
-from redpaxos.transport.threads import start_thread
+from redpaxos.support.threads import start_thread
 
 
 @pytest.mark.parametrize("begun", [["gevent"], ["gevent", "greenlet"]])
@@ -21,7 +21,7 @@ def test_a_thread_runs_while_another_one_imports_gevent(monkeypatch, begun):
 
 
 LATE_THREAD = """
-from redpaxos.transport.threads import start_thread
+from redpaxos.support.threads import start_thread
 
 class Late:
     def __del__(self, start_thread=start_thread):

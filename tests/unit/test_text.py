@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.text import decode_text, has_byte_order_mark, trimmed
+from redpaxos.support.text import decode_text, has_byte_order_mark, trimmed
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

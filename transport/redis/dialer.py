@@ -31,6 +31,7 @@ from functools import partial
 
 import redis
 
+from redpaxos.support.threads import make_thread
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.credentials import Credentials
 from redpaxos.transport.redis.address import Address
@@ -40,7 +41,6 @@ from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM, Backoff
 from redpaxos.transport.redis.link import PLENTY_COUNT, Link
 from redpaxos.transport.redis.login import LoginRefusedError, close, connect, explain_reply
 from redpaxos.transport.redis.subscriptions import Subscription
-from redpaxos.transport.threads import make_thread
 
 # How often a Sentinel is asked for the primary.
 _SENTINEL_SECONDS = 0.5

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 import redis
 
+from redpaxos.support.threads import make_thread
 from redpaxos.transport.base import (
     MAX_PAYLOAD_BYTES,
     Deliver,
@@ -20,7 +21,6 @@ from redpaxos.transport.channel_names import encode_name
 from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.login import connect
 from redpaxos.transport.redis.subscriptions import Subscriptions
-from redpaxos.transport.threads import make_thread
 
 _READ_SECONDS = 0.02
 

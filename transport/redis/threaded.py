@@ -8,13 +8,13 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
+from redpaxos.support.threads import make_thread
 from redpaxos.transport.base import Guest, ServerTransport
 from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.fake import FakeRedisTransport
 from redpaxos.transport.redis.permissions import PublishChecks
 from redpaxos.transport.redis.polled import ANSWER_SECONDS, PolledTransport
 from redpaxos.transport.redis.urls import find_addresses
-from redpaxos.transport.threads import make_thread
 
 _POLL_SECONDS = 60.0
 _CLOSE_SECONDS = 5.0

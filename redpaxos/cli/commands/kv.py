@@ -27,7 +27,7 @@ from redpaxos.cli.options import (
 from redpaxos.cli.output import numbered, print_json, print_line, print_raw, print_result, print_value
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError, RejectedError
-from redpaxos.text import has_byte_order_mark, parse_duration, shortened
+from redpaxos.support.text import has_byte_order_mark, parse_duration, shortened
 
 if TYPE_CHECKING:
     from redpaxos.client import Client

@@ -10,7 +10,7 @@ from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_result
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.paxos.releases import QUOTA_RELEASE
-from redpaxos.text import SIZE_EXAMPLES, parse_size
+from redpaxos.support.text import SIZE_EXAMPLES, parse_size
 
 if TYPE_CHECKING:
     from redpaxos.admin.quota import Usage

@@ -14,7 +14,7 @@ from redpaxos.cli.exit_codes import ExitCode
 from redpaxos.cli.options import Command, output_option
 from redpaxos.cli.output import print_json
 from redpaxos.cli.repeated import CheckedCommand
-from redpaxos.text import read_file, to_utf8
+from redpaxos.support.text import read_file, to_utf8
 
 if TYPE_CHECKING:
     from redpaxos.simulation.runs.campaign import Campaign, Totals

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Generic, TypeVar
 
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.text import read_file
+from redpaxos.support.text import read_file
 
 T = TypeVar("T")
 

@@ -22,7 +22,7 @@ from redpaxos.invalid import struct_from_json
 from redpaxos.simulation.checkers.invariants import Violation
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import WALK
-from redpaxos.text import read_file, to_utf8
+from redpaxos.support.text import read_file, to_utf8
 
 T = TypeVar("T")
 

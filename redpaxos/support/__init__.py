@@ -1,0 +1,1 @@
+"""Utilities for every layer: durations, threads, function signatures and text."""
