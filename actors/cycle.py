@@ -54,8 +54,8 @@ from redpaxos.paxos.releases import TRIM_RELEASE
 from redpaxos.paxos.role_group import STEADY, RoleGroup
 from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 from redpaxos.paxos.storage.damage import DamagedValueError
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Record
-from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 from redpaxos.transport.base import Deliver, TransportClosedError
 

@@ -1,6 +1,6 @@
 """Record the members in a node's stores before it starts, and refuse stores that do not fit them.
 
-paxos/membership/seats.py has the rules, and returns an objection as text if one is broken.
+paxos/membership/eligibility.py has the rules, and returns an objection as text if one is broken.
 """
 
 from collections.abc import Iterable, Mapping
@@ -9,11 +9,11 @@ from redpaxos.actors.storage.base import OptionMismatchError, Storage, StoreMism
 from redpaxos.paxos.members import Membership, first_members
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
 from redpaxos.paxos.membership.changes import learned_members
+from redpaxos.paxos.membership.eligibility import objection_to_correction, objection_to_seat, objection_to_stores
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.membership.peers import StoreBehindError
-from redpaxos.paxos.membership.seats import objection_to_correction, objection_to_seat, objection_to_stores
 from redpaxos.paxos.storage.cluster_id import ClusterId, recorded_cluster_id
-from redpaxos.paxos.storage.releases import Releases
+from redpaxos.paxos.storage.formats import Releases
 
 
 class NoSeatError(StoreMismatchError):

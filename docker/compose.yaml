@@ -88,7 +88,7 @@ services:
     environment: {<<: *environment, REDPAXOS_NAME: n3}
     volumes: ["n3:/var/lib/redpaxos"]
 
-  # The gateway (docs/port.md). Other containers use redis://:demo@port:6380, and `docker compose port port 6380` prints the
+  # The gateway (docs/gateway.md). Other containers use redis://:demo@port:6380, and `docker compose port port 6380` prints the
   # address for the host. A gateway that others can reach needs a users file, which this makes from PORT_PASSWORD.
   port:
     <<: *node

@@ -11,7 +11,7 @@ from redpaxos.paxos.members import Membership
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.cluster_id import ClusterId
-from redpaxos.paxos.storage.releases import Releases
+from redpaxos.paxos.storage.formats import Releases
 
 Machines = tuple[tuple[str, Callable[[], object]], ...]
 """The name of each state machine of the log, and the class or function that makes it. Every node has the same ones."""

@@ -15,7 +15,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.log_proposer import LogProposer
-from redpaxos.paxos.consensus.partners import Partners
+from redpaxos.paxos.consensus.thrifty_quorum import Partners
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, Send
 from redpaxos.paxos.messages.local import Chosen, Executed, JsonCommands, Message

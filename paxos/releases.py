@@ -1,7 +1,7 @@
 """Release gates: the release that introduced each feature whose use an older node could not follow.
 
 A cluster runs as the release that its log names, and finalizes an upgrade only when every member has the new code
-(replica/upgrade.py). Code compares that release with a gate, never with a number. storage/releases.py derives the
+(replica/upgrade.py). Code compares that release with a gate, never with a number. storage/formats.py derives the
 format versions from the release.
 
 A gate in the first section decides how a stored log or store is read, so it stays for good. One in the second only

@@ -1,8 +1,8 @@
 """Make the caller's copy of an exception that a method of a replicated class has raised.
 
 The copy is an instance of two classes: the exception's own, and the error of redpaxos that says whether the call ran.
-It has the text, the `args` and the attributes of the original (paxos/machines/classes/exceptions.py). No module is imported for
-it, and no constructor is called.
+It has the text, the `args` and the attributes of the original (paxos/machines/classes/exceptions.py). No module is
+imported for it, and no constructor is called.
 """
 
 import builtins

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import redpaxos
 from redpaxos.paxos.messages.codec import LATEST_WIRE_VERSION
-from redpaxos.paxos.storage import releases
-from redpaxos.paxos.storage.releases import RELEASE, snapshot_format, store_format, wire_version
+from redpaxos.paxos.storage import formats
+from redpaxos.paxos.storage.formats import RELEASE, snapshot_format, store_format, wire_version
 from tests.releases import EARLIER
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -41,7 +41,7 @@ def test_the_changelog_begins_with_that_version_and_says_whether_it_is_released(
 def test_the_table_of_formats_has_those_of_this_release():
     stores = [store_format(RELEASE, has_journal=has_journal) for has_journal in (False, True)]
     row = [RELEASE, LATEST_WIRE_VERSION, *stores, int(snapshot_format(RELEASE))]
-    rows = [[int(number) for number in re.findall(r"\d+", line)] for line in releases.__doc__.splitlines()]
+    rows = [[int(number) for number in re.findall(r"\d+", line)] for line in formats.__doc__.splitlines()]
     assert row in rows
 
 

@@ -24,8 +24,8 @@ from redpaxos.actors.storage.files import HeldFiles, create_directory, move_dura
 from redpaxos.actors.storage.guard import Guard
 from redpaxos.actors.storage.id_loading import load_ids
 from redpaxos.actors.storage.journal import create_journal, read_journal
+from redpaxos.paxos.storage.formats import KNOWN_RELEASES, RELEASE, release_of_store, store_format
 from redpaxos.paxos.storage.records import Record
-from redpaxos.paxos.storage.releases import KNOWN_RELEASES, RELEASE, release_of_store, store_format
 
 # The write-ahead log is moved into the database at this size.
 # Without a journal the actor waits for that, so it has to be quick.

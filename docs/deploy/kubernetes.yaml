@@ -132,7 +132,7 @@ spec:
         resources:
           requests: {storage: 10Gi}
 ---
-# An application that takes locks with its Redis library, through a gateway in its own pod (docs/port.md). Copy the sidecar and its
+# An application that takes locks with its Redis library, through a gateway in its own pod (docs/gateway.md). Copy the sidecar and its
 # volumes to your own pods, and remove this Deployment. To try it:
 #
 #   kubectl exec deployment/redpaxos-example -c application -- redis-cli -p 6380 LOCK invoices me 30000

@@ -12,10 +12,10 @@ from typing import get_args
 from redpaxos.paxos.ballot import FORGOTTEN, ZERO, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
-from redpaxos.paxos.consensus.old_copies import ignore_conflicting_minority
 from redpaxos.paxos.consensus.proposal_queue import DecreeProposals
 from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing
+from redpaxos.paxos.consensus.stale_stores import ignore_conflicting_minority
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, StartTimer, sending_local
 from redpaxos.paxos.groups import decides_members

@@ -9,11 +9,11 @@ from typing import cast, get_args
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
-from redpaxos.paxos.consensus.old_copies import other_value_error
-from redpaxos.paxos.consensus.partners import Partners
 from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
 from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, proposing
+from redpaxos.paxos.consensus.stale_stores import other_value_error
+from redpaxos.paxos.consensus.thrifty_quorum import Partners
 from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, upgrade_for_next_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local

@@ -123,7 +123,7 @@ class Preparing(Struct):
     vote_bytes: int = 0
     # Acceptors that have more votes, and are asked for them when there is room.
     paused: set[str] = set()
-    # Only for a decree (old_copies.py): the votes of each acceptor.
+    # Only for a decree (stale_stores.py): the votes of each acceptor.
     votes_by_acceptor: dict[str, tuple[Vote, ...]] = {}
     # Only for a decree: the acceptors whose promises do not count, because more of the others have voted for another
     # value at the same ballot.

@@ -3,7 +3,7 @@
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, QUOTA_RELEASE, THRIFTY_RELEASE
-from redpaxos.paxos.storage.releases import Releases
+from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.values import Action, Upgrade
 
 

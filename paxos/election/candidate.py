@@ -23,9 +23,9 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.decision_broadcaster import UNSENT_COUNT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
+from redpaxos.paxos.election.backoff import Patience
 from redpaxos.paxos.election.echo_requests import EchoRequests
 from redpaxos.paxos.election.leader_timeout import LeaderTimeout
-from redpaxos.paxos.election.patience import Patience
 from redpaxos.paxos.messages.leadership import Resigned
 from redpaxos.paxos.messages.local import (
     HEARTBEAT,

@@ -12,8 +12,8 @@ from redpaxos.paxos.groups import FOUNDING, members_group, members_number
 from redpaxos.paxos.members import Membership, decode_members, successor
 from redpaxos.paxos.messages.local import Executed, MembersDecided
 from redpaxos.paxos.storage.cluster_id import founded_release
+from redpaxos.paxos.storage.formats import require_known
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.releases import require_known
 from redpaxos.paxos.values import Command
 
 

@@ -18,7 +18,7 @@ name                  value    meaning
 /members/NUMBER       JSON     the members after a change
 /cluster-id           the id   the cluster's id (paxos/storage/cluster_id.py)
 /founder              empty    a node of release 4 or later has made this log store (paxos/replica/upgrade.py)
-/release/NUMBER       empty    the cluster runs as this release (paxos/storage/releases.py)
+/release/NUMBER       empty    the cluster runs as this release (paxos/storage/formats.py)
 """
 
 from redpaxos.paxos.members import Membership, decode_members, encode_members

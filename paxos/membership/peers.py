@@ -29,9 +29,9 @@ from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.messages.wire import CLIENT_MESSAGES, AskReport, Heartbeat
 from redpaxos.paxos.releases import ROLLBACK_DETECTION_RELEASE
 from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
+from redpaxos.paxos.storage.formats import recorded_release
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import PeerStore
-from redpaxos.paxos.storage.releases import recorded_release
 
 LOST_STORE_ADVICE = (
     "check its --data-dir, and that no other cluster has this name. "

@@ -21,8 +21,8 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import GroupName
 from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.releases import REPEAT_RELEASE
+from redpaxos.paxos.storage.formats import KNOWN_RELEASES, RELEASE, wire_version
 from redpaxos.paxos.storage.records import Mark
-from redpaxos.paxos.storage.releases import KNOWN_RELEASES, RELEASE, wire_version
 
 WIRE_VERSION = wire_version(1)
 """The version that every node accepts, and with which every client begins."""

@@ -1,9 +1,9 @@
 """Copies the state of another replica to one that can no longer restore its own.
 
 A replica is without state if the others have truncated slots that it missed, if it lost its snapshot, or if its
-version of a class does not fit the slots before that class's conversion (paxos/machines/classes/stored.py). It learns, votes
-and serves the log, but it neither executes nor leads. It asks the other replicas for a snapshot, stores that part by
-part as its own, and then the node restarts with it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
+version of a class does not fit the slots before that class's conversion (paxos/machines/classes/stored.py). It learns,
+votes and serves the log, but it neither executes nor leads. It asks the other replicas for a snapshot, stores that part
+by part as its own, and then the node restarts with it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
 
 A page carries a piece of one part, and only the last part has a digest. A snapshot is named by its slot. The first
 request names slot 0, and goes to all replicas: it asks for the first page of any snapshot that reaches `from_slot`.

@@ -208,7 +208,8 @@ class Snapshots:
                 self.count_executed(slot, learned.value)
 
     def conversions_end(self, end_slot: int) -> int:
-        """Return the slot after the last conversion of a class (paxos/machines/classes/stored.py) that the snapshot lacks.
+        """Return the slot after the last conversion of a class (paxos/machines/classes/stored.py) that the snapshot
+        lacks.
 
         Return 0 if the stored log, which ends at `end_slot`, has no such conversion.
         """

@@ -14,7 +14,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.storage.releases import KNOWN_RELEASES, snapshot_format
+from redpaxos.paxos.storage.formats import KNOWN_RELEASES, snapshot_format
 
 PART_BYTES = 128 * 1024
 """A part ends with the value that reaches this size."""

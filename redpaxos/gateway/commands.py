@@ -3,7 +3,7 @@
 The embedded Redis computes the *computed* commands, and the gateway answers its *own*. A command's *arity* is the
 number of its words, with the name. A negative arity is the least number, as in the reply to Redis's COMMAND.
 
-These differences from Redis are in addition to those in docs/port.md:
+These differences from Redis are in addition to those in docs/gateway.md:
 
 - SCAN, KEYS, FLUSHDB and FLUSHALL work only outside scripts and MULTI. Flushing needs permission for all keys.
 - HSCAN, SSCAN and ZSCAN return everything in one reply.

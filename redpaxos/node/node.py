@@ -28,9 +28,9 @@ from redpaxos.client.environment import connect_over
 from redpaxos.errors import NodeFailedError
 from redpaxos.node.config import NodeConfig, with_standard_machines
 from redpaxos.node.incarnation import STOPS, Incarnation, describe
+from redpaxos.node.joining import SeatFinder
 from redpaxos.node.monitor import Monitor
 from redpaxos.node.retries import PortTakenError, RetryPauses, Standby, can_pass, is_wrong_option, reason_of
-from redpaxos.node.seat import SeatFinder
 from redpaxos.node.stores import DiskStores, MakeStorage
 from redpaxos.paxos.context import Machines
 from redpaxos.paxos.errors import ConfigurationError

@@ -36,7 +36,7 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.releases import ID_RELEASE
 from redpaxos.paxos.storage.cluster_id import is_cluster_id
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.loop import Loop
 from redpaxos.support.text import printable

@@ -16,8 +16,8 @@ from redpaxos.paxos.messages.codec import Envelope, Letter
 from redpaxos.paxos.messages.local import StartCampaign
 from redpaxos.paxos.messages.rollback_detection import CheckMarks, MarksChecked
 from redpaxos.paxos.messages.wire import Accept, Accepted, Call, Promise
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Mark
-from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import OpenSession, Operations
 from tests.actors.stage import CHANNELS, CODEC, MEMBERS, Stage
 

@@ -15,7 +15,7 @@ from redpaxos.actors.fast_path import acceptor
 from redpaxos.actors.storage.journal import Journal
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig, disk_stores
-from redpaxos.paxos.consensus import partners
+from redpaxos.paxos.consensus import thrifty_quorum
 from redpaxos.paxos.effects import StartTimer
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.open import open_transport
@@ -95,7 +95,7 @@ def puts(redis_server, tmp_path_factory):
         # Counting makes a node so slow that it would take its disk for slow, and its partner for silent.
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         patch.setattr(acceptor, "_INLINE_MILLISECONDS", 60_000)
-        patch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
+        patch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.SILENT_PARTNER, 60.0),))
         # The transport has heartbeats of its own, and latency is sampled by time.
         patch.setattr(heartbeat, "BEAT_SECONDS", NEVER_SECONDS)
         patch.setattr("redpaxos.actors.metering.latency.SAMPLE_MILLISECONDS", 1000 * NEVER_SECONDS)

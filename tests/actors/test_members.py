@@ -18,8 +18,8 @@ from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.messages.codec import Envelope, Letter
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage, StoreMismatch
 from redpaxos.paxos.messages.wire import Accept, Decided, Heartbeat, Nack, Prepare, Promise, Query, Vote, WireMessage
+from redpaxos.paxos.storage.formats import recorded_release
 from redpaxos.paxos.storage.records import Learned, PeerStore
-from redpaxos.paxos.storage.releases import recorded_release
 from redpaxos.paxos.values import Command
 from tests.actors.stage import CHANNELS, CODEC, MEMBERS, JournalStorage, Stage
 

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.decrees import DecreesForgotten, ForgetDecrees
 from redpaxos.paxos.messages.wire import AskReport, Prepare
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.actors.stage import CHANNELS, CODEC, Stage
 
 PREPARE = Prepare(Ballot(1, "n2"), 0)

@@ -137,7 +137,7 @@ def test_javascript_takes_a_lock_at_the_gateway_and_its_late_write_is_refused(re
 @pytest.mark.server
 @pytest.mark.needs("redis-semaphore")
 def test_the_javascript_of_the_gateways_page_prints_a_token():
-    (block,) = [block for block in blocks("docs/port.md") if block.language == "js"]
+    (block,) = [block for block in blocks("docs/gateway.md") if block.language == "js"]
     with LocalCluster(transport="memory") as nodes, ThreadGateway(nodes.connect) as gateway:
         body = block.text.replace(":6380", f":{gateway.number}")
         done = run("node", "--eval", f"(async () => {{ {body} gateway.disconnect(); }})()")

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.gateway import limits
 from redpaxos.gateway.counts import GatewayCounts
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.commits import Commits
 from redpaxos.gateway.data.drafts import Order
 from redpaxos.gateway.data.ordering import OrderedStore

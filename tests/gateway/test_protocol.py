@@ -9,7 +9,7 @@ from redpaxos.errors import NotDoneError
 from redpaxos.gateway import limits
 from redpaxos.gateway.contents import STRING, Contents, from_value
 from redpaxos.gateway.counts import GatewayCounts
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.commits import Commits
 from redpaxos.gateway.data.drafts import Order
 from redpaxos.gateway.data.guesses import ABSENT, Guesses, KeyGuess

@@ -8,7 +8,7 @@ import pytest
 from redpaxos.channels.names import Channels
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, WireMessage
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.transport.memory import MemoryTransport
 
 _publish, _numbers = MemoryTransport.publish, count(1)

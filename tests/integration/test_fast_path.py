@@ -15,7 +15,7 @@ import redpaxos
 from redpaxos.actors.fast_path import acceptor
 from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.channels.names import OTHER_ACCEPTORS, Channels
-from redpaxos.paxos.consensus import partners
+from redpaxos.paxos.consensus import thrifty_quorum
 from redpaxos.paxos.effects import PARTNER_SUFFIX, StartTimer
 from redpaxos.paxos.fast_path import LeaderFastPath
 from redpaxos.paxos.membership import admission
@@ -81,7 +81,7 @@ class Nodes:
         self._count_calls(monkeypatch, LeaderFastPath, "settle", "leader")
         self._count_calls(monkeypatch, Outbox, "answer_now", "acceptor")
         # On a busy machine a node would take its disk for slow, and its partner for silent.
-        monkeypatch.setattr(partners, "_START_TIMER", (StartTimer(partners.SILENT_PARTNER, 60.0),))
+        monkeypatch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.SILENT_PARTNER, 60.0),))
         monkeypatch.setattr(acceptor, "_INLINE_MILLISECONDS", 60_000)
         # While the leader waits for a busy disk, the votes pile up, and only one read alone takes the fast path.
         monkeypatch.setattr("redpaxos.actors.storage.journal.sync_content", lambda _: None)

@@ -7,7 +7,7 @@ import pytest
 from redpaxos.kv import Append, CompareAndSet, Delete, Expiring, KeyValueStore, Put, Transaction
 from redpaxos.machine import MachineClient
 from redpaxos.paxos.machines.kv.messages import ClaimFree, Free
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 
 PLAIN, EPHEMERAL = Put("k", b""), Put("k", b"", ephemeral=True)
 

@@ -12,7 +12,7 @@ import pytest
 import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.client import Client
-from redpaxos.paxos.storage.releases import RELEASE, store_format
+from redpaxos.paxos.storage.formats import RELEASE, store_format
 from tests.cli.test_member import run
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.integration.load import Load, working

@@ -9,7 +9,7 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.twins import Covered, Loop
+from tests.both_clients import Covered, Loop
 
 
 class Cable(MemoryTransport):

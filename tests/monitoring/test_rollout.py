@@ -12,7 +12,7 @@ from redpaxos.cli import cli
 from redpaxos.node.monitor import Monitor
 from redpaxos.node.server import MonitorServer
 from redpaxos.paxos.machines.kv.messages import Restore
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.monitoring.nodes import ask
 

@@ -12,8 +12,8 @@ import click
 from redpaxos.simulation.runs.campaign import core_count
 from tests.nemesis.arena import Fault, Round
 from tests.nemesis.disk_faults import FAILURES, Position, calls_of_life, choose, positions, strike_afresh
+from tests.nemesis.duplicate_nodes import namesakes_round
 from tests.nemesis.kills import crowd_round, kill_round
-from tests.nemesis.namesakes import namesakes_round
 from tests.nemesis.network_faults import network_round
 from tests.nemesis.node_disks import failing_disk_round, full_disk_round
 from tests.nemesis.redis_faults import redis_round

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cluster import eventually
-from tests.nemesis import namesakes, volumes
+from tests.nemesis import duplicate_nodes
+from tests.nemesis import volumes
 from tests.nemesis.arena import Arena
 from tests.nemesis.hosts import NEEDS
 from tests.nemesis.judge import complaints, gather
@@ -54,8 +55,8 @@ def test_old_copies_and_clones_stop_alone_and_emptied_disks_fool_no_client(tmp_p
 @pytest.mark.timeout(900)
 def test_spares_and_namesakes_found_no_cluster_take_no_seat_and_stop_no_member(tmp_path: Path) -> None:
     """Each fault starts real nodes, and gives them seconds in which to do harm."""
-    done = namesakes.namesakes_round(seed=1, count=1, directory=tmp_path)
-    assert Counter(fault.kind for fault in done.faults) == dict.fromkeys(namesakes.FAULTS, 1)
+    done = duplicate_nodes.namesakes_round(seed=1, count=1, directory=tmp_path)
+    assert Counter(fault.kind for fault in done.faults) == dict.fromkeys(duplicate_nodes.FAULTS, 1)
 
 
 def test_what_is_lost_is_found_where_all_disks_are_set_back_to_an_old_copy(tmp_path: Path) -> None:

@@ -17,8 +17,8 @@ from redpaxos.channels.names import OTHER_ACCEPTORS
 from redpaxos.paxos.assembly import assemble_acceptor, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST, DecisionBroadcaster
-from redpaxos.paxos.consensus.partners import SILENT_PARTNER
 from redpaxos.paxos.consensus.proposer import Proposer
+from redpaxos.paxos.consensus.thrifty_quorum import SILENT_PARTNER
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, PARTNER_SUFFIX, sending_local
 from redpaxos.paxos.election.candidate import Candidate

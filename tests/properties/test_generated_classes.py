@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.properties.classes.comparing import AUDIT, CALLS, Comparison, draw, failure_of, report
 from tests.properties.classes.remote import run_in
 from tests.properties.classes.sources import TABLES

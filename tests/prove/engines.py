@@ -13,8 +13,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from redpaxos.simulation.runs.campaign import Campaign
+from tests.mutations.ledger import LEAST_FOUND, read
 from tests.nemesis.engines import ENGINES as NEMESIS
-from tests.planted.ledger import LEAST_FOUND, read
 from tests.spec.__main__ import CASES, ENDING_CASE_COUNT
 
 Command = list[str]
@@ -103,7 +103,7 @@ ENGINES = (
         "planted",
         "planted mistakes that the general engines find again",
         max(LEAST_FOUND, len(read())),
-        "tests.prove.planted",
+        "tests.prove.mutations",
     ),
     _in_parts(
         "search",

@@ -11,12 +11,12 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from tests.planted.catalogue.all import BY_NAME, EQUIVALENT
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT
+from tests.mutations.mutant import planted
 from tests.prove import __main__ as prove
 from tests.prove.engines import ENGINES, LARGE_COUNTS, Engine
 from tests.prove.lasting import ALLOWED_GROWTH, judge
-from tests.prove.planted import find_again
+from tests.prove.mutations import find_again
 from tests.prove.search import look
 from tests.prove.standing import share
 
@@ -144,7 +144,7 @@ def test_a_counterexample_of_the_search_is_told_with_a_ladder_that_people_can_re
 def test_a_mistake_that_no_engine_finds_any_more_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
     """As a change is that breaks nothing."""
     monkeypatch.setitem(BY_NAME, "harmless", EQUIVALENT[0])
-    monkeypatch.setattr("tests.prove.planted.PATIENT_SHARES", (0.005,))
+    monkeypatch.setattr("tests.prove.mutations.PATIENT_SHARES", (0.005,))
     assert find_again("harmless", "simulation").is_wrong
 
 

@@ -72,14 +72,14 @@ def test_the_fenced_write_keeps_the_text_of_the_latest_holder(gateway, redis_ser
 
 
 def fence_in_python(copy, gateway):
-    source = block_with("port.md", 'execute_command("FENCE"').replace(":6380", f":{gateway.number}")
+    source = block_with("gateway.md", 'execute_command("FENCE"').replace(":6380", f":{gateway.number}")
     source = source.replace("    token =", "    pause(); token =") + "    print(token); pause()"
     with suppress(RuntimeError, redis.exceptions.LockNotOwnedError):
         execute(source, copy)
 
 
 def fence_in_javascript(copy, gateway):
-    body = block_with("port.md", 'gateway.call("FENCE"').replace(":6380", f":{gateway.number}")
+    body = block_with("gateway.md", 'gateway.call("FENCE"').replace(":6380", f":{gateway.number}")
     source = f"(async () => {{\n{body}\n}})().finally(() => process.exit())"
     copy.output = [int(line) for line in run_node(copy, source, r"await (gateway\.|mutex\.release)")]
 

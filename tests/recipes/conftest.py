@@ -11,10 +11,10 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
+from tests.both_clients import Covered, Loop
 from tests.integration.cluster import eventually
-from tests.twins import Covered, Loop
 
 
 @pytest.fixture(scope="module")

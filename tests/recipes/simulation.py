@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError, RejectedError
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.runs.simulation import plan_of
 from redpaxos.simulation.scenarios.plan import CLUSTER, NodePlan, Plan
 from tests.parts import Ended

@@ -3,7 +3,7 @@
 import pytest
 
 import redpaxos.recipes
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.recipes import EmptyError
 from tests.integration.cluster import Cluster, eventually
 from tests.releases import OldClientError

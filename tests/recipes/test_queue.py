@@ -17,7 +17,7 @@ from redpaxos.kv import Append, Put
 from redpaxos.locks.holding import Holding
 from redpaxos.locks.requests import ClaimRequests
 from redpaxos.paxos.releases import CLAIM_RELEASE
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.recipes import EmptyError
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.memory import MemoryTransport

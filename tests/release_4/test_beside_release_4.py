@@ -5,7 +5,7 @@ import redis
 
 from redpaxos.admin.health import Health
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.redis.lock import Lock
 from tests.integration.cluster import Cluster, eventually
 

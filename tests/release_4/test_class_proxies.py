@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from redpaxos.admin.health import Health
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.integration.load import Load, working
 from tests.release_4.hotel import OPTIONS, Hotel

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from redpaxos.admin.health import Health
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.release_4.ledger import Ledger, Twins, options
 

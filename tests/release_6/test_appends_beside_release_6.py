@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from redpaxos.paxos.releases import APPEND_RELEASE
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.cli.test_member import run
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.integration.reply_channel import answer_to, published

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.cli.test_member import run
 from tests.integration.cluster import Cluster, eventually
 from tests.release_4.hotel import OPTIONS, Hotel

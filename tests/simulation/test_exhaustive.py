@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.consensus.decree_proposer import DecreeProposer, DecreeProposerMessage
 from redpaxos.paxos.effects import Effects
-from tests.planted.catalogue.all import BY_NAME
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import planted
 from tests.simulation.exhaustive.actors import Actors
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.network import Network, System

@@ -8,8 +8,8 @@ from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import expiring, keeping
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded, upgrading
-from tests.planted.catalogue.all import BY_NAME
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import planted
 
 # Few runs last until a key ends. The run of this seed does, so a search that needs one begins there.
 A_KEY_ENDS = 31

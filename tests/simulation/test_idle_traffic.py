@@ -6,7 +6,7 @@ from redpaxos.actors.incoming.mailbox import Inspection
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import AskOriginal, Repeat
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.plan import LinkPlan, NodePlan, Plan
 from redpaxos.transport.redis.heartbeat import BEAT_SECONDS

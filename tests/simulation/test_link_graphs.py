@@ -12,8 +12,8 @@ from redpaxos.paxos.election.candidate import Candidate, CandidateMessage, InOff
 from redpaxos.paxos.election.responder import ElectionResponder, ElectionResponderMessage
 from redpaxos.paxos.messages.local import HEARTBEAT, Expired, StepDown
 from redpaxos.paxos.messages.wire import Probe, ProbeReply
-from tests.planted.catalogue.all import BY_NAME
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import planted
 from tests.simulation.link_graph_run import (
     GraphRun,
     Pair,

@@ -11,8 +11,8 @@ from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.world.cluster import PRODUCTION
-from tests.planted.catalogue.all import BY_NAME
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import planted
 
 NAMES = ("n1", "n2", "n3")
 

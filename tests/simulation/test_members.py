@@ -12,8 +12,8 @@ from redpaxos.simulation.scenarios.fault_kinds import FAULTS, JOINED, REMOVED, R
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.members import changing_seats
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
-from tests.planted.catalogue.all import BY_NAME
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import planted
 from tests.simulation.changing_members import changing
 
 NAMES = ("n1", "n2", "n3")

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.consensus.old_copies import OldCopyGuard
+from redpaxos.paxos.consensus.stale_stores import OldCopyGuard
 from redpaxos.simulation.checkers.invariants import Violation
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import Plan
@@ -20,8 +20,8 @@ from redpaxos.simulation.scenarios.targeted.disks import (
     roll_back_in_duel,
     roll_back_proposer,
 )
-from tests.planted.catalogue.all import BY_NAME
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import planted
 
 Draw = Callable[[Plan, Random], Plan]
 

@@ -7,8 +7,8 @@ import pytest
 from redpaxos.paxos.machines.kv.quota import Quota
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.swarm import draw
-from tests.planted.catalogue.all import BY_NAME
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import planted
 
 
 def results_with_quotas(count):

@@ -4,13 +4,13 @@ from random import Random
 
 import pytest
 
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting
 from redpaxos.simulation.scenarios.targeted.upgrades import upgrading
-from tests.planted.catalogue.all import BY_NAME
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import planted
 from tests.simulation.truncated_logs import truncated
 
 

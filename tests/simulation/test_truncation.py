@@ -9,8 +9,8 @@ import pytest
 
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import SNAPSHOT_LOST
-from tests.planted.catalogue.all import BY_NAME
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import planted
 from tests.simulation.truncated_logs import LAYOUTS, trimmed, truncated
 
 

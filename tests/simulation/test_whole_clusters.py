@@ -10,7 +10,7 @@ import pytest
 from msgspec import json
 
 from redpaxos.paxos.quorum import majority
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.runs.campaign import SEEDS_PER_PART, Campaign, Totals, core_count
 from redpaxos.simulation.runs.rounds import draw_rounds
 from redpaxos.simulation.runs.simulation import run

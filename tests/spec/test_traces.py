@@ -23,8 +23,8 @@ from redpaxos.paxos.values import Command
 from redpaxos.simulation.scenarios.plan import Plan
 from tests.histories import Chronicle
 from tests.integration.cluster import MEMBERS, Cluster
-from tests.planted.catalogue.all import BY_NAME
-from tests.planted.planting import planted
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import planted
 from tests.servers import RedisServer
 from tests.spec.simulated import plan_of, said, shape_of
 from tests.spec.validation import Shape, refusals

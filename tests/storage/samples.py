@@ -6,8 +6,8 @@ from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.releases import STORE_CHECK_RELEASE
 from redpaxos.paxos.storage.damage import Damage
+from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import KnownChosen, Learned, PeerStore, Promised, Record, RoundUsed, Voted
-from redpaxos.paxos.storage.releases import Releases
 
 PAGE = 1 << 40
 """A limit that no page reaches."""

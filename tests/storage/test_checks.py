@@ -13,8 +13,8 @@ from redpaxos.actors.storage.base import Storage, StoreDamagedError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
+from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import KnownChosen, Purged, Removed, Repaired, Truncated
-from redpaxos.paxos.storage.releases import Releases
 from tests.storage.kinds import ON_DISK
 from tests.storage.samples import PAGE, UPGRADE, ballot, bare, check_all, contents, learned, some_of_each, vote
 

@@ -1,6 +1,6 @@
 """Try some crash points of recorded runs, and some damage. `python -m tests.storage.crashes` tries all of both.
 
-Each mistake in tests/storage/crashes/planted.py has to be found, which shows that the tests can fail.
+Each mistake in tests/storage/crashes/mutations.py has to be found, which shows that the tests can fail.
 """
 
 from pathlib import Path
@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.storage.crashes.damage import damages, do_damage, moments
-from tests.storage.crashes.planted import MISTAKES
 from tests.storage.crashes.points import enumerate_points
 from tests.storage.crashes.recording import record
+from tests.storage.crashes.storage_mutants import MISTAKES
 
 pytestmark = pytest.mark.needs("strace")
 

@@ -15,8 +15,8 @@ from redpaxos.paxos.batch import encode_batch, entry_at
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.releases import SLOT_IDS_RELEASE
+from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Horizon, Purged, Removed
-from redpaxos.paxos.storage.releases import Releases
 from redpaxos.paxos.values import Command
 from tests.storage.kinds import ON_DISK
 from tests.storage.samples import ballot, learned

@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.actors.storage.base import StoreDamagedError
 from redpaxos.actors.storage.journal import SECTOR_BYTES, Journal, create_journal, read_journal
-from tests.storage.crashes import planted
+from tests.storage.crashes import storage_mutants
 
 STORE = "5" * 32
 SECTOR_COUNT = 8
@@ -102,7 +102,7 @@ def test_a_missing_number_among_unsynced_frames_ends_them(path: Path) -> None:
     append(journal, 3, 4, 5, sync=False)
     lose(path, 4)
     assert found(path, 0) == [1, 2, 3]
-    with planted.made("numbers are not checked"):
+    with storage_mutants.made("numbers are not checked"):
         assert found(path, 0) == [1, 2, 3, 5]
 
 

@@ -13,6 +13,7 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import InvariantViolation
+from redpaxos.paxos.storage.formats import RELEASE, Releases
 from redpaxos.paxos.storage.records import (
     KnownChosen,
     Learned,
@@ -23,7 +24,6 @@ from redpaxos.paxos.storage.records import (
     Truncated,
     Voted,
 )
-from redpaxos.paxos.storage.releases import RELEASE, Releases
 from tests.storage.kinds import ON_DISK
 from tests.storage.samples import PAGE, check_all, contents
 

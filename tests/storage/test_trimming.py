@@ -7,8 +7,8 @@ import pytest
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.node import STORAGES
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Horizon, Learned, Purged, Removed
-from redpaxos.paxos.storage.releases import Releases
 from tests.unit.node_context import FIRST
 
 

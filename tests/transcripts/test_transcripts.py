@@ -1,5 +1,5 @@
 """Each known mistake of the field in one readable schedule: the real roles get through, and mistaken ones do not
-(tests/planted).
+(tests/mutations).
 
 The ladder that a script draws is kept beside it, under ladders/, for people to read; `python -m
 tests.transcripts.write` draws them again after a change.
@@ -28,7 +28,7 @@ NO_TRAP: tuple[Script, ...] = (
     log.an_admitted_store_takes_part_again_at_once,
 )
 
-# For each a mistake is planted that falls into the trap: tests/planted.
+# For each a mistake is planted that falls into the trap: tests/mutations.
 TRAPS: tuple[Script, ...] = (
     first.a_first_ballot_is_never_used_twice,
     decree.a_round_is_never_used_twice,

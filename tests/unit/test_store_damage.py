@@ -4,8 +4,8 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.releases import STORE_CHECK_RELEASE
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
+from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import Repaired
-from redpaxos.paxos.storage.releases import release_of_record
 
 
 def test_the_error_names_the_damaged_slot():

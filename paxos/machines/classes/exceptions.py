@@ -1,8 +1,8 @@
 """The details of an exception that a method of a replicated class has raised, for the caller's copy of it.
 
 The details are the exception's classes, its `args`, its attributes and, for a group, its members. Each value travels
-like an argument (paxos/machines/classes/passing.py), by the annotation of that name in the class or its `__init__`. A value
-that would not arrive as it is stays behind, and the details say so.
+like an argument (paxos/machines/classes/passing.py), by the annotation of that name in the class or its `__init__`. A
+value that would not arrive as it is stays behind, and the details say so.
 """
 
 from contextlib import suppress

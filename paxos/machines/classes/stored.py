@@ -3,8 +3,8 @@
 It runs no code of the class. The leader's runner does that (paxos/machines/classes/runner.py).
 
 Before the cluster turns to release 5, the log carries calls, and every replica runs them
-(paxos/machines/classes/replicated.py). What they have made is the *old state*. The leader ends it by the *conversion*: a change
-that carries all fields. An old state that cannot be stored stays, and its calls go on as before.
+(paxos/machines/classes/replicated.py). What they have made is the *old state*. The leader ends it by the *conversion*:
+a change that carries all fields. An old state that cannot be stored stays, and its calls go on as before.
 
 An old state depends on the node's version of the class, so it never decides whether a change applies. The conversion is
 a change to the empty tables, and the executor tells by the slots whether an old call has outdated it.

@@ -31,7 +31,7 @@ from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.machines.loading import Image
 from redpaxos.paxos.messages.backups import BackupPage, ReadBackup, Section
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 
 KEEP_ADVICE = "name a new file, or replace this one with --force"
 

@@ -19,7 +19,7 @@ from typing import NamedTuple, TypeAlias
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError
 from redpaxos.gateway import limits
 from redpaxos.gateway.counts import GatewayCounts
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.drafts import Draft, Drafting, Order, WatchedKey, after_write, counted_keys
 from redpaxos.gateway.data.guesses import ABSENT, Guesses, KeyGuess, guess_from
 from redpaxos.gateway.data.store import LoopStore

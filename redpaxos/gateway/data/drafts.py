@@ -15,7 +15,7 @@ from msgspec import Struct
 from redpaxos.errors import NotDoneError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.contents import from_value
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.guesses import ABSENT, KeyGuess
 from redpaxos.gateway.data.names import MESSAGES
 from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis

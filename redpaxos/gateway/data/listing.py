@@ -10,7 +10,7 @@ from typing import NamedTuple
 from redpaxos.errors import RejectedError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.contents import from_value
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.names import CURSORS, database_prefix
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.patterns import Glob

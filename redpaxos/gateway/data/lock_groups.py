@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.gateway import limits, resp
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.locks import FairLocks, seconds_in
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.kv import (

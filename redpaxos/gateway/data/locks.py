@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.gateway import limits, resp
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.owners import Owners
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.refusals import RefusalError

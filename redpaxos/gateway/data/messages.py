@@ -9,7 +9,7 @@ import logging
 from typing import NamedTuple, Protocol
 
 from redpaxos.errors import HistoryLostError, RedpaxosError
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.names import MESSAGES
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.patterns import Glob

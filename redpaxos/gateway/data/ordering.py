@@ -9,7 +9,7 @@ from itertools import takewhile
 
 from redpaxos.client import Client
 from redpaxos.errors import OutcomeUnknownError
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.paxos.machines.kv.messages import KeyValueCommand, KeyValueResult
 

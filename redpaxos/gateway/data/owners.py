@@ -7,7 +7,7 @@ share one index, which reads only the claims that are new.
 import asyncio
 
 from redpaxos.errors import NotDoneError
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.kv import Range
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from redpaxos.errors import RedpaxosError, RejectedError
 from redpaxos.gateway import limits
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.names import SCRIPTS
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis

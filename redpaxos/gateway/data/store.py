@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.kv import Branch, Found, GetTtl, Range, TimeLeft, Transaction
 from redpaxos.locks.claims import ClaimQueue, await_change
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changed, Changes, KeyValueCommand, KeyValueResult

@@ -13,7 +13,7 @@ from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, Re
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
 from redpaxos.gateway.data import listing
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS, WAIT_ENDED
 from redpaxos.gateway.refusals import RefusalError, error_reply, outcome_of
 from redpaxos.gateway.serving import greetings

@@ -5,7 +5,7 @@ import re
 
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import wrong_arity
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.refusals import RefusalError, shown
 from redpaxos.gateway.serving.shared import GatewayParts
 from redpaxos.gateway.users import ANYONE, DEFAULT_USER, User

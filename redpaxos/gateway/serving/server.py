@@ -13,7 +13,7 @@ from typing import Any
 from redpaxos.client import Client, thread_of
 from redpaxos.errors import RedpaxosError
 from redpaxos.gateway import limits
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.serving.connection import CHUNK_BYTES, GatewayConnection
 from redpaxos.gateway.serving.files import ChangingFiles, read_certificate
 from redpaxos.gateway.serving.options import GatewayOptions, address_of, listen_on

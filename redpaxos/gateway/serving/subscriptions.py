@@ -3,7 +3,7 @@
 from typing import Protocol
 
 from redpaxos.gateway import limits, resp
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.messages import MessageWatch, Topic
 from redpaxos.gateway.refusals import RefusalError
 from redpaxos.gateway.serving.greetings import Greeting

@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
-from redpaxos.gateway.data.asker import Asker
+from redpaxos.gateway.data.caller import Asker
 from redpaxos.gateway.data.drafts import Order, WatchedKey
 from redpaxos.gateway.data.scripts import sha_of
 from redpaxos.gateway.embedded_redis.computation import Instruction

@@ -33,7 +33,7 @@
 
 A copy of a store is behind if another copy has promised, voted or proposed more. The votes of such a copy count for
 nothing, and its own proposals are not judged. But if the copy meets a quorum in which no member is a witness of the
-other copy (lives.py), its votes count, and no violation after that is held against the nodes.
+other copy (incarnations.py), its votes count, and no violation after that is held against the nodes.
 
 A node is *on an old log* if its log's store was replaced by an old copy that it could not detect.
 """
@@ -53,6 +53,7 @@ from redpaxos.paxos.members import decode_members
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.storage.cluster_id import founded_release
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import (
     Learned,
     Marked,
@@ -64,11 +65,10 @@ from redpaxos.paxos.storage.records import (
     Truncated,
     Voted,
 )
-from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import Append
 from redpaxos.simulation.checkers.facts import AcceptorFacts, Execution, Group, Slot, shown
+from redpaxos.simulation.checkers.incarnations import Lives
 from redpaxos.simulation.checkers.leases import LeaseChecker
-from redpaxos.simulation.checkers.lives import Lives
 from redpaxos.simulation.checkers.reference_replica import (
     Machines,
     ReferenceReplica,

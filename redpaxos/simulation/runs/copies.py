@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.releases import ROLLBACK_DETECTION_RELEASE
-from redpaxos.paxos.storage.releases import RELEASE, recorded_release
+from redpaxos.paxos.storage.formats import RELEASE, recorded_release
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.scenarios.fault_kinds import (
     CLONED,

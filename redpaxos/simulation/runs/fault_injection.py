@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.messages.codec import Codec
-from redpaxos.paxos.storage.releases import RELEASE
-from redpaxos.simulation.runs.seat_changes import SEAT_CHANGES
+from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.simulation.runs.member_changes import SEAT_CHANGES
 from redpaxos.simulation.scenarios.fault_kinds import (
     AFTER,
     BEFORE,
@@ -108,7 +108,7 @@ class Nemesis:
         }
 
     def schedule_faults(self) -> None:
-        """Schedule the calm, and all faults but those of seat_changes.py."""
+        """Schedule the calm, and all faults but those of member_changes.py."""
         for fault in (fault for fault in self._plan.faults if fault.kind not in SEAT_CHANGES):
             self._world.at(fault.at, partial(self._inject, fault))
         if self._plan.calm_seconds:

@@ -23,7 +23,7 @@ from redpaxos.node import ROLES
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, Put, encode
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.checkers.reference_replica import Machines
 from redpaxos.simulation.runs.simulation import MACHINES, Result, run
 from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Delivery, Fault, LinkPlan, NodePlan, Plan, Request

@@ -35,8 +35,8 @@ from redpaxos.simulation.clients.membership_change import MembershipChanger
 from redpaxos.simulation.runs.copies import Copies
 from redpaxos.simulation.runs.damage import LatentDamage
 from redpaxos.simulation.runs.fault_injection import Nemesis
+from redpaxos.simulation.runs.member_changes import SeatChanges
 from redpaxos.simulation.runs.rounds import RoundNetwork, draw_rounds
-from redpaxos.simulation.runs.seat_changes import SeatChanges
 from redpaxos.simulation.scenarios.fault_kinds import LATENT
 from redpaxos.simulation.scenarios.limits import limits_in_calm, overridden
 from redpaxos.simulation.scenarios.plan import (

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from redpaxos.actors.cycle import Cycle
 from redpaxos.actors.wiring import Wiring
-from redpaxos.paxos.consensus.partners import Partners
+from redpaxos.paxos.consensus.thrifty_quorum import Partners
 from redpaxos.paxos.effects import ACCEPTORS, Effects
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Envelope

@@ -1,4 +1,4 @@
-"""A short run of each search. tests/planted/catalogue/gateway.py has mistakes that they find."""
+"""A short run of each search. tests/mutations/catalogue/gateway.py has mistakes that they find."""
 
 import pytest
 

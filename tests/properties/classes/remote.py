@@ -6,7 +6,7 @@ from pathlib import Path
 
 from msgspec.msgpack import decode, encode
 
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.properties.classes.comparing import Comparison, DifferenceError, NeedlessRejectionError, draw
 
 

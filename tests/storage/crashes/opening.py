@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 from redpaxos.actors.storage import database
 from redpaxos.actors.storage.base import StorageError, StoreDamagedError, StoreMismatchError
-from tests.storage.crashes import planted
+from tests.storage.crashes import storage_mutants
 from tests.storage.crashes.disk import Files
 from tests.storage.crashes.workload import NAME, Run, answers, open_store
 
@@ -44,7 +44,7 @@ class Opener:
         """Open the store on these files alone, and read everything."""
         put(files, self._directory)
         try:
-            with _small_filters(), planted.made(self._mistake):
+            with _small_filters(), storage_mutants.made(self._mistake):
                 return self._ask(kind)
         except (StoreDamagedError, StoreMismatchError) as error:
             return Found(f"refused: {error}", is_refused=True)

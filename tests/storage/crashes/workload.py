@@ -22,6 +22,7 @@ from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.releases import SLOT_IDS_RELEASE
+from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import (
     Horizon,
     KnownChosen,
@@ -35,8 +36,7 @@ from redpaxos.paxos.storage.records import (
     Truncated,
     Voted,
 )
-from redpaxos.paxos.storage.releases import Releases
-from tests.storage.crashes import planted
+from tests.storage.crashes import storage_mutants
 
 NAME = "acceptor.sqlite3"
 GROUPS = ("log", "decree:a", "decree:b")
@@ -182,5 +182,5 @@ def write_or_die(directory: Path, run: Run, incarnation: Incarnation, seed: int)
 
 if __name__ == "__main__":
     name, _, incarnation_number = sys.argv[2].partition("/")
-    with planted.made(sys.argv[4] if len(sys.argv) > 4 else ""):
+    with storage_mutants.made(sys.argv[4] if len(sys.argv) > 4 else ""):
         write_or_die(Path(sys.argv[1]), RUNS[name], RUNS[name].incarnations[int(incarnation_number)], int(sys.argv[3]))

@@ -10,7 +10,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo
 from redpaxos.paxos.settings import CALL_SETTINGS
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
 

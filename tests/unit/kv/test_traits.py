@@ -10,7 +10,7 @@ from redpaxos.kv import KeyValueStore
 from redpaxos.paxos.machines.kv import messages as kv
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.kv.traits import Feature, Traits, traits_of, written_bytes
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.rpc.kv_messages import encode_command
 
 PUT = kv.Put("a", b"123")

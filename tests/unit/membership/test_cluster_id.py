@@ -30,8 +30,8 @@ from redpaxos.paxos.storage.cluster_id import (
     founding_value,
     recorded_cluster_id,
 )
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import PeerStore, Voted
-from redpaxos.paxos.storage.releases import RELEASE
 from redpaxos.paxos.values import Command, Upgrade
 from tests.unit.membership.test_peers import LATER, REJECTS_A1, VOTE, answer, check
 from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep

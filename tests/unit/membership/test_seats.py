@@ -5,8 +5,8 @@ import pytest
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import encode_members, first_members
+from redpaxos.paxos.membership.eligibility import objection_to_correction, objection_to_seat, objection_to_stores
 from redpaxos.paxos.membership.facts import ADMITTED, StoreFacts
-from redpaxos.paxos.membership.seats import objection_to_correction, objection_to_seat, objection_to_stores
 from redpaxos.paxos.storage.records import PeerStore, Promised
 from tests.unit.node_context import FIRST, MEMBERS
 

@@ -15,7 +15,7 @@ from redpaxos.paxos.messages.wire import AskReport, Decided, FindLeader
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.releases import KNOWN_RELEASES, recorded_release, release_of_store, store_format
+from redpaxos.paxos.storage.formats import KNOWN_RELEASES, recorded_release, release_of_store, store_format
 from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotWriter, check_snapshot, origin_of
 from redpaxos.paxos.values import Batch, Upgrade
 from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep

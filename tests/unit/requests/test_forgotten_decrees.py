@@ -9,8 +9,8 @@ from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON, NAME_COUNT, ListDe
 from redpaxos.paxos.messages.local import Forget
 from redpaxos.paxos.messages.log import LogStart
 from redpaxos.paxos.messages.wire import Accept, ChosenPage, Decided, Nack, Prepare, Query, ReadLog, Submit
+from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import PeerStore, Promised, Voted
-from redpaxos.paxos.storage.releases import release_of_record
 from redpaxos.paxos.values import value_digest
 from tests.unit.node_context import BLUE, FIRST, RED, RIVAL, batch, context, empty_store, end_cycle
 

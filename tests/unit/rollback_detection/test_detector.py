@@ -29,8 +29,8 @@ from redpaxos.paxos.messages.wire import Accepted, AskReport
 from redpaxos.paxos.rollback_detection.clones import LOOK
 from redpaxos.paxos.rollback_detection.detector import RECORD, RollbackDetector
 from redpaxos.paxos.rollback_detection.write_counters import OWN, contains, extended
+from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import Mark, Marked
-from redpaxos.paxos.storage.releases import release_of_record
 from tests.unit.node_context import FIRST, MEMBERS, context
 
 VOTE = Accepted(FIRST, 0, 0)

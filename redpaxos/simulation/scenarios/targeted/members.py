@@ -8,7 +8,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.scenarios.fault_kinds import (
     COPIES,
     EMPTIED,

@@ -4,7 +4,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.storage.releases import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.scenarios.plan import Fault, Plan
 
 # The shares of clusters that have this release only, and a former one beside it. The others have release 1 only.

@@ -1,0 +1,133 @@
+"""What a node on an empty disk does about the reports that it gets, also after its restart."""
+
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from redpaxos.actors.membership import FormerSeatError
+from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.admin.health import Health
+from redpaxos.admin.members.waiting import waiting_troubles
+from redpaxos.node import NodeConfig
+from redpaxos.node import joining
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.membership.facts import StoreFacts
+from redpaxos.paxos.membership.peers import CloneRunsError, StoreBehindError
+from redpaxos.transport.memory import MemoryHub, MemoryTransport
+
+MEMBERS = first_members(("n1", "n2", "n3"))
+ALL, OTHERS, NOBODY = "n1 n2 n3", "n2 n3", ""
+FOUNDS, WAITS, TAKES_SEAT = "starts as a first member", "waits", "takes the seat"
+
+
+def answers(running, cluster_id="0123456789abcdef", members=MEMBERS):
+    common = {"kind": "acceptor", "admitted": True, "cluster_id": cluster_id, "stores": {"n1": "the member's"}}
+    common |= {"actors": ["acceptor"], "members": members.members, "membership": msgspec.to_builtins(members)}
+    return [{"node": name, **common} for name in running.split()]
+
+
+class Spare:
+    """The node n1 with --rejoins. It keeps its store from run to run, and its client's answers are scripted."""
+
+    def __init__(self, monkeypatch):
+        self.store = MemoryStorage("demo", "n1", "the spare's")
+        self.now = 0.0
+        self.script = []
+        monkeypatch.setattr(joining, "time", SimpleNamespace(monotonic=lambda: self.now))
+        monkeypatch.setattr(joining, "_PAUSE_SECONDS", 0.0)
+        monkeypatch.setattr(
+            seat, "join", lambda client, name, store_id, lost: MEMBERS.joined(name, store_id, 1, lost=lost)
+        )
+
+    def start(self, *script):
+        """Begin a run, in which the node gets each of these answers a second after the one before."""
+        config = NodeConfig("n1", "demo", MEMBERS.members, rejoins=True)
+        self.script = [answers(each) if isinstance(each, str) else each for each in script]
+        self.has_waited = False
+        self.finder = joining.SeatFinder(config, self._open, lambda: self, lambda: MemoryTransport(MemoryHub()))
+        return self.finder
+
+    def run(self, *script):
+        found = self.start(*script).find()
+        if found is not None:
+            return TAKES_SEAT
+        return WAITS if self.has_waited else FOUNDS
+
+    def _open(self, name):
+        self.store = self.store.reopened()
+        return self.store
+
+    def status(self, timeout):
+        self.now += 1.0
+        if self.script:
+            return self.script.pop(0)
+        self.has_waited = True
+        self.finder.stop()
+        return answers(ALL)
+
+    def reports(self, node, timeout):
+        return [report for report in self.script.pop(0) if report["node"] == node]
+
+    def close(self):
+        pass
+
+
+@pytest.fixture
+def spare(monkeypatch):
+    return Spare(monkeypatch)
+
+
+def test_a_node_that_has_heard_nothing_starts_as_a_first_member(spare):
+    assert spare.run(NOBODY) == FOUNDS
+
+
+@pytest.mark.parametrize("cluster_id", ["0123456789abcdef", ""])
+def test_a_spare_founds_no_cluster_when_the_one_that_it_heard_falls_silent(spare, caplog, cluster_id):
+    assert spare.run(answers(ALL, cluster_id), NOBODY, NOBODY) == WAITS
+    assert "to reset it, stop all nodes and then empty their data directories" in caplog.text
+    assert spare.run(NOBODY, NOBODY) == WAITS
+
+
+def test_a_late_first_member_starts_whenever_its_cluster_answers(spare):
+    unaware = [report | {"stores": {}} for report in answers(OTHERS)]
+    assert spare.run(unaware) == FOUNDS
+    assert spare.run(NOBODY, NOBODY, unaware) == FOUNDS
+
+
+@pytest.mark.parametrize("before", [(), (ALL,), (ALL, ALL, ALL)])
+def test_a_node_that_lost_its_disk_returns_by_itself_even_if_its_former_process_was_heard_for_a_moment(spare, before):
+    assert spare.run(*before, OTHERS) == TAKES_SEAT
+
+
+@pytest.mark.parametrize("before", [[ALL] * 6, [ALL, *[NOBODY] * 6]], ids=["heard for long", "cut off meanwhile"])
+def test_a_namesake_leaves_the_seat_of_a_silent_member_alone(spare, caplog, before):
+    assert spare.run(*before, OTHERS, OTHERS) == WAITS
+    assert "run member replace n1" in caplog.text
+
+
+def test_a_namesake_remembers_the_member_after_a_restart_and_takes_the_seat_when_it_is_asked(spare):
+    assert spare.run(ALL) == WAITS
+    assert spare.run(OTHERS, OTHERS) == WAITS
+    assert spare.run(answers(OTHERS, members=MEMBERS.joined("n1", "the spare's", 1, lost="n1"))) == TAKES_SEAT
+
+
+@pytest.mark.parametrize("refusal", [CloneRunsError("n1"), FormerSeatError("this is the old one")])
+@pytest.mark.parametrize(("later", "is_set_aside"), [(ALL, False), (OTHERS, True)])
+def test_a_copy_that_has_met_the_running_member_is_not_set_aside(spare, monkeypatch, refusal, later, is_set_aside):
+    monkeypatch.setattr(joining, "_MOMENT_SECONDS", 0.0)
+    spare.store.write([StoreFacts(spare.store).note_admitted()], sync=True)
+    with pytest.raises(type(refusal)):
+        spare.start(ALL, later).note_refusal(refusal)
+    assert spare.start().is_behind(StoreBehindError("n1", "acceptor", "n2")) == is_set_aside
+
+
+@pytest.mark.parametrize(
+    ("running", "kinds", "missing"),
+    [(ALL, ["namesake_waits"], []), (OTHERS, [], ["n1"]), (NOBODY, ["cluster_awaited"], [])],
+)
+def test_status_names_a_node_that_waits_for_a_running_member_or_for_a_silent_cluster(running, kinds, missing):
+    health = Health(answers(running))
+    assert [trouble[:2] for trouble in waiting_troubles(health, ["n1"])] == [("n1", kind) for kind in kinds]
+    assert list(health.missing(["n1"])) == missing
+    assert not any("member add" in line for line in health.absences(["n1"]))

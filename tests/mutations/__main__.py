@@ -1,0 +1,64 @@
+"""Let the general engines look for the mistakes that the ledger does not have for them, and add what they find.
+
+`python -m tests.prove.mutations` checks those that it has.
+"""
+
+from argparse import ArgumentParser
+from functools import partial
+from pathlib import Path
+
+import click
+
+from tests.mutations import ledger as ledgers
+from tests.mutations.catalogue.all import MISTAKES
+from tests.mutations.engines import ENGINES, applies, find
+from tests.parts import Ended, read_kept, work_off
+
+NOT_FOUND = "not found"
+
+
+def look(name: str, engine: str) -> Ended:
+    """Let one engine look for one mistake."""
+    return Ended(find(name, engine) or NOT_FOUND)
+
+
+def main() -> int:
+    """Look for what is missing, and return 1 if the ledger has too few mistakes."""
+    parser = ArgumentParser(prog="python -m tests.mutations", description=__doc__)
+    parser.add_argument(
+        "kept",
+        type=Path,
+        nargs="?",
+        default=Path("proof/ledger.json"),
+        metavar="file",
+        help="where the progress is saved",
+    )
+    parser.add_argument("--only", default="", help="only the mistakes whose name contains this")
+    parser.add_argument(
+        "--table", action="store_true", help="run nothing, and print all mistakes with the engines that find them"
+    )
+    given = parser.parse_args()
+    ledger = ledgers.read()
+    if given.table:
+        click.echo(ledgers.table(ledger))
+        return 0
+    parts = {
+        f"{engine}: {mistake.name}": partial(look, mistake.name, engine)
+        for engine in ENGINES
+        for mistake in MISTAKES
+        if given.only in mistake.name and applies(engine, mistake) and engine not in ledger.get(mistake.name, ())
+    }
+    work_off(parts, given.kept)
+    for part, ended in read_kept(given.kept).items():
+        if part in parts and ended.text != NOT_FOUND:
+            name, engine = parts[part].args
+            ledger.setdefault(name, []).append(engine)
+    ledgers.write(ledger)
+    click.echo(
+        f"the general engines find {len(ledger)} of {len(MISTAKES)} mistakes, and have to find {ledgers.LEAST_FOUND}"
+    )
+    return int(len(ledger) < ledgers.LEAST_FOUND)
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

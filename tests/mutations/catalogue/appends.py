@@ -1,0 +1,102 @@
+"""Mistakes with conditional, batched and ordered appends. The simulator's checkers find each of them."""
+
+from tests.mutations.mutant import Mistake
+
+SIMULATED = "tests/simulation/test_appends.py::test_every_kind_of_append_is_executed_and_answered_truly"
+
+MISTAKES = (
+    Mistake(
+        "replicas ignore if_last_revision",
+        "Appender._refusal_cause",
+        "append.if_last_revision != revision - 1",
+        "False",
+        "a conditional append succeeds only at its revision",
+        SIMULATED,
+        "outcomes: ",
+    ),
+    Mistake(
+        "if_last_revision may be ahead of the log",
+        "Appender._refusal_cause",
+        "append.if_last_revision != revision - 1",
+        "append.if_last_revision < revision - 1",
+        "a conditional append succeeds only at its revision",
+        SIMULATED,
+        "outcomes: ",
+    ),
+    Mistake(
+        "only the leader checks if_last_revision, and proposes the append without it",
+        "CommandHandler._propose_queued",
+        "request.is_proposed = True",
+        "request.is_proposed = True\n"
+        "asked = request.command\n"
+        "last = self._store_reader.learned_end(self.group)[1] - 1\n"
+        "if asked.id and getattr(asked, 'if_last_revision', None) == last:\n"
+        "    request.command = Append(asked.id, asked.values, asked.is_batch, None, asked.after)",
+        "of two appends in flight with the same condition, at most one succeeds",
+        SIMULATED,
+        "validity: ",
+    ),
+    Mistake(
+        "replicas ignore after",
+        "Appender._refusal_cause",
+        "if append.after:",
+        "if False:",
+        "an append never overtakes its predecessor",
+        SIMULATED,
+        "outcomes: ",
+    ),
+    Mistake(
+        "a list of values loses its last one",
+        "appender:_entries_of",
+        "values[1:]",
+        "values[1:-1]",
+        "a list of values is appended whole or not at all",
+        SIMULATED,
+        "one log: ",
+    ),
+    Mistake(
+        "the first entry of a list has no count",
+        "appender:_entries_of",
+        "command.count",
+        "0",
+        "an answer tells how many entries its id has",
+        SIMULATED,
+        "outcomes: ",
+    ),
+    Mistake(
+        "a refusal uses up the id",
+        "Appender.append",
+        "refused_ids.add(command.id)",
+        "self.unwritten[command.id] = _entries_of(command, revision, slot, batch)",
+        "a refused append may be sent again with its id",
+        SIMULATED,
+        "outcomes: ",
+    ),
+    Mistake(
+        "a conflict names the next revision in place of the last",
+        "Appender.append",
+        "Refusal(command, cause, revision - 1)",
+        "Refusal(command, cause, revision)",
+        "a conflict tells the log's last revision",
+        SIMULATED,
+        "outcomes: ",
+    ),
+    Mistake(
+        "a missing predecessor is refused permanently",
+        "Appender._refusal_cause",
+        "if predecessor else",
+        "if True else",
+        "a publisher retries until the predecessor has arrived",
+        SIMULATED,
+        "outcomes: ",
+    ),
+    Mistake(
+        "the answer to a reused id is not marked as repeated",
+        "channels:repetition",
+        "repeated=True",
+        "repeated=False",
+        "a publisher can tell its own entry from another's",
+        SIMULATED,
+        "not marked as repeated",
+    ),
+)

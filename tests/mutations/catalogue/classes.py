@@ -1,0 +1,50 @@
+"""Mistakes in logging what the calls of a replicated class have changed."""
+
+from tests.mutations.mutant import Mistake
+
+VERSIONS = "tests/unit/machines/test_class_versions.py::"
+QUEUES = "tests/unit/requests/test_classes.py::"
+ON_ITS_STATE = "a change is applied only to the state on which its call ran"
+
+MISTAKES = (
+    Mistake(
+        "a version is only a counter",
+        "next_version",
+        "int.from_bytes(hashed.digest(), 'big')",
+        "base + 1",
+        ON_ITS_STATE,
+        VERSIONS + "test_a_deposed_leaders_second_change_is_stale_after_its_successors_first",
+    ),
+    Mistake(
+        "a replica applies a stale change",
+        "StoredClass.apply",
+        "outcome.base != self.version",
+        "False",
+        ON_ITS_STATE,
+        QUEUES + "test_a_stale_change_tells_its_client_nothing_and_its_call_runs_again",
+    ),
+    Mistake(
+        "a runner keeps a change that the log never got",
+        "StoredClass.job_for",
+        "RunnerJob(self._version, self._copy_of_tables(), [], reads, calls)",
+        "RunnerJob(self._version, None if self._recent else self._copy_of_tables(), [], reads, calls)",
+        "a read sees only what is chosen",
+        VERSIONS + "test_a_runner_forgets_a_change_that_the_log_never_got",
+    ),
+    Mistake(
+        "a runner overlooks a row that a method got by setdefault",
+        "NotingDict.setdefault",
+        "self.note(key)",
+        "key in self or self.note(key)",
+        "the log has all that a call has changed",
+        "tests/unit/machines/test_runner.py::test_a_change_reaches_every_host",
+    ),
+    Mistake(
+        "a runner overlooks a change inside an item of a set",
+        "LiveField._edit_set",
+        "self._altered_keys()",
+        "set()",
+        "the log has all that a call has changed",
+        "tests/unit/machines/test_stored_or_rejected.py::test_a_change_that_equality_does_not_show_is_stored",
+    ),
+)

@@ -1,0 +1,80 @@
+"""Mistakes in the cluster's id, and in founding a cluster."""
+
+from tests.mutations.mutant import Mistake
+
+_TESTS = "tests/unit/membership/test_cluster_id.py::"
+
+MISTAKES = (
+    Mistake(
+        "a node carries out a request for another cluster",
+        "Peers._check_client",
+        "if means_other_cluster",
+        "if False",
+        "another history refuses a request unexecuted",
+        _TESTS + "test_a_request_for_another_cluster_is_refused_and_the_client_is_told",
+    ),
+    Mistake(
+        "a node listens to a node of another cluster",
+        "Peers._check_other_id",
+        "if mine.expected",
+        "if mine.given",
+        "two histories never mix",
+        _TESTS + "test_a_node_of_another_cluster_is_ignored_and_one_without_an_id_is_not",
+    ),
+    Mistake(
+        "a founder takes any id that it hears",
+        "IdProof.is_proven",
+        "not self._acceptor_store_id or self._is_newcomer()",
+        "True",
+        "an id names one history",
+        _TESTS + "test_a_founder_takes_neither_the_id_nor_the_stores_of_a_former_cluster",
+    ),
+    Mistake(
+        "a founder takes the id of a proposer that it remembers",
+        "IdProof.is_proven",
+        "is_remembered and has_first_hand_id",
+        "is_remembered",
+        "an id names one history",
+        _TESTS + "test_a_founder_takes_no_id_from_a_proposer_that_it_remembers",
+    ),
+    Mistake(
+        "founders do not listen first",
+        "Admission._is_admissible",
+        "self._has_listened",
+        "True",
+        "no cluster begins beside a founded one",
+        _TESTS + "test_founders_listen_first",
+    ),
+    Mistake(
+        "founders ignore a founded cluster",
+        "Admission._is_admissible",
+        "not self.awaits_rival",
+        "True",
+        "no cluster begins beside a founded one",
+        _TESTS + "test_a_store_that_has_heard_a_founded_cluster_founds_none_however_long_that_is_silent",
+    ),
+    Mistake(
+        "empty disks found a cluster with a former one's id",
+        "Admission._is_admissible",
+        "not has_id",
+        "True",
+        "an id names one history",
+        _TESTS + "test_a_store_with_an_id_founds_no_cluster_and_joins_a_founded_one",
+    ),
+    Mistake(
+        "a founder overlooks an older node",
+        "ClusterUpgrade._can_expect_id",
+        "self._lowest_offer() < ID_RELEASE",
+        "False",
+        "a cluster turns only when no older node answers",
+        _TESTS + "test_four_of_five_members_draw_the_id_unless_an_older_node_answers_in_time",
+    ),
+    Mistake(
+        "the log of a new cluster stays at release 1",
+        "LogProposer._next_value",
+        "upgrade_for_next_batch(self._context)",
+        "()",
+        "commands are executed as the release that clients were told of",
+        _TESTS + "test_the_log_of_a_cluster_that_has_turned_by_its_id_turns_before_its_first_command",
+    ),
+)

@@ -1,0 +1,31 @@
+"""Changes that look like mistakes and are none: what each would break cannot happen, and why is said of it."""
+
+from tests.mutations.mutant import Mistake
+
+EQUIVALENT = (
+    Mistake(
+        "an acceptor lets go of a vote in the drain that writes it",
+        "Votes.add",
+        "self._stored_slots.discard(slot)",
+        "pass",
+        "nothing: the flush that lets go of it belongs to the drain at whose end it is written, "
+        "and nobody asks between the two",
+        "",
+    ),
+    Mistake(
+        "an acceptor asks its disk for old votes where there are none",
+        "Votes.page_from",
+        "first_slot < self.chosen_through",
+        "first_slot <= self.chosen_through",
+        "nothing: the range that it asks for is empty",
+        "",
+    ),
+    Mistake(
+        "a learner asks where it is stuck and misses nothing",
+        "CatchingUpLearner._expired",
+        "is_stuck = is_behind",
+        "is_stuck = self.next_slot <= self.known_end",
+        "nothing: the timer runs only while something is missing, and what is known to be chosen never becomes less",
+        "",
+    ),
+)

@@ -1,0 +1,40 @@
+"""Mistakes with the quota, and with the compaction after a large removal."""
+
+from tests.mutations.mutant import Mistake
+
+STORE = "tests/unit/kv/test_quota.py::"
+
+MISTAKES = (
+    Mistake(
+        "removed keys count against the quota until they happen to be freed",
+        "Quota.has_room",
+        "not self.items.leftover_count",
+        "True",
+        "all replicas reject the same writes",
+        STORE + "test_a_write_frees_only_the_leftovers_that_it_needs",
+    ),
+    Mistake(
+        "a snapshot loses the quota",
+        "KeyValue.restore",
+        "state.quota_bytes",
+        "0",
+        "a restored replica goes on as the one that was saved",
+        STORE + "test_a_snapshot_has_the_quota",
+    ),
+    Mistake(
+        "puts that are executed together pass the quota",
+        "KeyValue._put_all",
+        "self._items.used_bytes > self.quota.safe_bytes",
+        "False",
+        "all replicas reject the same writes",
+        STORE + "test_puts_that_are_executed_together_stop_at_the_quota",
+    ),
+    Mistake(
+        "a watch leaps from compacted changes over dropped ones",
+        "History._start_at",
+        "self._compacted = None",
+        "pass",
+        "a watch misses no change",
+        "tests/unit/replica/test_compaction.py::test_a_watch_does_not_leap_from_compacted_changes_over_dropped_ones",
+    ),
+)

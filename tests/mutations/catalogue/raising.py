@@ -1,0 +1,89 @@
+"""Mistakes around a command that raises: replicas differ, a node stops or goes on wrongly, or answers too early."""
+
+from tests.mutations.mutant import Mistake
+
+RAISING = "tests/unit/replica/test_raising.py::"
+CHECK = "tests/unit/replica/test_check_after_raising.py::"
+
+MISTAKES = (
+    Mistake(
+        "replicas compare the text of an exception",
+        "Digests.add_results",
+        "raised.type_name.encode()",
+        "raised.reason",
+        "no healthy node is stopped",
+        RAISING + "test_replicas_agree_if_only_the_texts_differ",
+    ),
+    Mistake(
+        "the text of an exception counts for the size of a session",
+        "Raised.__len__",
+        "return _COUNTED_BYTES",
+        "return 1 + len(self.text)",
+        "every replica refuses the same operations",
+        RAISING + "test_replicas_agree_if_only_the_texts_differ",
+    ),
+    Mistake(
+        "replicas do not compare the type of an exception",
+        "Digests.add_results",
+        "(_RAISED_PREFIX, raised.type_name.encode())",
+        "(_RAISED_PREFIX,)",
+        "a replica whose results differ stops",
+        RAISING + "test_replicas_differ_if_the_types_differ_or_one_has_a_result",
+    ),
+    Mistake(
+        "an exception is a result before the turn",
+        "batch_executor",
+        "release >= RAISED_RELEASE",
+        "True",
+        "commands change their meaning only at the slot of the turn",
+        RAISING + "test_before_the_turn_an_exception_stops_the_node_even_in_the_slot_of_the_turn",
+    ),
+    Mistake(
+        "a lack of memory is the result of a command",
+        "_result_or_raised",
+        "is_fault_of_node(error)",
+        "False",
+        "a node stops when in doubt",
+        RAISING + "test_a_lack_of_memory_or_an_error_of_the_system_stops_the_node",
+    ),
+    Mistake(
+        "a bug in the key-value store is the caller's error",
+        "batch_executor",
+        "getattr(machine, 'never_raises', False)",
+        "False",
+        "a node stops when in doubt",
+        RAISING + "test_an_exception_of_the_key_value_store_stops_the_node",
+    ),
+    Mistake(
+        "the leader tells of an exception before any check",
+        "OperationHandler._tell",
+        "raised_in(result) is None",
+        "result",
+        "a caller is told no exception that the other replicas deny",
+        "tests/unit/requests/test_operations.py::test_an_exception_is_sent_only_after_a_check_also_to_a_client_that_asks_again",
+    ),
+    Mistake(
+        "a check confirms an exception of a later slot",
+        "ConsistencyCheck._need_check",
+        "self._urgency.uncovered",
+        "self._urgency.covered",
+        "a caller is told no exception that the other replicas deny",
+        CHECK + "test_a_check_that_began_before_an_exception_does_not_confirm_it",
+    ),
+    Mistake(
+        "lost reports confirm an exception",
+        "ConsistencyCheck._end_check",
+        "not have_all_others_fallen_silent",
+        "True",
+        "a caller is told no exception that the other replicas deny",
+        CHECK + "test_one_check_whose_reports_are_lost_tells_nothing",
+    ),
+    Mistake(
+        "a follower that raised waits for a regular check",
+        "Executor._execute_new",
+        "self.digests.raised_slot = self.end_slot",
+        "self.digests.raised_slot = None",
+        "a replica that alone raises stops",
+        RAISING + "test_an_exception_is_in_doubt_until_the_log_confirms_a_digest_that_has_it",
+    ),
+)

@@ -1,0 +1,58 @@
+"""Mistakes on the short way of the steady state: something is put off for too long, or taken for checked."""
+
+from tests.mutations.mutant import Mistake
+
+_ACTORS = "tests/actors/test_steady_state.py::"
+_ROLES = "tests/unit/test_steady_state.py::"
+_CATCHES_UP = "roles and stores catch up before any other message"
+
+MISTAKES = (
+    Mistake(
+        "a role reads a store that lacks the last slots",
+        "Cycle._dispatch",
+        "self._outbox.put_off",
+        "False",
+        _CATCHES_UP,
+        _ACTORS + "test_slots_are_written_before_a_role_may_read_them",
+    ),
+    Mistake(
+        "the ids of commands wait for their write",
+        "Replica.flush",
+        "self._store_reader.learned_end(self.group)[0]",
+        "self.next_slot",
+        "each id is executed once",
+        _ACTORS + "test_an_id_is_executed_once_both_before_and_after_its_slot_is_written",
+    ),
+    Mistake(
+        "observers never hear of the slots that they missed",
+        "RoleGroup.with_local_messages",
+        "self.missed[kind] = message",
+        "pass",
+        _CATCHES_UP,
+        _ROLES + "test_an_idle_observer_gets_only_the_last_slot_before_a_timer",
+    ),
+    Mistake(
+        "a watch waits for the next heartbeat",
+        "WatchTrigger.flush",
+        "self.watchers.find_affected()",
+        "False",
+        "progress: a watch is answered with its slot",
+        _ROLES + "test_what_waits_is_answered_in_the_cycle_of_its_slot[watch]",
+    ),
+    Mistake(
+        "an acceptor goes on after an inline call has failed",
+        "Cycle._handle",
+        "raise item.error",
+        "pass",
+        "a node stops when in doubt",
+        _ACTORS + "test_an_actor_fails_with_what_its_inline_call_has_raised_and_sends_nothing",
+    ),
+    Mistake(
+        "a channel that has passed the checks once passes them for ever",
+        "KnownSenders.lets_pass",
+        "sender is None or _header_of(envelope) != sender.header",
+        "sender is None",
+        "PMS 2.5: a forgotten promise breaks Paxos",
+        "tests/actors/test_known_senders.py::test_a_frame_with_another_header_gets_all_checks",
+    ),
+)

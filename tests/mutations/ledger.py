@@ -1,0 +1,75 @@
+"""The ledger says which general engines find which mistake. It knows mistakes by name, so it survives moved code."""
+
+import json
+from pathlib import Path
+
+from redpaxos.simulation.runs.campaign import write_whole
+from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MISTAKES, PAIRS
+
+LEAST_FOUND = 45
+"""So many mistakes the general engines have to find."""
+LEDGER = Path(__file__).with_name("ledger.json")
+
+Ledger = dict[str, list[str]]
+"""The engines by the name of the mistake. A mistake that no engine finds is left out."""
+
+HEAD = """# Planted mistakes
+
+Each row is a mistake in one line of the real code. Its own test finds it (tests/mutations). The last column
+names the engines that find it without knowing what to look for: {found} of {total} mistakes.
+
+| mistake | what it breaks | in | its own test | found unaided by |
+|---|---|---|---|---|
+"""
+PAIRS_HEAD = """
+## Mistakes that hide each other
+
+Two defences guard one thing. Either mistake alone is not seen by the test; both together are.
+
+| one | and | why one alone does no harm | test |
+|---|---|---|---|
+"""
+EQUIVALENT_HEAD = """
+## Changes that are no mistakes
+
+| change | in | why it breaks nothing |
+|---|---|---|
+"""
+
+
+def read() -> Ledger:
+    """Return the ledger, without the mistakes that have left the catalogue."""
+    return {name: engines for name, engines in json.loads(LEDGER.read_text()).items() if name in BY_NAME}
+
+
+def write(ledger: Ledger) -> None:
+    """Save the ledger with one mistake a line."""
+    lines = ",\n".join(
+        f" {json.dumps(name)}: {json.dumps(sorted(engines))}" for name, engines in sorted(ledger.items())
+    )
+    write_whole(LEDGER, f"{{\n{lines}\n}}\n".encode())
+
+
+def table(ledger: Ledger) -> str:
+    """Return the catalogue and the ledger as tables in Markdown."""
+    rows = [HEAD.format(found=len(ledger), total=len(MISTAKES))]
+    rows += [
+        _row(one.name, one.breaks, f"`{one.function}`", f"`{_test(one.test)}`", ", ".join(ledger.get(one.name, ())))
+        for one in MISTAKES
+    ]
+    rows.append(PAIRS_HEAD)
+    rows += [_row(pair.first.name, pair.second.name, pair.because, f"`{_test(pair.test)}`") for pair in PAIRS]
+    rows.append(EQUIVALENT_HEAD)
+    rows += [
+        _row(change.name, f"`{change.function}`", change.breaks.removeprefix("nothing: ")) for change in EQUIVALENT
+    ]
+    return "".join(rows)
+
+
+def _row(*cells: str) -> str:
+    return "| " + " | ".join(cell.replace("|", "\\|").replace("\n", " ") for cell in cells) + " |\n"
+
+
+def _test(name: str) -> str:
+    """The schedule, or else the test."""
+    return name.partition("[")[2].removesuffix("]") or name.rpartition("::")[2]

@@ -1,0 +1,129 @@
+"""Plants mistakes in the real code: one piece of a function's text is changed, in this process, for a while.
+
+The text is looked for in the function's normal form (see `functions`), and has to be there exactly once. So a mistake
+survives a change of layout or of file, and says so when it no longer fits. The running function gets the code of the
+changed source. No file is touched.
+"""
+
+import builtins
+import dis
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from types import CodeType
+
+from msgspec import Struct
+
+from tests.mutations.functions import PRODUCT, Function, PlantingError, find_function
+
+
+class Mistake(Struct, frozen=True):
+    """A mistake that somebody could make in one line, and the test of its own that finds it."""
+
+    # What goes wrong, in words that name it in every report.
+    name: str
+    # The qualified name of the function, such as `Acceptor.accept`, or `quorum:majority` where two modules have one.
+    function: str
+    # What the function says, once. Only whole words match. Spaces, line breaks and the kind of quotes do not count.
+    right: str
+    # What the mistake says. Its further lines are indented from the outermost line that `right` touches.
+    wrong: str
+    # The claim of a paper, or the rule of this project, that no longer holds.
+    breaks: str
+    # The test or scripted schedule that fails, as pytest names it, and words that its failure is told in.
+    test: str
+    told: str = ""
+
+    @property
+    def module(self) -> str:
+        """The module that has the function today, such as `paxos.quorum`."""
+        return find_function(self.function).module.removeprefix("redpaxos.")
+
+
+class Pair(Struct, frozen=True):
+    """Two mistakes of which each hides the other: the test fails only where both were made."""
+
+    first: Mistake
+    second: Mistake
+    test: str
+    # Why one alone does no harm.
+    because: str
+
+
+@contextmanager
+def planted(*mistakes: Mistake, package: Path = PRODUCT) -> Iterator[None]:
+    """Make these mistakes while it lasts. Raise PlantingError if one does not fit."""
+    by_function: dict[Function, list[Mistake]] = defaultdict(list)
+    for mistake in mistakes:
+        with _blamed_on(mistake):
+            by_function[find_function(mistake.function, package)].append(mistake)
+    with ExitStack() as undo:
+        for function, made in by_function.items():
+            running = function.running()
+            undo.callback(setattr, running, "__code__", running.__code__)
+            running.__code__ = _code_with(made, function)
+        yield
+
+
+def changed_source(source: str, right: str, wrong: str) -> str:
+    """Return a function's source with the wrong text in place of the right one."""
+    matches = list(re.finditer(_pattern(right), source))
+    if len(matches) != 1:
+        raise PlantingError(f"the function says {right!r} {len(matches)} times, instead of once:\n{source}")
+    start, end = matches[0].span()
+    touched_lines = source[source.rfind("\n", 0, start) + 1 : end].splitlines()
+    margin = min(len(line) - len(line.lstrip()) for line in touched_lines)
+    return source[:start] + wrong.replace("\n", "\n" + " " * margin) + source[end:]
+
+
+def _pattern(text: str) -> str:
+    """Return a regular expression for the words and signs of the text, with any space between them."""
+    return r"\s*".join(_token_pattern(token) for token in re.findall(r"\w+|\S", text))
+
+
+def _token_pattern(token: str) -> str:
+    if token in ("'", '"'):
+        return "['\"]"
+    return rf"\b{token}\b" if re.match(r"\w", token) else re.escape(token)
+
+
+def _code_with(mistakes: list[Mistake], function: Function) -> CodeType:
+    source = function.source
+    code = function.compiled(source)
+    for mistake in mistakes:
+        with _blamed_on(mistake):
+            source = changed_source(source, mistake.right, mistake.wrong)
+            code = _checked_code(function, source, before=code)
+    return code
+
+
+def _checked_code(function: Function, source: str, before: CodeType) -> CodeType:
+    """Compile the source. Refuse a change that does nothing, or that a test would find for a misspelt name alone."""
+    try:
+        code = function.compiled(source)
+    except SyntaxError as error:
+        raise PlantingError(f"the changed function is no Python ({error.msg}):\n{source}") from None
+    if code == before:
+        raise PlantingError(f"the changed function has the same code:\n{source}")
+    known = {*function.running().__globals__, *vars(builtins)}
+    unknown = sorted(set(_global_names(code)) - known)
+    if unknown:
+        raise PlantingError(f"the changed function does not know {', '.join(unknown)}:\n{source}")
+    return code
+
+
+def _global_names(code: CodeType) -> Iterator[str]:
+    yield from (step.argval for step in dis.get_instructions(code) if step.opname == "LOAD_GLOBAL")
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield from _global_names(inner)
+
+
+@contextmanager
+def _blamed_on(mistake: Mistake) -> Iterator[None]:
+    try:
+        yield
+    except PlantingError as error:
+        raise PlantingError(f"{mistake.name!r} does not fit {mistake.function}: {error}") from None

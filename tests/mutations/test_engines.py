@@ -1,0 +1,103 @@
+"""The general engines can fail too: mistakes that they find again without knowing what to look for."""
+
+import time
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+
+from redpaxos.simulation.runs.drawing import picture
+from redpaxos.simulation.runs.minimize import Minimizer, size
+from redpaxos.simulation.runs.simulation import Result, run
+from tests.mutations import engines
+from tests.mutations.catalogue.all import BY_NAME, MISTAKES
+from tests.mutations.ledger import LEAST_FOUND, read, table
+from tests.mutations.mutant import Mistake, planted
+
+LEDGER = read()
+
+BROKEN_BY = {
+    "agreement": "a broadcaster tells the slot after the one that was decided",
+    "ballots": "a broadcaster tells what was decided at another's ballot",
+    "chosen is for ever": "a new leader fills slots that it has learned with NOOPs",
+    "durable first": "an acceptor keeps its promise in memory only",
+    "linearizability": "who is to look at a change again goes on behind it",
+    "one log": "a replica counts repeated commands",
+    "one state": "a session ends while it is used",
+    "one value a ballot": "a proposer sends another value at the same ballot",
+    "outcomes": "a learner believes one acceptor",
+    "progress": "a responder never forgets a leader",
+    "promises": "an acceptor promises below its promise",
+}
+"""A mistake for each invariant, which the simulator finds within a few seeds. `make prove` looks for all others."""
+
+
+def broken(invariant: str, seed_count: int = 40) -> Result:
+    """Return the first run that breaks it."""
+    results = map(run, range(seed_count))
+    return next(
+        result for result in results if result.violation is not None and result.violation.invariant == invariant
+    )
+
+
+def test_the_general_engines_found_most_mistakes() -> None:
+    assert len(LEDGER) >= LEAST_FOUND
+
+
+@pytest.mark.parametrize("invariant", BROKEN_BY)
+@pytest.mark.slow
+def test_the_simulator_sees_that_a_mistake_breaks_an_invariant(invariant: str) -> None:
+    with planted(BY_NAME[BROKEN_BY[invariant]]):
+        assert broken(invariant)
+
+
+@pytest.mark.slow
+def test_a_revision_that_is_given_twice_breaks_fencing() -> None:
+    right = "self._revision = self._latest_revision"
+    with planted(
+        Mistake("a revision is given twice", "KeyValue._carry_out", right, f"{right} - 1", "tokens only grow", "")
+    ):
+        assert broken("fencing")
+
+
+@pytest.mark.slow
+def test_only_a_run_that_does_not_end_counts_as_a_hang_and_not_many_that_do(monkeypatch):
+    def run_for(seconds):
+        """Work as a simulated node does, which takes every Exception for its own failure."""
+        end = time.thread_time() + seconds
+        while time.thread_time() < end:
+            with suppress(Exception):
+                sum(range(10_000))
+        return SimpleNamespace(violation=None)
+
+    monkeypatch.setattr(engines, "SEED_SECONDS", 0.2)
+    assert engines.simulate(30, lambda seed: run_for(0.01)) == engines.Finding("", 30)
+    assert engines.simulate(30, lambda seed: run_for(20 * seed)) == engines.Finding("it hangs", 2)
+
+
+def test_the_table_has_every_mistake_of_the_catalogue():
+    rows = table(LEDGER).splitlines()
+    assert [
+        mistake.name for mistake in MISTAKES if not any(row.startswith(f"| {mistake.name} |") for row in rows)
+    ] == []
+
+
+@pytest.mark.parametrize(
+    ("invariant", "mistake", "run_count", "most"),
+    [
+        ("agreement", BROKEN_BY["agreement"], 50, (8, 20)),
+        pytest.param("promises", "an acceptor accepts below its promise", 1000, (12, 40), marks=pytest.mark.prove),
+    ],
+)
+@pytest.mark.slow
+def test_a_failing_run_shrinks_to_a_handful_of_messages_and_still_fails(
+    invariant: str, mistake: str, run_count: int, most: tuple[int, int]
+) -> None:
+    with planted(BY_NAME[mistake]):
+        small = Minimizer(broken(invariant), run_count=run_count).minimize()
+        again = run(plan=small.plan)
+    assert small.violation is not None
+    assert small.violation.invariant == invariant
+    assert size(small) <= most
+    assert again.violation == small.violation
+    assert invariant in picture(small)

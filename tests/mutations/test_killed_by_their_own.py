@@ -1,0 +1,40 @@
+"""Every mistake of the catalogue is found by the test that it names, and a pair only where both mistakes were made."""
+
+from collections.abc import Iterator
+
+import pytest
+from msgspec.structs import replace
+
+from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MISTAKES, PAIRS
+from tests.mutations.mutant import Mistake, Pair
+from tests.mutations.trials import Trial, trials
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+@pytest.fixture(scope="module")
+def complaint_on() -> Iterator[Trial]:
+    """Return what tries a mistake. The first takes seconds, because all tests are collected then."""
+    with trials() as trial:
+        yield trial
+
+
+@pytest.mark.parametrize("mistake", MISTAKES, ids=lambda mistake: mistake.name)
+def test_a_mistake_is_found_by_its_own_test(mistake: Mistake, complaint_on: Trial) -> None:
+    """Takes as long as the test that it runs, and the first one also as its collection."""
+    assert complaint_on(mistake) == ""
+
+
+@pytest.mark.parametrize("pair", PAIRS, ids=lambda pair: f"{pair.first.name} and {pair.second.name}")
+def test_a_pair_of_mistakes_is_found_although_each_hides_the_other(pair: Pair, complaint_on: Trial) -> None:
+    assert complaint_on(pair) == ""
+
+
+def test_a_mistake_that_its_test_overlooks_is_reported(complaint_on: Trial) -> None:
+    harmless = replace(EQUIVALENT[0], test=MISTAKES[0].test)
+    assert "overlooks it" in complaint_on(harmless)
+
+
+def test_a_mistake_that_fails_its_test_by_an_unknown_name_is_reported(complaint_on: Trial) -> None:
+    misspelt = replace(BY_NAME["an acceptor accepts below its promise"], wrong="self.renamed")
+    assert "a name that the code does not have" in complaint_on(misspelt)

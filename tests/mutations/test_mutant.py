@@ -1,0 +1,143 @@
+"""A mistake survives a change of layout, and one that does not fit says why."""
+
+import sys
+from importlib import import_module
+
+import pytest
+from msgspec.structs import replace
+
+from tests.mutations.functions import PlantingError
+from tests.mutations.mutant import Mistake, changed_source, planted
+
+GATE = """
+class Gate:
+    def admits(self, age, name):
+        return age >= 18 and name != "nobody"
+"""
+REFORMATTED = """
+class Gate:
+  def admits(
+      self, age, name,
+  ):
+    return (
+        (age
+            >= 0x12)
+        and name!='nobody'
+    )
+"""
+COMMENTED = '''
+class Gate:
+    def admits(self, age, name):
+        """Return whether age >= 18 and name != "nobody"."""
+        return (
+            age >= 18  # age >= 18 and name != "nobody"
+            and name != "nobody"
+        )
+'''
+NAMESAKE = GATE.replace("Gate", "Door")
+DERIVED = """
+class Open:
+    def admits(self, age, name):
+        return True
+
+class Gate(Open):
+    def admits(self, age, name):
+        if not super().admits(age, name):
+            return False
+        return age >= 18 and name != "nobody"
+"""
+DECORATED = """
+from functools import wraps
+
+def passed_on(function):
+    return wraps(function)(lambda *arguments: function(*arguments))
+
+class Gate:
+    @staticmethod
+    @passed_on
+    def admits(age, name):
+        return age >= 18 and name != "nobody"
+"""
+CHILDREN = Mistake("a gate admits children", "Gate.admits", 'age >= 18 and name != "nobody"', "True", "", "")
+
+
+@pytest.fixture
+def package_of(tmp_path, monkeypatch):
+    """Return what writes the package `venue`, from the texts of its modules."""
+
+    def write(**modules):
+        package = tmp_path / "venue"
+        for name, text in modules.items():
+            path = package / f"{name.replace('__', '/')}.py"
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(text)
+        monkeypatch.syspath_prepend(tmp_path)
+        return package
+
+    yield write
+    for name in [name for name in sys.modules if name.partition(".")[0] == "venue"]:
+        del sys.modules[name]
+
+
+def admits_a_child(module):
+    return import_module(f"venue.{module}").Gate().admits(7, "Ann")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [GATE, REFORMATTED, COMMENTED, GATE + NAMESAKE, DERIVED, DECORATED],
+    ids=["plain", "reformatted", "commented", "beside a namesake", "with super", "decorated"],
+)
+def test_a_mistake_fits_whatever_the_layout(package_of, text):
+    with planted(CHILDREN, package=package_of(gate=text)):
+        assert admits_a_child("gate")
+    assert not admits_a_child("gate")
+
+
+def test_a_mistake_follows_its_class_to_another_file(package_of):
+    package = package_of(gate="from venue.north.entrance import Gate", north__entrance=GATE)
+    with planted(CHILDREN, package=package):
+        assert admits_a_child("north.entrance")
+
+
+def test_a_name_that_two_modules_have_needs_its_module(package_of):
+    package = package_of(north=GATE, south=GATE)
+    with pytest.raises(PlantingError, match=r"write venue\.north:Gate\.admits or"), planted(CHILDREN, package=package):
+        pass
+    with planted(replace(CHILDREN, function="south:Gate.admits"), package=package):
+        assert admits_a_child("south")
+        assert not admits_a_child("north")
+
+
+def test_two_mistakes_are_made_together_in_one_function(package_of):
+    any_age = replace(CHILDREN, right="age >= 18", wrong="True")
+    any_name = replace(CHILDREN, right="name != 'nobody'", wrong="True")
+    with planted(any_age, any_name, package=package_of(gate=GATE)):
+        assert import_module("venue.gate").Gate().admits(7, "nobody")
+
+
+def test_further_lines_are_indented_from_the_outermost_line_that_is_quoted():
+    source = "def f():\n    if a:\n        b()\n    c()"
+    assert changed_source(source, "b()", "b()\nd()") == "def f():\n    if a:\n        b()\n        d()\n    c()"
+    assert changed_source(source, "b() c()", "b()\nd()") == "def f():\n    if a:\n        b()\n    d()"
+
+
+@pytest.mark.parametrize(
+    ("change", "said"),
+    [
+        ({"function": "Gate.lets_in"}, "the product has no function Gate.lets_in"),
+        ({"right": "age > 21"}, "0 times, instead of once:\ndef admits"),
+        ({"right": "age >= 1"}, "0 times, instead of once"),
+        ({"right": "age"}, "2 times, instead of once"),
+        ({"wrong": CHILDREN.right}, "has the same code"),
+        ({"wrong": "age >="}, "is no Python"),
+        ({"wrong": "any(years > 0 for _ in name)"}, "does not know years"),
+    ],
+    ids=["renamed", "rewritten", "part of a word", "twice", "no change", "bad syntax", "unknown name"],
+)
+def test_a_mistake_that_does_not_fit_is_refused_by_name(package_of, change, said):
+    package = package_of(gate=GATE)
+    with pytest.raises(PlantingError, match=said) as refusal, planted(replace(CHILDREN, **change), package=package):
+        pass
+    assert CHILDREN.name in str(refusal.value)
+    assert not admits_a_child("gate")

@@ -1,0 +1,139 @@
+"""A lone proposal goes to the quorum that voted first, and to all as soon as that may not be enough."""
+
+import pytest
+
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.consensus.thrifty_quorum import ALL_EVERY_SLOTS, SILENT_PARTNER, Partners
+from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, sending
+from redpaxos.paxos.messages.local import Deposed, Doubted, Expired
+from redpaxos.paxos.messages.wire import Accept, Accepted
+from redpaxos.paxos.settings import Settings
+from tests.unit.node_context import MEMBERS, SETTINGS, context, started
+
+BALLOT = Ballot(1, "a1")
+FIVE = ("a1", "a2", "a3", "a4", "a5")
+TO_ALL = [ACCEPTORS]
+CANCELLED = Effects(timers=(CancelTimer(SILENT_PARTNER),))
+
+
+class Leader:
+    """Has sent slot 1 to all acceptors, and these have voted in this order."""
+
+    def __init__(self, *voters, node="a1", members=MEMBERS, settings=SETTINGS, release=5):
+        self.context = context(node, members, settings)
+        self.context.releases.cluster = release
+        self.partners = Partners(self.context)
+        self.slot = 0
+        assert self.propose() == TO_ALL
+        self.vote(*voters)
+
+    def propose(self, value=b"v"):
+        """Propose in the next slot, and return the targets."""
+        self.slot += 1
+        self.accept = Accept(BALLOT, self.slot, value, self.slot)
+        self.effects = self.partners.propose(self.accept)
+        assert {send.message for send in self.effects.send} == {self.accept}
+        return [send.target for send in self.effects.send]
+
+    def vote(self, *voters):
+        return [self.partners.handle(voter, Accepted(BALLOT, self.slot, self.slot)) for voter in voters]
+
+    def lose_patience(self):
+        return self.partners.handle("a1", Expired(SILENT_PARTNER))
+
+
+@pytest.mark.parametrize(
+    ("members", "voters", "partners"),
+    [
+        (MEMBERS, ("a1", "a3", "a2"), ("a3", "a1")),
+        (FIVE[:4], ("a4", "a1", "a2"), ("a4", "a2", "a1")),
+        (FIVE, ("a1", "a5", "a3"), ("a5", "a3", "a1")),
+        (FIVE, ("a2", "a5", "a3"), ("a2", "a5", "a3", "a1")),
+    ],
+)
+def test_the_first_quorum_and_the_own_acceptor_become_the_partners(members, voters, partners):
+    assert Leader(*voters, members=members).propose() == [f"{partner}/others" for partner in partners]
+
+
+@pytest.mark.parametrize(
+    ("voters", "options"),
+    [
+        pytest.param(("a1",), {"members": ("a1",)}, id="one member"),
+        pytest.param(("a1", "a2"), {"members": ("a1", "a2")}, id="two members"),
+        pytest.param(("a2", "a3"), {}, id="the own acceptor was last"),
+        pytest.param(("a1", "a2"), {"release": 4}, id="before the turn"),
+        pytest.param(("a1", "a2"), {"node": "p1"}, id="the leader is no member"),
+        pytest.param(("a1", "a2"), {"settings": Settings(quorum_first=False)}, id="turned off"),
+        pytest.param(("a2", "a2"), {}, id="one member has voted twice"),
+        pytest.param(("a1", "a9"), {}, id="a stranger has voted"),
+    ],
+)
+def test_without_a_smaller_quorum_a_proposal_goes_to_all_and_needs_no_timer(voters, options):
+    leader = Leader(*voters, **options)
+    assert (leader.propose(), leader.effects.timers) == (TO_ALL, ())
+
+
+@pytest.mark.parametrize("vote", [Accepted(Ballot(0, "a1"), 2, 2), Accepted(BALLOT, 1, 1), Accepted(BALLOT, 3, 4)])
+def test_a_vote_for_another_proposal_does_not_end_the_wait(vote):
+    leader = Leader("a1", "a2")
+    leader.propose()
+    leader.vote("a1")
+    assert leader.partners.handle("a2", vote) is NOTHING
+    assert leader.lose_patience() == sending(ACCEPTORS, leader.accept)
+
+
+def test_the_timer_is_short_and_runs_until_a_quorum_has_voted():
+    leader = Leader("a1", "a2")
+    leader.propose()
+    assert started(leader.effects)[SILENT_PARTNER].after_seconds == 0.01
+    assert leader.partners.handle("a1", Expired("another timer")) is NOTHING
+    assert leader.vote("a1", "a2") == [NOTHING, CANCELLED]
+    assert leader.lose_patience() is NOTHING
+
+
+def test_after_a_silent_partner_32_proposals_go_to_all_before_new_partners_are_chosen():
+    leader = Leader("a1", "a2")
+    leader.propose()
+    assert leader.lose_patience() == sending(ACCEPTORS, leader.accept)
+    for _ in range(ALL_EVERY_SLOTS + 1):
+        assert leader.propose() == TO_ALL
+        assert leader.lose_patience() is NOTHING
+        leader.vote("a3", "a1")
+    assert leader.propose() == ["a3/others", "a1/others"]
+
+
+def test_one_slot_in_32_goes_to_all():
+    leader = Leader("a1", "a2")
+    to_all = []
+    for _ in range(2 * ALL_EVERY_SLOTS):
+        to_all += [leader.slot] if leader.propose() == TO_ALL else []
+        leader.vote("a1", "a2")
+    assert to_all == [32, 64]
+
+
+def test_one_slot_in_each_heartbeat_goes_to_all():
+    leader = Leader("a1", "a2")
+    leader.context.time.milliseconds = 99
+    assert leader.propose() != TO_ALL
+    leader.context.time.milliseconds = 100
+    assert leader.propose() == TO_ALL
+
+
+def test_a_large_value_goes_to_all():
+    assert Leader("a1", "a2").propose(bytes(4097)) == TO_ALL
+
+
+def test_a_deposed_leader_repeats_nothing_and_has_no_partners():
+    leader = Leader("a1", "a2")
+    leader.propose()
+    leader.partners.handle("a1", Deposed(Ballot(2, "a2")))
+    assert leader.lose_patience() is NOTHING
+    assert leader.propose() == TO_ALL
+
+
+def test_the_vote_of_a_doubted_partner_counts_only_when_it_comes_again():
+    leader = Leader("a1", "a2")
+    leader.propose()
+    leader.vote("a2")
+    leader.partners.handle("a1", Doubted("a2"))
+    assert leader.vote("a1", "a2") == [NOTHING, CANCELLED]
