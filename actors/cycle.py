@@ -197,7 +197,7 @@ class Cycle:
         """
         # This record makes every later start refuse the store.
         self._wiring.storage.write((StoreFacts(self._wiring.storage).note_copied(),), sync=True)
-        if self._detector.has_turned:
+        if self._detector.is_enabled:
             self._outbox.detector_sends = [Send(EVERYONE, StoreBehind())]
             self._outbox.send_for_detector()
         else:
@@ -305,7 +305,7 @@ class Cycle:
             else:
                 # The reader could do this too, but would cost each frame of the steady state two calls.
                 envelope = self._decode(payload, channel)
-                if envelope.letters and type(envelope.letters[0].message) in PERIODIC:
+                if envelope.messages and type(envelope.messages[0].message) in PERIODIC:
                     self._frame_checks.reader.keep(payload, channel, envelope)
             # A frame that directly follows its sender's last checked frame skips the checks of the sender. Only the
             # loopback check remains, by which the actor notices that its own messages do not arrive.
@@ -314,10 +314,10 @@ class Cycle:
                     self._frame_checks.check_loopback(channel, envelope.source)
             elif not self._frame_checks.passes_all(channel, envelope):
                 return
-            for letter in envelope.letters:
-                if type(letter.message) in REQUESTS:
-                    self._outbox.meter.note_request(letter.group, envelope.source, letter.message)
-                self._dispatch(letter.group, envelope.source, letter.message)
+            for group_message in envelope.messages:
+                if type(group_message.message) in REQUESTS:
+                    self._outbox.meter.note_request(group_message.group, envelope.source, group_message.message)
+                self._dispatch(group_message.group, envelope.source, group_message.message)
         except MalformedError as error:
             self._frame_checks.refuse_malformed(channel, payload, error)
         except MembershipChangedError as error:
@@ -330,8 +330,8 @@ class Cycle:
         """Pass the messages of a frame to the roles, now that the detector has checked the sender's store."""
         # The frame was held before the check for duplicates, so that check comes now.
         if self._frame_checks.is_fresh(channel, envelope):
-            for letter in envelope.letters:
-                self._dispatch(letter.group, envelope.source, letter.message)
+            for group_message in envelope.messages:
+                self._dispatch(group_message.group, envelope.source, group_message.message)
 
     def _dispatch(self, group: str, source: str, message: Message) -> None:
         """Let the group's roles handle a message, and collect their effects."""
@@ -454,8 +454,8 @@ class Cycle:
                 effects = role_group.flush()
                 if effects is not NOTHING:
                     self._collect(group, effects)
-            if not self._detector.has_turned:
-                self._rollback_driver.start_if_turned()
+            if not self._detector.is_enabled:
+                self._rollback_driver.start_if_finalized()
             self._outbox.write_then_send()
             if self._fast_path_records or self._reported_to:
                 self._fast_path_records.clear()
@@ -503,7 +503,7 @@ class Cycle:
             "cluster_release": self._wiring.context.releases.cluster,
             "cluster_id": self._wiring.context.cluster_id.known,
             "given_cluster_id": self._wiring.context.cluster_id.given,
-            "other_clusters": self._wiring.context.rivals,
+            "other_clusters": self._wiring.context.foreign_nodes,
             "duplicates": self._frame_checks.duplicate_filter.duplicate_count,
             "gaps": self._frame_checks.duplicate_filter.gap_count,
             "dropped": self._wiring.mailbox.dropped_count,

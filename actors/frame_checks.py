@@ -23,7 +23,7 @@ from redpaxos.paxos.effects import Send
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.membership.peers import EnvelopeRejectedError, Peers
-from redpaxos.paxos.messages.codec import AskOriginal, Envelope, Letter
+from redpaxos.paxos.messages.codec import AskOriginal, Envelope, GroupMessage
 from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import AskReport
 from redpaxos.paxos.rollback_detection.detector import RollbackDetector
@@ -71,7 +71,7 @@ class FrameChecks:
         self._outbox.ask_original(source, AskOriginal(content.digest))
         # Only a founded cluster repeats frames. A new node must not found another while it waits for the original.
         if not self._context.cluster_id.known:
-            self._context.cluster_id.note_rival(source, UNREAD_ID, self._context.time.milliseconds)
+            self._context.cluster_id.note_foreign_cluster(source, UNREAD_ID, self._context.time.milliseconds)
         # An actor that may not publish gets no answer, and has to notice why.
         if not self.loopback.is_heard:
             self.check_loopback(channel, source)
@@ -86,8 +86,8 @@ class FrameChecks:
         if envelope.source == self._node and not envelope.cluster_id:
             self._prove_id(envelope)
         # The check above may have learned of the cluster's turn, and then the detector has to see this frame.
-        if not self._detector.has_turned:
-            self._rollback_driver.start_if_turned()
+        if not self._detector.is_enabled:
+            self._rollback_driver.start_if_finalized()
         effects = self._detector.receive(channel, envelope)
         if effects is not None:
             # The detector holds the frame, or the frame was for the detector itself.
@@ -103,7 +103,7 @@ class FrameChecks:
 
         Any frame of this actor is such a proof. So it sends its short test message, and no report.
         """
-        is_asked = Letter(LOG, AskReport()) in envelope.letters
+        is_asked = GroupMessage(LOG, AskReport()) in envelope.messages
         if is_asked and self._context.cluster_id.known:
             self._outbox.sends.append((LOG, Send(self._node, AskReport())))
 

@@ -9,18 +9,18 @@ from redpaxos.actors.storage.base import OptionMismatchError, Storage, StoreMism
 from redpaxos.paxos.members import Membership, first_members
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
 from redpaxos.paxos.membership.changes import learned_members
-from redpaxos.paxos.membership.eligibility import objection_to_correction, objection_to_seat, objection_to_stores
+from redpaxos.paxos.membership.eligibility import objection_to_correction, objection_to_stores, objection_to_voting
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.membership.peers import StoreBehindError
 from redpaxos.paxos.storage.cluster_id import ClusterId, recorded_cluster_id
 from redpaxos.paxos.storage.formats import Releases
 
 
-class NoSeatError(StoreMismatchError):
+class NotAMemberError(StoreMismatchError):
     """The members have no seat for this node's acceptor store."""
 
 
-class FormerSeatError(NoSeatError):
+class ReplacedMemberError(NotAMemberError):
     """This node's acceptor store has voted, but its name has come back on another disk since."""
 
 
@@ -105,18 +105,21 @@ def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) 
 
 
 def _take_seat(node: str, acceptor: Storage, facts: StoreFacts, members: Membership) -> None:
-    """Raise NoSeatError if the members have no seat for this store. Record the seat of a name that has come back."""
-    objection = objection_to_seat(node, facts, members)
+    """Raise NotAMemberError if the members have no seat for this store.
+
+    Record the seat of a name that has come back.
+    """
+    objection = objection_to_voting(node, facts, members)
     if objection:
         # The store has voted, and its name is still a member's: so the name has come back on another disk.
         if facts.is_admitted and node in members.members:
-            raise FormerSeatError(objection)
-        raise NoSeatError(objection)
+            raise ReplacedMemberError(objection)
+        raise NotAMemberError(objection)
     # The store has to remember which of the name's seats is its own.
     if node in members.returned:
-        seat = members.seat_of(node)
-        if not facts.has_seat(seat):
-            acceptor.write((facts.note_seat(seat),), sync=True)
+        seat = members.member_id_of(node)
+        if not facts.has_member_id(seat):
+            acceptor.write((facts.record_member_id(seat),), sync=True)
 
 
 def joined_membership(node: str, acceptor: Storage) -> Membership | None:

@@ -44,7 +44,7 @@ class RollbackDriver:
         self._dispatch = dispatch
         self._resume = resume
 
-    def start_if_turned(self) -> None:
+    def start_if_finalized(self) -> None:
         """Start the detector if its release is finalized. Call this only until the detector has started."""
         if self._wiring.context.releases.cluster >= ROLLBACK_DETECTION_RELEASE:
             self.apply(self._detector.turn())
@@ -62,7 +62,7 @@ class RollbackDriver:
                 self._dispatch(group, self._node, doubted)
         # The detector is alive only once no twin has answered its search.
         if self._detector.is_alive:
-            self._wiring.host.found_no_twin()
+            self._wiring.host.found_no_clone()
         if self._detector.heard:
             self._restart_if_reverted()
         while self._detector.resumed:

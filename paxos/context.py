@@ -21,7 +21,7 @@ STANDARD_MACHINES: tuple[tuple[str, Callable[[], Machine]], ...] = ((KEY_VALUE, 
 NUMBER_BITS = 29
 """One incarnation numbers fewer than 2**29 requests. With 32 bits of the incarnation, each number fits a message."""
 
-RIVAL_TIMEOUTS = 10
+FOREIGN_CLUSTER_TIMEOUTS = 10
 """A cluster counts as stopped when it has been silent for so many election timeouts.
 
 One without a leader still holds elections.
@@ -72,10 +72,10 @@ class NodeContext(Struct, frozen=True):
         return (self.incarnation % (1 << 32)) << NUMBER_BITS
 
     @property
-    def rivals(self) -> dict[str, str]:
+    def foreign_nodes(self) -> dict[str, str]:
         """Return the recently heard nodes of other clusters of this name, each with its cluster's id if known."""
-        silence_milliseconds = round(RIVAL_TIMEOUTS * 1000 * self.settings.election_timeout_seconds)
-        return self.cluster_id.rivals(self.time.milliseconds - silence_milliseconds)
+        silence_milliseconds = round(FOREIGN_CLUSTER_TIMEOUTS * 1000 * self.settings.election_timeout_seconds)
+        return self.cluster_id.foreign_nodes(self.time.milliseconds - silence_milliseconds)
 
     def asked(self, number: int) -> bool:
         """Return whether this incarnation may have sent a request with this number."""

@@ -2,7 +2,7 @@
 
 PaxosError
  +- InvariantViolation            a bug, or a store that lost data: the node must stop
- |   +- OldCopyError              this node's log store is an old copy
+ |   +- StaleStoreError              this node's log store is an old copy
  |   +- LogDiffersError           this node's log has other entries than the others'
  |   +- StateDiffersError         this node's replica differs from the others
  |   |   +- DamagedStateError     its state in memory does not match its own checksums
@@ -21,7 +21,7 @@ REPLACE_ADVICE = (
     f"start the node on an empty directory with --waits, and run redpaxos member replace NAME; {NEW_CLUSTER_ADVICE}"
 )
 """What to do about a node whose store may have forgotten promises."""
-AFRESH_ADVICE = "start that cluster's nodes, or to reset it, stop all nodes and then empty their data directories"
+RESET_ADVICE = "start that cluster's nodes, or to reset it, stop all nodes and then empty their data directories"
 """What to do about a node that has heard a cluster which is silent now, and so founds no other."""
 
 
@@ -33,7 +33,7 @@ class InvariantViolation(PaxosError):
     """Something happened that the protocol rules out. The node must stop."""
 
 
-class OldCopyError(InvariantViolation):
+class StaleStoreError(InvariantViolation):
     """The log store of this node does not remember what the node did. `found` says what gave that away."""
 
     def __init__(self, found: str) -> None:

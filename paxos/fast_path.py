@@ -15,7 +15,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.log_proposer import LogProposer
-from redpaxos.paxos.consensus.thrifty_quorum import Partners
+from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, Send
 from redpaxos.paxos.messages.local import Chosen, Executed, JsonCommands, Message
@@ -48,7 +48,7 @@ class LeaderFastPath:
         # A replica without state has no watches.
         self._watchers = next((role.watchers for role in roles.roles if isinstance(role, WatchTrigger)), None)
         self._proposer = roles.role(LogProposer)
-        self._partners = roles.role(Partners)
+        self._partners = roles.role(ThriftyQuorum)
         self._learner = roles.role(CatchingUpLearner)
         self._replica = roles.role(Replica)
         self._broadcaster = roles.role(DecisionBroadcaster)
@@ -86,13 +86,13 @@ class LeaderFastPath:
         if not (self._proposer.would_propose_alone() and self._learner.is_up_to_date()):
             return False
         if isinstance(message, Call):
-            is_usual = self._operations.is_usual(source, message)
+            fits_fast_path = self._operations.fits_fast_path(source, message)
         else:
             # A cycle would also expire the sessions whose leases have run out.
             has_lease_work = self._operations.leases.has_work(self._time.milliseconds)
-            is_usual = not has_lease_work and self._commands.is_usual(message)
+            fits_fast_path = not has_lease_work and self._commands.fits_fast_path(message)
         # The last condition also acts: it lets the observing roles miss slots from now on, if they all may.
-        return is_usual and self._roles.begin_steady_state()
+        return fits_fast_path and self._roles.begin_steady_state()
 
     def propose(self, call: Request) -> Effects:
         """Propose a call that fits. The effects have only messages and timers."""

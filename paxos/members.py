@@ -17,7 +17,7 @@ from msgspec import Struct
 from redpaxos.paxos.ballot import NodeName, Slot, StoreId
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.quorum import Quorum, majority
-from redpaxos.paxos.releases import SEATS_RELEASE
+from redpaxos.paxos.releases import MEMBER_ID_RELEASE
 
 # A campaign raises the highest round of its group by one at most, and waits for a disk.
 # No group has so many in one membership.
@@ -59,13 +59,13 @@ class Membership(Struct, frozen=True, gc=False):
     @property
     def needed_release(self) -> int:
         """Return the first release whose nodes understand these members."""
-        return SEATS_RELEASE if self.has_shrunk or self.returned else 1
+        return MEMBER_ID_RELEASE if self.has_shrunk or self.returned else 1
 
     def store_of(self, name: str) -> str:
         """Return the acceptor store of a member that came later, or an empty string for any other node."""
         return dict(self.newcomers).get(name, "")
 
-    def seat_of(self, name: str) -> str:
+    def member_id_of(self, name: str) -> str:
         """Return the name or, for a member that returned, the name with the number of its former seats: n3+1.
 
         No node has such a name.
@@ -88,7 +88,7 @@ class Membership(Struct, frozen=True, gc=False):
         # A node records its own stores under its plain name, whatever its seat.
         for name in self.returned - {node}:
             present = {store: store_id for store, store_id in present.items() if not store.startswith(f"{name}/")}
-            seat = self.seat_of(name)
+            seat = self.member_id_of(name)
             for store, store_id in recorded.items():
                 if store.startswith(f"{seat}/"):
                     present[name + store.removeprefix(seat)] = store_id

@@ -69,7 +69,7 @@ TOMBSTONE_RELEASE = 7
 BACKUP_RELEASE = 2
 """A node serves backups."""
 
-SEATS_RELEASE = 3
+MEMBER_ID_RELEASE = 3
 """A member can be removed, and its name can be used again."""
 
 HAND_OVER_RELEASE = 4
@@ -99,5 +99,5 @@ REPLY_RELEASE = 6
 VOTES_BACKUP_RELEASE = 7
 """A node adds votes to a backup without a quorum. Nothing is stored, so the node's own release counts."""
 
-LONE_TRUNCATION_RELEASE = 7
+STANDALONE_TRUNCATION_RELEASE = 7
 """A cluster of one member truncates its log, and an acceptor without a replica drops votes."""

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from redpaxos.transport.relays import Relays
 
 PROBE_SECONDS = 0.08
-DOUBT_SECONDS = 0.12
+SUSPICION_SECONDS = 0.12
 """A server that has brought nothing from a peer for this long is in doubt.
 
 Longer than PROBE_SECONDS, shorter than an election timeout.
@@ -213,8 +213,8 @@ class Paths:
         for server in prompt:
             # A server has to have brought each peer's latest payloads, however old, so that a dead node rules out no
             # server. It also has to have brought something just now.
-            reaches_all = all(peer.heard_at[server] > max(peer.heard_at) - DOUBT_SECONDS for peer in peers)
-            if reaches_all and any(peer.heard_at[server] > now - DOUBT_SECONDS for peer in peers):
+            reaches_all = all(peer.heard_at[server] > max(peer.heard_at) - SUSPICION_SECONDS for peer in peers)
+            if reaches_all and any(peer.heard_at[server] > now - SUSPICION_SECONDS for peer in peers):
                 return (server,), prompt
         # No single server is known to reach the target, so all are used.
         return self._up, self._up

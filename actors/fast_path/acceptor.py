@@ -88,7 +88,7 @@ class AcceptorFastPath(FastPath):
         """
         if self.write_milliseconds > _INLINE_MILLISECONDS:
             return None
-        answer = self.take(channel, envelope, envelope.letters[0].message)
+        answer = self.take(channel, envelope, envelope.messages[0].message)
         if answer is not None:
             self.write_milliseconds = self._clock() - self._time.milliseconds
         return answer

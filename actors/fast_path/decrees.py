@@ -14,7 +14,7 @@ from redpaxos.paxos.messages.wire import (
     Query,
     Submit,
 )
-from redpaxos.paxos.requests.decrees import answered_at_once, learned_at_once
+from redpaxos.paxos.requests.decrees import answer_if_decided, learn_without_roles
 
 AnswerDecree = Callable[[str, str, Message], Effects | None]
 """Takes a group, a source and a message. Returns what the decree's roles would, or None if they are needed."""
@@ -44,11 +44,11 @@ def answer_as_learner(storage: Storage, group: str, source: str, message: Messag
     # A change of members needs roles, because the node has to hear of it and restart.
     if not isinstance(message, Decided) or decides_members(group):
         return None
-    return learned_at_once(group, source, message, storage)
+    return learn_without_roles(group, source, message, storage)
 
 
 def answer_as_proposer(storage: Storage, group: str, source: str, message: Message) -> Effects | None:
     """Answer a client that asks for a decided decree, or write down another node's decision."""
     if isinstance(message, Submit | Query | JsonRequest):
-        return answered_at_once(group, source, message, storage)
+        return answer_if_decided(group, source, message, storage)
     return answer_as_learner(storage, group, source, message)

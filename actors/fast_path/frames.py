@@ -38,10 +38,10 @@ class FastPath:
         except MalformedError:
             return False  # A cycle gets the payload instead, and counts it as refused.
         # The answer to a frame of this node would have to be handed over, which only the leader's fast path does.
-        if len(envelope.letters) != 1 or envelope.source == self._node:
+        if len(envelope.messages) != 1 or envelope.source == self._node:
             return False
-        (letter,) = envelope.letters
-        return letter.group == LOG and self.take(channel, envelope, letter.message)
+        (group_message,) = envelope.messages
+        return group_message.group == LOG and self.take(channel, envelope, group_message.message)
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> object:
         """Carry out the one message of a frame without a cycle. To decline, return a false value and change nothing."""

@@ -54,8 +54,8 @@ class KnownSenders(dict[str, _KnownSender]):
             return False
         if sender.witness is None:
             # The sender is a client. It may send only some types of messages, which its header does not show.
-            for letter in envelope.letters:
-                if type(letter.message) not in CLIENT_MESSAGES:
+            for group_message in envelope.messages:
+                if type(group_message.message) not in CLIENT_MESSAGES:
                     return False
         elif sender.witness.lets_pass(envelope):
             self.passed_counts[envelope.source] += 1

@@ -74,13 +74,13 @@ class ProposerFastPath(FastPath):
         # The fast path sends at once. So the search for a clone must be over, and the detector must need no sync.
         if not self._detector.is_alive or self._detector.needs_sync:
             return False
-        request = self._json_intake.lone_command(channel, payload)
+        request = self._json_intake.single_command(channel, payload)
         if request is None:
             return False
         self._time.milliseconds = self._clock()
         if not self.leader.fits(self._node, request):
             return False
-        self._meter.note_lone_published(request.commands[0])
+        self._meter.note_fast_path_published(request.commands[0])
         self._propose(self._node, request)
         return True
 
@@ -100,7 +100,7 @@ class ProposerFastPath(FastPath):
             self._outbox.hand_over(*own_proposal)
             return
         channel, envelope = own_vote
-        if not self.take(channel, envelope, envelope.letters[0].message):
+        if not self.take(channel, envelope, envelope.messages[0].message):
             # The fast path has declined to count the own vote, so the next cycle gets it as an ordinary frame.
             self._wiring.mailbox.deliver(channel, self._wiring.codec.encode(envelope, channel))
 
@@ -114,7 +114,7 @@ class ProposerFastPath(FastPath):
             self._end_cycle()
             return
         self._outbox.send_now(answer)
-        self._meter.note_lone_answer(answer)
+        self._meter.note_fast_path_answer(answer)
         # settle() brings the roles behind the slot. If it has no decisions to send to other learners now, only the
         # record of the learned slot is left, which needs no sync and may be put off.
         effects = self.leader.settle(executed, is_answered=True)

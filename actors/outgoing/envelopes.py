@@ -6,7 +6,7 @@ The header also has the store's mark, by which other nodes detect a rollback.
 from redpaxos.actors.outgoing.routes import Route
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.membership.peers import Peers
-from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 
 
@@ -27,7 +27,7 @@ class Envelopes:
         self._peers = peers
         self._detector = detector
 
-    def make(self, route: Route, letters: tuple[Letter, ...], number: int) -> Envelope:
+    def make(self, route: Route, messages: tuple[GroupMessage, ...], number: int) -> Envelope:
         """Return the envelope of a frame that has this number on the route's channel."""
         peers = self._peers
         if route.is_for_client or route.target in peers.client_releases:
@@ -51,7 +51,7 @@ class Envelopes:
             self._store_id,
             self._incarnation,
             number,
-            letters,
+            messages,
             self._fingerprint,
             addressee,
             release,

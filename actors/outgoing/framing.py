@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from redpaxos.paxos.batch import in_pages
-from redpaxos.paxos.messages.codec import Letter
+from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.log import SlotsPage
 from redpaxos.paxos.messages.reads import Answer
 from redpaxos.paxos.messages.replicas import SnapshotPage
@@ -25,24 +25,24 @@ SMALL_BYTES = 64
 _FRAME_BYTES = 256 * 1024
 
 
-def in_frames(letters: Sequence[Letter]) -> Iterator[tuple[Letter, ...]]:
+def in_frames(messages: Sequence[GroupMessage]) -> Iterator[tuple[GroupMessage, ...]]:
     """Return the letters of each frame."""
-    return in_pages(letters, _letter_bytes, _FRAME_BYTES)
+    return in_pages(messages, _message_bytes, _FRAME_BYTES)
 
 
-def merge_accepted(letters: Iterable[Letter]) -> list[Letter]:
+def merge_accepted(messages: Iterable[GroupMessage]) -> list[GroupMessage]:
     """Merge acknowledgements of consecutive slots of one group and ballot into one range. The order stays the same."""
-    merged: list[Letter] = []
-    for letter in letters:
-        joined = _join(merged[-1], letter) if merged else None
+    merged: list[GroupMessage] = []
+    for group_message in messages:
+        joined = _join(merged[-1], group_message) if merged else None
         if joined is None:
-            merged.append(letter)
+            merged.append(group_message)
         else:
             merged[-1] = joined
     return merged
 
 
-def _join(earlier: Letter, later: Letter) -> Letter | None:
+def _join(earlier: GroupMessage, later: GroupMessage) -> GroupMessage | None:
     """Return both acknowledgements as one, or None if the later one does not continue the earlier one."""
     first = earlier.message
     second = later.message
@@ -55,13 +55,13 @@ def _join(earlier: Letter, later: Letter) -> Letter | None:
         return None
     if first.last_slot + 1 != second.first_slot:
         return None
-    return Letter(earlier.group, Accepted(first.ballot, first.first_slot, second.last_slot))
+    return GroupMessage(earlier.group, Accepted(first.ballot, first.first_slot, second.last_slot))
 
 
-def _letter_bytes(letter: Letter) -> int:
+def _message_bytes(group_message: GroupMessage) -> int:
     """Return about how many bytes a letter takes."""
-    measure = _LARGE.get(type(letter.message))
-    return SMALL_BYTES if measure is None else SMALL_BYTES + measure(letter.message)
+    measure = _LARGE.get(type(group_message.message))
+    return SMALL_BYTES if measure is None else SMALL_BYTES + measure(group_message.message)
 
 
 def _total(sizes: Iterable[int]) -> int:

@@ -3,7 +3,7 @@
 from msgspec import Struct
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels
-from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, PARTNER_SUFFIX
+from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, THRIFTY_SUFFIX
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.wire import Accept, Accepted, Echo, Nack, ProbeReply, Promise, VotesPage
 
@@ -39,6 +39,6 @@ def find_route(channels: Channels, node: str, target: str, kind: type, hands_ove
     if hands_over and is_request_to_acceptors:
         return Route(channels.outgoing(OTHER_ACCEPTORS, node), target, is_handed_over=True)
     # A leader's own acceptor is the partner, so nothing has to be published.
-    if hands_over and target == node + PARTNER_SUFFIX:
+    if hands_over and target == node + THRIFTY_SUFFIX:
         return Route(channels.outgoing(target, node), target, is_published=False, is_handed_over=True)
     return Route(channels.outgoing(target, node), target, is_for_client)

@@ -77,7 +77,7 @@ class JsonIntake:
         queued_count = len(self._queue.proposals) + len(self.decrees.waiting) + self._commands.backlog_count
         return {"overloaded_proposals": self._commands.overloaded_count, "queued_proposals": queued_count}
 
-    def lone_command(self, channel: str, payload: bytes) -> JsonCommands | None:
+    def single_command(self, channel: str, payload: bytes) -> JsonCommands | None:
         """Return the payload as a fast path request, if it is a proposal for the log that overtakes no other."""
         if channel != self._channel or self._commands.leader != self._node or self._queue.proposals:
             return None

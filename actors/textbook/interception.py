@@ -19,7 +19,7 @@ from redpaxos.actors.textbook import messages
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_name
-from redpaxos.paxos.messages.local import Doubted, Message
+from redpaxos.paxos.messages.local import Message, Suspected
 
 # What a waiting message counts as, beside its values.
 _MESSAGE_BYTES = 1024
@@ -66,7 +66,7 @@ class _DivertingCycle(Cycle):
         super().start()
 
     def _dispatch(self, group: str, source: str, message: Message) -> None:
-        if isinstance(message, Doubted):
+        if isinstance(message, Suspected):
             self._suspicions[message.member] += 1
         is_diverted_group = self._interceptor.diverts_log if group == LOG else bool(decree_name(group))
         if not is_diverted_group or message is self._current or not isinstance(message, messages.WirePaxos):

@@ -14,7 +14,7 @@ from redpaxos.channels.names import Channels
 from redpaxos.paxos.consensus.first_ballots import first_ballot_owner
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit, WireMessage
 from redpaxos.paxos.values import Command
 
@@ -54,9 +54,9 @@ class Participant:
 
     def encode(self, channel: str, number: int, group: str, message: WireMessage) -> bytes:
         """A frame of this number."""
-        letters = (Letter(group, message),)
+        messages = (GroupMessage(group, message),)
         return self._codec.encode(
-            Envelope(self._cluster, self.name, "", "", self._incarnation, number, letters), channel
+            Envelope(self._cluster, self.name, "", "", self._incarnation, number, messages), channel
         )
 
     def open(self, channel: str, payload: bytes) -> Envelope:
@@ -95,13 +95,13 @@ class ClosedLoop:
     def hear(self, channel: str, payload: bytes, now: float) -> None:
         """Take answers."""
         envelope = self._participant.open(channel, payload)
-        for letter in envelope.letters:
-            if isinstance(letter.message, Outcome):
-                self._answered(letter.message, now)
-            elif isinstance(letter.message, LeaderInfo):
-                self._incarnations[envelope.source] = letter.message.incarnation
-                self._members = letter.message.members
-                self._leader = letter.message.leader or self._leader
+        for group_message in envelope.messages:
+            if isinstance(group_message.message, Outcome):
+                self._answered(group_message.message, now)
+            elif isinstance(group_message.message, LeaderInfo):
+                self._incarnations[envelope.source] = group_message.message.incarnation
+                self._members = group_message.message.members
+                self._leader = group_message.message.leader or self._leader
 
     def refill(self, now: float) -> list[Frame]:
         """As many new commands as were answered, while the job lasts."""

@@ -61,8 +61,8 @@ class SessionLoop:
     def hear(self, channel: str, payload: bytes, now: float) -> None:
         """Take answers."""
         envelope = self._participant.open(channel, payload)
-        for letter in envelope.letters:
-            match letter.message:
+        for group_message in envelope.messages:
+            match group_message.message:
                 case Results(results):
                     for result in results:
                         if result.kind is ResultKind.OPENED:

@@ -15,7 +15,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.catch_up import CATCH_UP
 from redpaxos.paxos.effects import EVERYONE, PROPOSERS
 from redpaxos.paxos.election.candidate import ELECTION
-from redpaxos.paxos.election.leader_timeout import LEADER_HEARD
+from redpaxos.paxos.election.leader_timeout import LEADER_TIMEOUT
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.machines.kv import messages as kv
 from redpaxos.paxos.membership.state_transfer import NEXT_STATE
@@ -80,7 +80,7 @@ def election() -> str:
     scene.expire("p1", HEARTBEAT)
     scene.crash("p1")
     for name in ACCEPTOR_NAMES:
-        scene.expire(name, LEADER_HEARD)
+        scene.expire(name, LEADER_TIMEOUT)
     scene.hidden = (Heartbeat, Echo)
     scene.expire("p2", ELECTION, "hears no leader")
     return _without(scene, "client").draw()
@@ -185,7 +185,7 @@ def unknown() -> str:
         scene.client("client", "p1", _submit('"x"', "id-1"))
     scene.remark("p1 is cut off for a while; p2, a2 and a3 hear no leader")
     for name in ACCEPTOR_NAMES:
-        scene.expire(name, LEADER_HEARD)
+        scene.expire(name, LEADER_TIMEOUT)
     with scene.losing(lambda parcel, target: "p1" in (parcel.source, target), drawn=False):
         scene.expire("p2", ELECTION)
     scene.remark("p1 is connected again, hears p2's heartbeat and steps down")

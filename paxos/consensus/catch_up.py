@@ -193,7 +193,7 @@ class CatchingUpLearner(Learner):
         last_slot = min(self.known_end - 1, self._horizon())
         return sending(ACCEPTORS, AskVotes(self.next_slot, last_slot))
 
-    def _answer(self, asker: str, request: AskChosen) -> Effects:
+    def _answer(self, caller: str, request: AskChosen) -> Effects:
         """Send another learner one page of chosen values from this node's store."""
         store = self._store_reader
         learned = learned_page(self.group, request.first_slot, self._settings.page_bytes, store)
@@ -206,7 +206,7 @@ class CatchingUpLearner(Learner):
         if is_trimmed or request.wants_numberings:
             numberings = tuple(numbering_of(record, horizon.first_revision, store) for record in learned)
             page = replace(page, numberings=numberings, horizon=horizon)
-        return sending(asker, page)
+        return sending(caller, page)
 
     # ---- taking answers ----------------------------------------------------------------------------------------------
 

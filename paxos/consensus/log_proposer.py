@@ -13,7 +13,7 @@ from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
 from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, proposing
 from redpaxos.paxos.consensus.stale_stores import other_value_error
-from redpaxos.paxos.consensus.thrifty_quorum import Partners
+from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
 from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, upgrade_for_next_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
@@ -56,7 +56,7 @@ class LogProposer(Proposer):
         self._context = context
         self._time = context.time
         # The role group has to include the partners as a role, because they count the votes.
-        self.partners = Partners(context)
+        self.partners = ThriftyQuorum(context)
         # The log's clock in milliseconds, for the next batch.
         self.clock = clock
         # The log's clock after the last executed slot.

@@ -20,12 +20,12 @@ from redpaxos.paxos.consensus.first_ballots import FIRST_ROUND
 from redpaxos.paxos.consensus.proposer_phases import Leading, Phase, Preparing
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, sending
-from redpaxos.paxos.errors import InvariantViolation, OldCopyError
+from redpaxos.paxos.errors import InvariantViolation, StaleStoreError
 from redpaxos.paxos.messages.local import Chosen
 from redpaxos.paxos.messages.wire import Accept, Vote
 
 
-class OldCopyGuard:
+class StaleStoreGuard:
     """Checks the ballots and the votes that one group's proposer hears of."""
 
     def __init__(self, group: str, context: NodeContext) -> None:
@@ -35,19 +35,19 @@ class OldCopyGuard:
         self._former_round = context.membership.used_round(context.node)
 
     def check_remembered(self, ballot: Ballot, round_used: int) -> None:
-        """Raise OldCopyError if this is a ballot of this node above the last round that its store remembers."""
+        """Raise StaleStoreError if this is a ballot of this node above the last round that its store remembers."""
         if ballot.node == self._node and _stored_round(ballot) > round_used:
-            raise OldCopyError(f"{self._group}: this node used {ballot.shown} and does not remember it")
+            raise StaleStoreError(f"{self._group}: this node used {ballot.shown} and does not remember it")
 
     def find_reused_ballot(self, phase: Preparing, votes: Sequence[Vote]) -> Ballot | None:
         """Return the ballot at which one of a promise's votes contradicts a vote that is known, or None.
 
-        Raise OldCopyError if the votes show that this node has used a ballot twice, or is about to.
+        Raise StaleStoreError if the votes show that this node has used a ballot twice, or is about to.
         """
         for vote in votes:
             if _is_for_forgotten_proposal(phase, vote):
                 reason = f"this node used {vote.ballot.shown} for slot {vote.slot} and does not remember it"
-                raise OldCopyError(f"{self._group}: {reason}")
+                raise StaleStoreError(f"{self._group}: {reason}")
         conflict = _first_conflict(phase, votes)
         if conflict is None:
             return None
@@ -57,9 +57,9 @@ class OldCopyGuard:
         return conflict.ballot
 
 
-def reused_ballot_error(group: str, slot: int, ballot: Ballot) -> OldCopyError:
+def reused_ballot_error(group: str, slot: int, ballot: Ballot) -> StaleStoreError:
     """Return the error with which a node stops that has used its ballot for two values."""
-    return OldCopyError(f"{group}: votes for two values in slot {slot} at {ballot.shown}")
+    return StaleStoreError(f"{group}: votes for two values in slot {slot} at {ballot.shown}")
 
 
 def other_value_error(group: str, chosen: Chosen, own_ballot: Ballot) -> Exception:
@@ -67,7 +67,7 @@ def other_value_error(group: str, chosen: Chosen, own_ballot: Ballot) -> Excepti
     found = f"{group}: slot {chosen.slot} chosen with another value than proposed at {own_ballot.shown}"
     if chosen.ballot == own_ballot:
         # Only this node proposes at its ballot, so its machine was reverted with its memory.
-        return OldCopyError(found)
+        return StaleStoreError(found)
     return InvariantViolation(found)
 
 

@@ -9,10 +9,10 @@ from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, sending
 from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
-from redpaxos.paxos.releases import LONE_TRUNCATION_RELEASE
+from redpaxos.paxos.releases import STANDALONE_TRUNCATION_RELEASE
 
 
-class LoneAcceptor:
+class StandaloneAcceptor:
     """Truncates the votes of the log's acceptor on a node that only accepts."""
 
     handles = (SnapshotSaved,)
@@ -25,7 +25,7 @@ class LoneAcceptor:
     def handle(self, source: str, message: SnapshotSaved) -> Effects:
         """Follow the truncation of the proposer whose ballot is promised. Tell members not to wait for this node."""
         # An older learner would ask only this node for the truncated slots.
-        if self._releases.cluster < LONE_TRUNCATION_RELEASE:
+        if self._releases.cluster < STANDALONE_TRUNCATION_RELEASE:
             return NOTHING
         answer = sending(source, NoReplica()) if source in self._members else NOTHING
         if source != self._acceptor.promised.node:

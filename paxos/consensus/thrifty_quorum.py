@@ -13,12 +13,12 @@ that: a copy of their store that is one interval old lacks a write.
 from itertools import repeat
 from typing import assert_never, get_args
 
-from redpaxos.paxos.consensus.upgrades import partners_listen
+from redpaxos.paxos.consensus.upgrades import supports_thrifty_quorum
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import (
     ACCEPTORS,
     NOTHING,
-    PARTNER_SUFFIX,
+    THRIFTY_SUFFIX,
     CancelTimer,
     Effects,
     Send,
@@ -26,12 +26,12 @@ from redpaxos.paxos.effects import (
     Timer,
     sending,
 )
-from redpaxos.paxos.messages.local import Deposed, Doubted, Expired
+from redpaxos.paxos.messages.local import Deposed, Expired, Suspected
 from redpaxos.paxos.messages.wire import Accept, Accepted
 
-PartnersMessage = Accepted | Doubted | Expired | Deposed
+ThriftyQuorumMessage = Accepted | Suspected | Expired | Deposed
 
-SILENT_PARTNER = "silent partner"
+THRIFTY_TIMEOUT = "silent partner"
 """The name of the timer that runs while a proposal waits for the partners."""
 
 ALL_EVERY_SLOTS = 32
@@ -44,14 +44,14 @@ _PATIENCE_SECONDS = 0.01
 # A larger value may outlast the patience on its way, and would then be sent twice.
 _VALUE_BYTES = 4096
 
-_START_TIMER = (StartTimer(SILENT_PARTNER, _PATIENCE_SECONDS),)
-_CANCEL_TIMER = (CancelTimer(SILENT_PARTNER),)
+_START_TIMER = (StartTimer(THRIFTY_TIMEOUT, _PATIENCE_SECONDS),)
+_CANCEL_TIMER = (CancelTimer(THRIFTY_TIMEOUT),)
 
 
-class Partners:
+class ThriftyQuorum:
     """Chooses the acceptors for each lone proposal of the log's leader."""
 
-    handles = get_args(PartnersMessage)
+    handles = get_args(ThriftyQuorumMessage)
 
     def __init__(self, context: NodeContext) -> None:
         self._context = context
@@ -80,18 +80,18 @@ class Partners:
         self._chosen_until = self._time.milliseconds + round(1000 * self._context.settings.heartbeat_seconds)
         return sending(ACCEPTORS, accept)
 
-    def handle(self, source: str, message: PartnersMessage) -> Effects:
+    def handle(self, source: str, message: ThriftyQuorumMessage) -> Effects:
         """Count a vote for the lone proposal, take one back, or give up on a silent partner."""
         match message:
             case Accepted():
                 return self._count(source, message)
-            case Doubted():
+            case Suspected():
                 # The member's store may be an old copy, so the learner takes its vote back. Then the vote must not
                 # cancel the timer either.
                 self._voters = [voter for voter in self._voters if voter != message.member]
                 return NOTHING
             case Expired():
-                return self._ask_all() if message.timer == SILENT_PARTNER else NOTHING
+                return self._ask_all() if message.timer == THRIFTY_TIMEOUT else NOTHING
             case Deposed():
                 self._accept = None
                 self._targets = ()
@@ -128,7 +128,7 @@ class Partners:
         if not context.settings.quorum_first:
             return ()
         # Acceptors listen for proposals to partners only in a recent release, and only from members.
-        if not partners_listen(context) or context.node not in self._quorum.members:
+        if not supports_thrifty_quorum(context) or context.node not in self._quorum.members:
             return ()
         # The own acceptor gets every proposal: if the leader's machine is reverted to a snapshot, only the loss of that
         # synced vote shows it (paxos/rollback_detection/detector.py). It comes last, so that the others sync while it
@@ -137,7 +137,7 @@ class Partners:
         # With every member a partner, no acceptor would be spared a sync.
         if len(partners) == len(self._quorum.members):
             return ()
-        return tuple(partner + PARTNER_SUFFIX for partner in partners)
+        return tuple(partner + THRIFTY_SUFFIX for partner in partners)
 
     def _ask_all(self) -> Effects:
         """Send the proposal to all acceptors, because the partners have not all voted in time."""

@@ -36,6 +36,6 @@ def first_quota_bytes(releases: Releases) -> int:
     return DEFAULT_QUOTA_BYTES if is_new else 0
 
 
-def partners_listen(context: NodeContext) -> bool:
+def supports_thrifty_quorum(context: NodeContext) -> bool:
     """Return whether every acceptor listens for proposals to partners, which those of older releases do not."""
     return context.releases.cluster >= THRIFTY_RELEASE

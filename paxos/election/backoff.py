@@ -9,7 +9,7 @@ from redpaxos.paxos.settings import Settings
 _MAX_TIMEOUTS = 64
 
 
-class Patience:
+class Backoff:
     """The waits of one candidate. An *attempt* is a pre-vote or a campaign."""
 
     def __init__(self, settings: Settings) -> None:

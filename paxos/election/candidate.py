@@ -23,7 +23,7 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.decision_broadcaster import UNSENT_COUNT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
-from redpaxos.paxos.election.backoff import Patience
+from redpaxos.paxos.election.backoff import Backoff
 from redpaxos.paxos.election.echo_requests import EchoRequests
 from redpaxos.paxos.election.leader_timeout import LeaderTimeout
 from redpaxos.paxos.messages.leadership import Resigned
@@ -150,7 +150,7 @@ class Candidate:
         self._leader_timeout = LeaderTimeout(context.settings.election_timeout_seconds, context.time)
         # Elections in a row that this node skipped because it was behind or outranked.
         self._skipped_elections = 0
-        self._patience = Patience(context.settings)
+        self._patience = Backoff(context.settings)
         # Which heartbeats of this node's latest term want an echo.
         self._echo_requests = EchoRequests(self._quorum.members)
 
@@ -230,7 +230,7 @@ class Candidate:
         """Note that the leader is alive. Restart no timer, because under load there are too many decisions for that."""
         is_followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
         if is_followed and message.ballot.node == source:
-            self._leader_timeout.hear_leader()
+            self._leader_timeout.note_leader_message()
         return NOTHING
 
     def _expired(self, message: Expired) -> Effects:
@@ -247,7 +247,7 @@ class Candidate:
         """Begin a pre-vote, unless the leader was heard since the timer started."""
         if phase.leader == ZERO:
             return self._begin_pre_vote()
-        if self._leader_timeout.is_leader_heard:
+        if self._leader_timeout.is_leader_alive:
             return Effects(timers=(StartTimer(ELECTION, self._leader_timeout.extend()),))
         # The network may have changed since the last election. The answers to this pre-vote say how slow it is now.
         self._patience.probe_timeouts = 0

@@ -13,7 +13,7 @@ from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.messages.local import Begin, Expired, Following
 from redpaxos.paxos.messages.wire import Heartbeat, Probe
 
-LEADER_HEARD = "leader-heard"
+LEADER_TIMEOUT = "leader-heard"
 """The name of the time-out's timer."""
 # No candidate asks under this number.
 _PROBE_NUMBER = 0
@@ -32,17 +32,17 @@ class LeaderTimeout:
         self._heard_at = 0
         self._time = time
         # Whether the leader was heard since the timer started, apart from the heartbeat that started it.
-        self.is_leader_heard = False
+        self.is_leader_alive = False
 
     def restart(self) -> None:
         """Note that a heartbeat has started the timer."""
         self._started_at = self._time.milliseconds
-        self.is_leader_heard = False
+        self.is_leader_alive = False
 
-    def hear_leader(self) -> None:
+    def note_leader_message(self) -> None:
         """Note a message of the leader that starts no timer."""
         self._heard_at = self._time.milliseconds
-        self.is_leader_heard = True
+        self.is_leader_alive = True
 
     def extend(self) -> float:
         """Return for how many seconds to restart the expired timer.
@@ -52,7 +52,7 @@ class LeaderTimeout:
         # The timer has run for one time-out since its start, so the time from there to the last message remains.
         seconds = min(max(0, self._heard_at - self._started_at) / 1000, self._timeout_seconds)
         self._started_at = self._heard_at
-        self.is_leader_heard = False
+        self.is_leader_alive = False
         return seconds
 
 
@@ -62,7 +62,7 @@ class Follower:
     handles = (Begin, Heartbeat, Expired)
 
     def __init__(self, context: NodeContext) -> None:
-        self._leader_timer = StartTimer(LEADER_HEARD, context.settings.election_timeout_seconds)
+        self._leader_timer = StartTimer(LEADER_TIMEOUT, context.settings.election_timeout_seconds)
         # The ballot of the leader that is heard; ZERO without one.
         self._leader = ZERO
 
@@ -74,7 +74,7 @@ class Follower:
             case Heartbeat():
                 return self._heartbeat(source, message)
             case Expired():
-                return self._expired() if message.timer == LEADER_HEARD else NOTHING
+                return self._expired() if message.timer == LEADER_TIMEOUT else NOTHING
             case _:
                 assert_never(message)
 

@@ -10,7 +10,7 @@ from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer
-from redpaxos.paxos.election.leader_timeout import LEADER_HEARD, LeaderTimeout
+from redpaxos.paxos.election.leader_timeout import LEADER_TIMEOUT, LeaderTimeout
 from redpaxos.paxos.messages.leadership import Resigned
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.wire import Accept, Echo, Heartbeat, Probe, ProbeReply
@@ -52,7 +52,7 @@ class ElectionResponder:
             case Probe():
                 return Effects(send=(Send(source, self._reply(message)),))
             case Expired():
-                return self._expired() if message.timer == LEADER_HEARD else NOTHING
+                return self._expired() if message.timer == LEADER_TIMEOUT else NOTHING
             case Resigned():
                 return self._resign(source, message)
             case _:
@@ -61,7 +61,7 @@ class ElectionResponder:
     def note_proposal(self, source: str, accept: Accept) -> None:
         """Note that the leader is alive if it has sent this proposal."""
         if accept.ballot.node == source and accept.ballot >= self.highest:
-            self._leader_timeout.hear_leader()
+            self._leader_timeout.note_leader_message()
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
         """Hear the leader, and echo if it wants that, unless it has resigned or a higher ballot's leader was heard."""
@@ -73,15 +73,15 @@ class ElectionResponder:
         self.highest = message.ballot
         self._hears_leader = True
         self._leader_timeout.restart()
-        timeout = StartTimer(LEADER_HEARD, self._settings.election_timeout_seconds * _TIMEOUT_SHARE)
+        timeout = StartTimer(LEADER_TIMEOUT, self._settings.election_timeout_seconds * _TIMEOUT_SHARE)
         if not message.wants_echo:
             return Effects(timers=(timeout,))
         return Effects(send=(Send(source, Echo(message.ballot, message.bit)),), timers=(timeout,))
 
     def _expired(self) -> Effects:
         """Consider the leader dead, unless it has proposed something since its last heartbeat."""
-        if self._hears_leader and self._leader_timeout.is_leader_heard:
-            return Effects(timers=(StartTimer(LEADER_HEARD, self._leader_timeout.extend()),))
+        if self._hears_leader and self._leader_timeout.is_leader_alive:
+            return Effects(timers=(StartTimer(LEADER_TIMEOUT, self._leader_timeout.extend()),))
         self._hears_leader = False
         return NOTHING
 

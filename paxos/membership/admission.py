@@ -122,7 +122,7 @@ class Admission:
         # Whether this store has listened long enough to hear a rival.
         self._has_listened = False
         # Whether the store has on disk that it has heard a rival.
-        self._remembers_rival = self._facts.has_heard_cluster
+        self._remembers_rival = self._facts.has_seen_cluster
         self.needed_count = context.quorum.admit_count
         # The pause before the store asks again. It doubles each time.
         self._pause_seconds = context.settings.fetch_backoff_seconds
@@ -151,22 +151,22 @@ class Admission:
             if self.refresh.is_over:
                 self.refresh = None
 
-    def remember_rival(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
+    def remember_foreign_cluster(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
         """Return the record that this store has heard a rival, if that is new. The actor has to sync it.
 
         A store that `is_refused` stops, and may not have heard the refusing cluster's id.
         """
-        rivals = self._context.rivals
-        if self.is_admitted or self._remembers_rival or not (rivals or is_refused):
+        foreign_nodes = self._context.foreign_nodes
+        if self.is_admitted or self._remembers_rival or not (foreign_nodes or is_refused):
             return ()
         self._remembers_rival = True
-        return (self._facts.note_heard_cluster(max(rivals.values(), default="")),)
+        return (self._facts.record_seen_cluster(max(foreign_nodes.values(), default="")),)
 
     @property
-    def awaits_rival(self) -> bool:
+    def awaits_foreign_cluster(self) -> bool:
         """Return whether the store has heard a rival, now or in an earlier run, and no cluster has taken it in."""
         has_cluster = self.is_admitted or bool(self._context.cluster_id.known)
-        return not has_cluster and (self._remembers_rival or bool(self._context.rivals))
+        return not has_cluster and (self._remembers_rival or bool(self._context.foreign_nodes))
 
     def handle(self, source: str, message: AdmissionMessage) -> Effects:
         """Ask to be registered, or register another store."""
@@ -199,7 +199,7 @@ class Admission:
         It may join if an admitted member of an existing cluster has registered it, which is an invitation.
         """
         has_id = bool(self._context.cluster_id.expected)
-        may_bootstrap = self._has_listened and not has_id and not self.awaits_rival
+        may_bootstrap = self._has_listened and not has_id and not self.awaits_foreign_cluster
         return self._quorum.admits(self.answered_by) and (self._is_invited or may_bootstrap)
 
     def _ask_registration(self) -> Effects:
@@ -220,12 +220,12 @@ class Admission:
         known = self._known.get(f"{source}/introduced", message.store_id)
         if known != message.store_id:
             return sending(source, StoreMismatch(ACCEPTOR_STORE, known, message.store_id))
-        if self.awaits_rival:
+        if self.awaits_foreign_cluster:
             # With this store's answer, members that have not heard the rival could bootstrap a cluster.
             return NOTHING
         self._known[f"{source}/introduced"] = known
         # The record is kept by seat, because a name that returns on a new disk gets a new seat (paxos/members.py).
-        name = f"{self._membership.seat_of(source)}/introduced"
+        name = f"{self._membership.member_id_of(source)}/introduced"
         is_founded = self.is_admitted and bool(self._context.cluster_id.known)
         effects = Effects(persist=(PeerStore(name, known),), send=(Send(source, StoreRegistered(known, is_founded)),))
         if not self.is_admitted and source not in self.answered_by:

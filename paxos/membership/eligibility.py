@@ -56,7 +56,7 @@ def _is_used(store: StoreReader) -> bool:
     return StoreFacts(store).later_members.number > 0
 
 
-def objection_to_seat(node: str, acceptor: StoreFacts, latest: Membership) -> str:
+def objection_to_voting(node: str, acceptor: StoreFacts, latest: Membership) -> str:
     """Object unless this acceptor may vote, now or after its state transfer."""
     if node not in latest.members and latest.number == 0:
         return f"node {node} is not among the members {latest.shown}, so it cannot be an acceptor"
@@ -72,7 +72,7 @@ def objection_to_seat(node: str, acceptor: StoreFacts, latest: Membership) -> st
     if latest.number > 0 and not is_members_store:
         return f"node {node} has acceptor store {store_id}, which never belonged to a member: {LOST_STORE_ADVICE}"
     # A store that voted in a former seat has missed what was chosen since, even if the members name it.
-    has_former_seat = node in latest.returned and not acceptor.has_seat(latest.seat_of(node))
+    has_former_seat = node in latest.returned and not acceptor.has_member_id(latest.member_id_of(node))
     if is_admitted and has_former_seat:
         return f"node {node} has rejoined with a new disk, and this is the old one: do not reuse store {store_id}"
     return ""

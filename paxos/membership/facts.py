@@ -63,11 +63,11 @@ class StoreFacts:
         # forget it with the correction, or could never join it.
         self._heard_without_id = f"{_HEARD}/{self._correction_count}"
         # Whether the store has heard an existing cluster before its admission.
-        self.has_heard_cluster = _HEARD in self._known or self._heard_without_id in self._known
+        self.has_seen_cluster = _HEARD in self._known or self._heard_without_id in self._known
         # A node of the same name that the store heard while it waited is gone once the store has the seat.
         self._duplicate_name = _DUPLICATE_NAME + ("admitted" if self.is_admitted else "waiting")
         # Whether another node has answered under this node's name.
-        self.has_heard_duplicate_name = self._duplicate_name in self._known
+        self.has_seen_duplicate_name = self._duplicate_name in self._known
 
     def _under(self, prefix: str) -> dict[str, str]:
         """Return the facts whose names begin with the prefix, by the rest of their names."""
@@ -79,7 +79,7 @@ class StoreFacts:
     def is_refreshed(self, members: Membership) -> bool:
         return f"{_REFRESHED}{members.number}" in self._known
 
-    def has_seat(self, seat: str) -> bool:
+    def has_member_id(self, seat: str) -> bool:
         return _SEAT + seat in self._known
 
     @property
@@ -118,13 +118,13 @@ class StoreFacts:
     def note_refreshed(self, members: Membership) -> PeerStore:
         return PeerStore(f"{_REFRESHED}{members.number}", self.store_id)
 
-    def note_seat(self, seat: str) -> PeerStore:
+    def record_member_id(self, seat: str) -> PeerStore:
         return PeerStore(_SEAT + seat, self.store_id)
 
     def note_copied(self) -> PeerStore:
         return PeerStore(_COPIED, self.store_id)
 
-    def note_heard_cluster(self, cluster_id: str) -> PeerStore:
+    def record_seen_cluster(self, cluster_id: str) -> PeerStore:
         """Return the record of an existing cluster. One that runs as release 3 or earlier has an empty id."""
         return PeerStore(_HEARD if cluster_id else self._heard_without_id, self.store_id)
 

@@ -31,7 +31,7 @@ class VotingGate(Role, Protocol):
         ...
 
     @property
-    def awaits_rival(self) -> bool:
+    def awaits_foreign_cluster(self) -> bool:
         """Whether a rival keeps the store from bootstrapping a cluster."""
         ...
 
@@ -43,7 +43,7 @@ class VotingGate(Role, Protocol):
         """Read what the refresh has written to the store."""
         ...
 
-    def remember_rival(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
+    def remember_foreign_cluster(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
         """Return the records to sync, so that the store bootstraps no cluster beside a rival after a restart."""
         ...
 

@@ -29,7 +29,10 @@ from redpaxos.paxos.values import Command
 
 def _announces_id(envelope: Envelope) -> bool:
     """Return whether the envelope has the decision on the cluster's id."""
-    return any(letter.group == FOUNDING and isinstance(letter.message, Decided) for letter in envelope.letters)
+    return any(
+        group_message.group == FOUNDING and isinstance(group_message.message, Decided)
+        for group_message in envelope.messages
+    )
 
 
 class IdProof:
@@ -58,7 +61,7 @@ class IdProof:
         has_first_hand_id = envelope.store == ACCEPTOR_STORE or _announces_id(envelope)
         if is_remembered and has_first_hand_id:
             return True
-        messages = [letter.message for letter in envelope.letters]
+        messages = [group_message.message for group_message in envelope.messages]
         cannot_bootstrap = not self._acceptor_store_id or self._is_newcomer()
         # Such an actor takes the id from any store that has shown that it takes part in the cluster.
         if cannot_bootstrap:

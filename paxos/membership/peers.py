@@ -113,11 +113,11 @@ class PassedSenders(Protocol):
 
 
 def _asks_report(envelope: Envelope) -> bool:
-    return all(type(letter.message) is AskReport for letter in envelope.letters)
+    return all(type(group_message.message) is AskReport for group_message in envelope.messages)
 
 
 def _refuses_store(envelope: Envelope) -> bool:
-    return any(type(letter.message) is StoreMismatch for letter in envelope.letters)
+    return any(type(group_message.message) is StoreMismatch for group_message in envelope.messages)
 
 
 class RefusalNotes:
@@ -231,9 +231,9 @@ class Peers(RefusalNotes):
         """Check that a client neither poses as a node nor means another cluster, and note the client's release."""
         if envelope.source in self._quorum.members:
             raise MalformedError("forged", f"a client uses the name {envelope.source!r} of a member")
-        for letter in envelope.letters:
-            if type(letter.message) not in CLIENT_MESSAGES:
-                kind = type(letter.message).__name__
+        for group_message in envelope.messages:
+            if type(group_message.message) not in CLIENT_MESSAGES:
+                kind = type(group_message.message).__name__
                 raise MalformedError("forged", f"client {envelope.source} sends {kind}, which only nodes may")
         # To bound the memory, all clients are forgotten. Each one's next frame notes its release again.
         if len(self.client_releases) >= _CLIENT_COUNT:
@@ -286,7 +286,10 @@ class Peers(RefusalNotes):
         brings_id = bool(envelope.cluster_id) and not self._cluster_id.known
         if brings_id and not self._id_proof.is_proven(envelope, is_remembered=known is not None):
             # Even without a proof these messages pass: they reach no role, and may tell this store that it must stop.
-            if all(isinstance(letter.message, RollbackMessage | StoreMismatch) for letter in envelope.letters):
+            if all(
+                isinstance(group_message.message, RollbackMessage | StoreMismatch)
+                for group_message in envelope.messages
+            ):
                 return ()
             raise self._other_cluster(envelope, self._id_proof.ask())
         self.refused_members.pop(envelope.source, None)
@@ -321,7 +324,7 @@ class Peers(RefusalNotes):
         # A sender with an id is of an existing cluster, and may be a rival. A sender without one may only have missed
         # the id: it passes if this actor knows the id, or if both run on one node.
         if theirs:
-            mine.note_rival(envelope.source, theirs, self._context.time.milliseconds)
+            mine.note_foreign_cluster(envelope.source, theirs, self._context.time.milliseconds)
         elif mine.known and _refuses_store(envelope):
             # The sender may be bootstrapping a rival. A member of this cluster repeats its refusal once it has the id.
             raise self._other_cluster(envelope)
@@ -358,10 +361,17 @@ class Peers(RefusalNotes):
         """Return the error for a node with other members. Either node may have missed a change."""
         mine = self._membership
         source = envelope.source
-        theirs = [letter.message.membership for letter in envelope.letters if isinstance(letter.message, Members)]
-        if any(isinstance(letter.message, Heartbeat) for letter in envelope.letters) and not self._cluster_id.known:
+        theirs = [
+            group_message.message.membership
+            for group_message in envelope.messages
+            if isinstance(group_message.message, Members)
+        ]
+        if (
+            any(isinstance(group_message.message, Heartbeat) for group_message in envelope.messages)
+            and not self._cluster_id.known
+        ):
             # A cluster of an earlier release has no id, and shows by its leader that it is bootstrapped.
-            self._cluster_id.note_rival(source, envelope.cluster_id, self._context.time.milliseconds)
+            self._cluster_id.note_foreign_cluster(source, envelope.cluster_id, self._context.time.milliseconds)
         # The sender knows later members, so this node has missed a change.
         if any(other.follows(mine) for other in theirs):
             return MembershipChangedError(max(theirs, key=lambda other: other.number))
@@ -414,7 +424,11 @@ class Peers(RefusalNotes):
         """
         if envelope.source == self._node:
             return True
-        theirs = [letter.message for letter in envelope.letters if isinstance(letter.message, StoreMismatch)]
+        theirs = [
+            group_message.message
+            for group_message in envelope.messages
+            if isinstance(group_message.message, StoreMismatch)
+        ]
         mine = (self._store, self._identity.store_id)
         # If the sender's known store has sent many frames, the other store is the wrong one, and its rejection does not
         # count.
@@ -433,13 +447,13 @@ class Peers(RefusalNotes):
 
         The other store of this node is always remembered.
         """
-        messages = (letter.message for letter in envelope.letters)
+        messages = (group_message.message for group_message in envelope.messages)
         if envelope.source != self._node and not should_remember_store(envelope.store, messages, self._store):
             return ()
         self.known[store] = envelope.store_id
         if envelope.source != self._node:
             # On disk another node's store is kept by seat, so that a name that returns can get a new record.
-            store = f"{self._membership.seat_of(envelope.source)}/{envelope.store}"
+            store = f"{self._membership.member_id_of(envelope.source)}/{envelope.store}"
         return (PeerStore(store, envelope.store_id),)
 
     def _check_own_store(self, channel: str, envelope: Envelope) -> None:
@@ -469,12 +483,14 @@ class Peers(RefusalNotes):
         is_later = is_other_process and envelope.incarnation >= mine - self._identity.nonce
         # The other process may have noticed first, and may have a lower boot count.
         is_reported = any(
-            isinstance(letter.message, StoreMismatch) and letter.message.found_store_id == store_id
-            for letter in envelope.letters
+            isinstance(group_message.message, StoreMismatch) and group_message.message.found_store_id == store_id
+            for group_message in envelope.messages
         )
         if is_later or is_reported:
             raise StoreBehindError(self._node, self._store, "its twin")
-        if is_other_process and any(isinstance(letter.message, AskReport) for letter in envelope.letters):
+        if is_other_process and any(
+            isinstance(group_message.message, AskReport) for group_message in envelope.messages
+        ):
             # The message may be a late one of an earlier incarnation.
             # It may also come from a copy with a lower boot count, which stops when it gets the answer.
             store = f"{self._node}/{self._store}"

@@ -20,13 +20,13 @@ from redpaxos.paxos.effects import EVERYONE, NOTHING, CancelTimer, Effects, Send
 from redpaxos.paxos.errors import ConflictingStoresError, InvariantViolation
 from redpaxos.paxos.groups import LOG, is_decree
 from redpaxos.paxos.membership.facts import StoreFacts
-from redpaxos.paxos.messages.local import Begin, Doubted, Expired, Refreshed, StateTransferred
+from redpaxos.paxos.messages.local import Begin, Expired, Refreshed, StateTransferred, Suspected
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import KnownChosen, PeerStore, Promised, Record, Truncated, Voted
 
-StateTransferMessage = Begin | Expired | StatePage | SnapshotPage | Doubted
+StateTransferMessage = Begin | Expired | StatePage | SnapshotPage | Suspected
 
 NEXT_STATE = "next-state"
 STATE_LOST = "state-lost"
@@ -102,7 +102,7 @@ class StateTransfer:
     is_admitted = False
     refresh = None
     # A new member never bootstraps a cluster, so rivals do not concern it.
-    awaits_rival = False
+    awaits_foreign_cluster = False
 
     def __init__(
         self, context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False
@@ -148,7 +148,7 @@ class StateTransfer:
     def reload(self, store_reader: StoreReader) -> None:
         """Do nothing, because there is no refresh."""
 
-    def remember_rival(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
+    def remember_foreign_cluster(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
         """Return no record, because a new member never bootstraps a cluster."""
         return ()
 
@@ -163,7 +163,7 @@ class StateTransfer:
                 return self._ask()
             case StatePage():
                 return self._take(source, message)
-            case Doubted():
+            case Suspected():
                 # This node is never asked for a page, so a doubt about it changes nothing.
                 self._doubted |= {message.member} - {self._node}
                 return NOTHING

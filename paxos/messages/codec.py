@@ -49,7 +49,7 @@ SHORT_FLAGS = frozenset(bytes((flag + signed,)) for flag in (_REPEAT_FLAG, _ASK_
 """A frame is short if `frame[FLAGS]` is among these. That test makes no call, which counts for every frame."""
 
 
-class Letter(Struct, frozen=True, array_like=True, gc=False):
+class GroupMessage(Struct, frozen=True, array_like=True, gc=False):
     """A message and the group that it belongs to."""
 
     group: GroupName
@@ -67,7 +67,7 @@ class Envelope(Struct, frozen=True, array_like=True, gc=False):
     store_id: Annotated[str, Meta(max_length=64)]
     incarnation: Slot
     sequence: Slot
-    letters: tuple[Letter, ...]
+    messages: tuple[GroupMessage, ...]
     # The members that the node counts, as Quorum.fingerprint; empty for a client.
     quorum: Annotated[str, Meta(max_length=16)] = ""
     # The store that an acceptor answers. Any other store of that node ignores the envelope.

@@ -40,9 +40,9 @@ _ORIGINAL_BYTES = 1024
 
 def _may_repeat(envelope: Envelope) -> bool:
     """Return whether this is a node's frame of one periodic message, in a release that has repeats."""
-    if envelope.release < REPEAT_RELEASE or not envelope.store_id or len(envelope.letters) != 1:
+    if envelope.release < REPEAT_RELEASE or not envelope.store_id or len(envelope.messages) != 1:
         return False
-    return type(envelope.letters[0].message) in PERIODIC
+    return type(envelope.messages[0].message) in PERIODIC
 
 
 def _digest(frame: bytes, channel: str) -> bytes:
@@ -84,7 +84,7 @@ class SentOriginals:
         key = (channel, replace(envelope, sequence=0))
         original = self._originals.get(key)
         if original is not None and envelope.sequence <= original.sequence + MAX_DISTANCE:
-            message = envelope.letters[0].message
+            message = envelope.messages[0].message
             self._last_repeats[channel] = LastRepeat(channel, envelope.sequence, target, message)
             return self._codec.encode_short(Repeat(original.digest, envelope.sequence - original.sequence), channel)
         if len(self._originals) >= _ORIGINAL_COUNT:

@@ -24,7 +24,7 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer, sending
 from redpaxos.paxos.messages.local import Begin, Executed, Expired
 from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
-from redpaxos.paxos.releases import LONE_TRUNCATION_RELEASE
+from redpaxos.paxos.releases import STANDALONE_TRUNCATION_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Truncated
@@ -157,7 +157,7 @@ class Truncation:
     def _shared_slot(self) -> int:
         """Return the slot below which enough other nodes have a snapshot of everything."""
         # A cluster of one member survives no lost disk anyway, so a node relies on its own snapshot.
-        if len(self._members) == 1 and self._replica.executor.release >= LONE_TRUNCATION_RELEASE:
+        if len(self._members) == 1 and self._replica.executor.release >= STANDALONE_TRUNCATION_RELEASE:
             return self._snapshots.durable_slot
         self._forget_old_reports()
         counts_all = self._counts_all()

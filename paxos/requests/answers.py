@@ -14,7 +14,7 @@ _CYCLE_BYTES = 512 * 1024  # Of answers in one cycle; with more, heartbeats woul
 QUERY_BYTES = 256
 """The approximate size of a query without its text, and of an answer without its body."""
 
-Asker = tuple[str, int]
+Caller = tuple[str, int]
 """A client, and the number of its query."""
 
 
@@ -68,11 +68,11 @@ def failed(number: int, error: BaseException) -> Answer:
     return Answer(number, known=False, body=f"the state machine cannot answer: {Raised.of(error)}".encode())
 
 
-def cannot_answer(askers: list[Asker]) -> Effects:
+def cannot_answer(callers: list[Caller]) -> Effects:
     """Tell the clients that this node cannot answer, but another one may."""
-    if not askers:
+    if not callers:
         return NOTHING
-    return Effects(send=tuple(Send(source, Answer(number, known=False, body=b"")) for source, number in askers))
+    return Effects(send=tuple(Send(source, Answer(number, known=False, body=b"")) for source, number in callers))
 
 
 def no_such_machine(read: Read) -> Answer:

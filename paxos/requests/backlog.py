@@ -15,7 +15,7 @@ from redpaxos.paxos.batch import action_size
 from redpaxos.paxos.requests.waiting_commands import Duplicate
 from redpaxos.paxos.values import Command, LogCommand
 
-SWEEPS_PER_PATIENCE = 4
+SWEEPS_PER_TIMEOUT = 4
 # What a proposal counts as beside its size in a batch and its reply name.
 _PROPOSAL_BYTES = 192
 # Proposals without an id may be ahead of the whole backlog. They count as progress for so many sweeps in a row.
@@ -51,7 +51,7 @@ class Backlog:
         self.has_anonymous_progress = False
         self._stalled_sweep_count = 0
         # Up to which number proposals were overdue at each of the latest sweeps.
-        self._overdue_numbers = deque([0] * SWEEPS_PER_PATIENCE, maxlen=SWEEPS_PER_PATIENCE)
+        self._overdue_numbers = deque([0] * SWEEPS_PER_TIMEOUT, maxlen=SWEEPS_PER_TIMEOUT)
 
     def add(self, command: LogCommand, reply: str) -> bool:
         """Keep a proposal whose id is not here yet. Return False if there is no room even for the id."""

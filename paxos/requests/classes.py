@@ -37,7 +37,7 @@ from redpaxos.paxos.messages.local import Deposed, Elected, JobDone, Propose, Ru
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.paxos.replica.executor import Executor
-from redpaxos.paxos.requests.answers import QUERY_BYTES, Asker, answer_with, cannot_answer, fitted
+from redpaxos.paxos.requests.answers import QUERY_BYTES, Caller, answer_with, cannot_answer, fitted
 from redpaxos.paxos.values import ClassChange, Operations, merge_operations, operations_size
 
 ClassMessage = JobDone | Elected | Deposed
@@ -76,10 +76,10 @@ class ClassQueue:
         self._runner = Runner(machine.blueprint)
         # The calls and reads that have no result yet, in order. The first ones may be in the present job.
         self._calls: deque[Operations] = deque()
-        self._reads: dict[Asker, Read] = {}
+        self._reads: dict[Caller, Read] = {}
         self._waiting_bytes = 0
         # The reads whose clients were told what they wait for.
-        self._told: set[Asker] = set()
+        self._told: set[Caller] = set()
         # When the present job began, by this node's clock; None if the runner has no job.
         self._job_began_at: int | None = None
         # How many calls of this term the job has, and the end of the log in the state on which it began.
@@ -207,7 +207,7 @@ class ClassQueue:
         if not self.takes_reads or (self._has_run and self._awaits_transfer):
             # These reads have waited for a conversion, an old state has come since, or another node is about to lead.
             # Their clients ask again.
-            return effects + cannot_answer([asker for asker, _ in self._take_reads(len(self._reads))])
+            return effects + cannot_answer([caller for caller, _ in self._take_reads(len(self._reads))])
         return effects + self._begin_job(has_calls=is_leading and not is_old)
 
     def _begin_conversion(self) -> Effects:
@@ -253,11 +253,11 @@ class ClassQueue:
         self._waiting_bytes -= sum(map(operations_size, calls))
         return calls
 
-    def _take_reads(self, count: int) -> list[tuple[Asker, Read]]:
+    def _take_reads(self, count: int) -> list[tuple[Caller, Read]]:
         taken = list(islice(self._reads.items(), count))
-        for asker, read in taken:
-            del self._reads[asker]
-            self._told.discard(asker)
+        for caller, read in taken:
+            del self._reads[caller]
+            self._told.discard(caller)
             self._waiting_bytes -= QUERY_BYTES + len(read.question)
         return taken
 

@@ -18,7 +18,7 @@ from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending
 from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.messages.local import Doubted, Expired, Message
+from redpaxos.paxos.messages.local import Expired, Message, Suspected
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Outcome, OutcomeKind, Submit
 from redpaxos.paxos.published.channels import chosen
 from redpaxos.paxos.requests.commands import rejection_reason
@@ -76,7 +76,7 @@ class DecreeFastPath(RoleGroup):
         if self._role_group is None:
             if isinstance(message, Accepted) and self._is_for_ours(source, message):
                 return self._accepted(source, message)
-            if isinstance(message, Doubted) and not self._is_decided:
+            if isinstance(message, Suspected) and not self._is_decided:
                 # The member's store may have forgotten writes, so its vote no longer counts.
                 self._votes.pop(message.member, None)
                 return NOTHING

@@ -324,7 +324,7 @@ class DecreeHandler:
         return Effects(timers=(StartTimer(PATIENCE, self._settings.request_timeout_seconds * 2**self._timeout_count),))
 
 
-def answered_at_once(
+def answer_if_decided(
     group: str, source: str, message: Submit | Query | JsonRequest, store_reader: StoreReader
 ) -> Effects | None:
     """Return the answer to a request for a decided decree, which needs none of its roles; None if it is undecided."""
@@ -352,7 +352,7 @@ def request_ids(message: Submit | Query) -> tuple[str, ...]:
     return (message.id,) if isinstance(message, Query) else tuple(command.id for command in message.commands)
 
 
-def learned_at_once(group: str, source: str, message: Decided, store_reader: StoreReader) -> Effects | None:
+def learn_without_roles(group: str, source: str, message: Decided, store_reader: StoreReader) -> Effects | None:
     """Return what to write for a decision that needs none of the learner's roles, as most do.
 
     Return None if the roles must handle the decision.

@@ -96,7 +96,7 @@ class RollbackDetector:
         # The own mark when the actor last sent `Marks`.
         self._announced: Mark | None = None
         # Whether the cluster runs as release 4.
-        self.has_turned = False
+        self.is_enabled = False
         # Whether this incarnation has begun.
         self.is_alive = False
         # The search for a clone, while it runs between the upgrade and the beginning of this incarnation.
@@ -126,7 +126,7 @@ class RollbackDetector:
 
         The actor calls this once, as soon as it knows that the cluster runs as release 4.
         """
-        self.has_turned = True
+        self.is_enabled = True
         if not self._may_have_clone or self._context.time.milliseconds > self._searches_until:
             return self._begin_incarnation()
         self.search = CloneSearch(self._context, self._own_store.incarnation)
@@ -153,7 +153,7 @@ class RollbackDetector:
             return None if self.search is None else self._keep_for_later(channel, envelope)
         name = f"{envelope.source}/{envelope.store}/{envelope.store_id}"
         # A RollbackMessage travels in a frame of its own, so the first message tells the kind of the frame.
-        message = envelope.letters[0].message if envelope.letters else None
+        message = envelope.messages[0].message if envelope.messages else None
         if name == self._own_store.name:
             return self._receive_own(envelope, message)
         # The set is faster than isinstance(), but does not narrow the type.
@@ -170,7 +170,7 @@ class RollbackDetector:
             # The sender has not heard of the upgrade yet.
             # No node has recorded a mark of the sender, so the sender is not stale.
             return None
-        if all(isinstance(letter.message, StoreMismatch) for letter in envelope.letters):
+        if all(isinstance(group_message.message, StoreMismatch) for group_message in envelope.messages):
             # The sender refuses this store, so it would not answer a check.
             return None
         # The sender may be stale, so the frame waits for the answer to a check (rule 4).
@@ -307,12 +307,12 @@ class RollbackDetector:
             self.record_count += 1
         return Effects(persist=changed) + sending(EVERYONE, Marks(latest))
 
-    def _answer_check(self, asker: Witness, channel: str, envelope: Envelope, check: CheckMarks) -> Effects:
+    def _answer_check(self, caller: Witness, channel: str, envelope: Envelope, check: CheckMarks) -> Effects:
         """Confirm a check if the check is for this store, and this store has reached the marks in it.
 
         Raise StoreBehindError if the marks show that this store is stale.
         """
-        has_reached = self._judge_own_store(asker, envelope, check.recorded)
+        has_reached = self._judge_own_store(caller, envelope, check.recorded)
         if self.own.mark is None:
             # The answer needs a mark of this incarnation.
             return self._keep_for_later(channel, envelope)
@@ -320,7 +320,7 @@ class RollbackDetector:
         # both get each check, and only that of the named store answers.
         if not has_reached or check.store != self._own_store.store:
             return NOTHING
-        return self._answers.answer(asker, check)
+        return self._answers.answer(caller, check)
 
     def _take_answer(self, sender: Witness, envelope: Envelope, answer: MarksChecked) -> Effects:
         """Take the answer to a check: resume the frames that came before the check, and judge the later ones again.

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, merge_effects, sending, sending_local
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
-from redpaxos.paxos.messages.local import Doubted
+from redpaxos.paxos.messages.local import Suspected
 from redpaxos.paxos.messages.rollback_detection import CheckMarks, MarksChecked
 from redpaxos.paxos.rollback_detection.witness import Witness
 from redpaxos.paxos.rollback_detection.write_counters import OWN, WriteCounter
@@ -58,7 +58,7 @@ class OtherStores:
                 witness = self.witness(row.store)
                 new_doubts = witness.doubt(reporter, row.marks)
                 if new_doubts and witness.store == ACCEPTOR_STORE:
-                    doubted.append(Doubted(witness.node))
+                    doubted.append(Suspected(witness.node))
         return sending_local(*doubted) if doubted else NOTHING
 
     def latest_marks(self) -> tuple[Marked, ...]:
@@ -123,24 +123,24 @@ class CheckAnswers:
         # By the full name of the asking store.
         self._deferred: dict[str, _DeferredCheck] = {}
 
-    def answer(self, asker: Witness, check: CheckMarks) -> Effects:
+    def answer(self, caller: Witness, check: CheckMarks) -> Effects:
         """Confirm a check whose marks the own store has reached: now, or when this node's acceptor has confirmed."""
         # An acceptor has no witness of its own store, so only a log store can find one to wait for.
         acceptor = self._others.own_acceptor() if self._has_acceptor else None
         # There is no acceptor to wait for, or the asking store is that very acceptor.
-        if acceptor is None or asker.node == self._node:
-            return self._confirm(asker.node, check.number)
+        if acceptor is None or caller.node == self._node:
+            return self._confirm(caller.node, check.number)
         # The asker's marks of the acceptor become doubts, and the check is answered once those are gone.
-        doubted = self._others.take_marks(asker.node, (row for row in check.recorded if row.store == acceptor.name))
-        self._deferred[asker.name] = _DeferredCheck(asker.node, check.number, frozenset(acceptor.doubts.values()))
+        doubted = self._others.take_marks(caller.node, (row for row in check.recorded if row.store == acceptor.name))
+        self._deferred[caller.name] = _DeferredCheck(caller.node, check.number, frozenset(acceptor.doubts.values()))
         return doubted + self.answer_deferred(acceptor)
 
     def answer_deferred(self, acceptor: Witness) -> Effects:
         """Answer the checks whose marks this node's acceptor has confirmed, and ask the acceptor about the rest."""
         answers = []
-        for asker, check in list(self._deferred.items()):
+        for caller, check in list(self._deferred.items()):
             if check.marks.isdisjoint(acceptor.doubts.values()):
-                del self._deferred[asker]
+                del self._deferred[caller]
                 answers.append(self._confirm(check.asking_node, check.number))
         if self._deferred:
             answers.append(self._others.check(acceptor))

@@ -8,19 +8,19 @@ from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.reader import StoreReader
 
 
-def send_vote(asker: str, request: AskCopy, store_reader: StoreReader) -> Effects:
+def send_vote(caller: str, request: AskCopy, store_reader: StoreReader) -> Effects:
     """Send this acceptor's vote. An inherited one will do, since the asker counts no voters."""
     group = request.group
     slot = request.slot
-    no_vote = sending(asker, VoteCopy(group, slot, ZERO, b""))
+    no_vote = sending(caller, VoteCopy(group, slot, ZERO, b""))
     try:
         votes = store_reader.votes(group, slot, slot, limit_bytes=0)
     except DamagedValueError as error:
         return no_vote + sending_local(DamageFound(error.damage))
-    return sending(asker, VoteCopy(group, slot, votes[0].ballot, votes[0].value)) if votes else no_vote
+    return sending(caller, VoteCopy(group, slot, votes[0].ballot, votes[0].value)) if votes else no_vote
 
 
-def send_learned(asker: str, request: AskCopy, store_reader: StoreReader) -> Effects:
+def send_learned(caller: str, request: AskCopy, store_reader: StoreReader) -> Effects:
     """Send this learner's row, or say why it has none."""
     group = request.group
     slot = request.slot
@@ -31,8 +31,8 @@ def send_learned(asker: str, request: AskCopy, store_reader: StoreReader) -> Eff
     except DamagedValueError as error:
         # If the slot is deleted here, the read has met the next one.
         copy = LearnedCopy(group, slot, None, horizon, truncated_end, is_damaged=error.damage.slot == slot)
-        return sending(asker, copy) + sending_local(DamageFound(error.damage))
+        return sending(caller, copy) + sending_local(DamageFound(error.damage))
     row = None
     if page and page[0].slot == slot:
         row = LearnedRow(page[0].ballot, page[0].value, page[0].first_revision, page[0].command_count)
-    return sending(asker, LearnedCopy(group, slot, row, horizon, truncated_end))
+    return sending(caller, LearnedCopy(group, slot, row, horizon, truncated_end))

@@ -108,13 +108,13 @@ class ClusterId:
         self._rivals = {node: heard for node, heard in self._rivals.items() if heard[0] not in (cluster_id, UNREAD_ID)}
         return (PeerStore(_NAME, cluster_id),)
 
-    def note_rival(self, node: str, cluster_id: str, now: int) -> None:
+    def note_foreign_cluster(self, node: str, cluster_id: str, now: int) -> None:
         """Note a frame of a founded cluster that is not known to be this one."""
         # This bounds the memory. A rival that still runs is heard again.
         if len(self._rivals) >= _RIVAL_COUNT:
             self._rivals.clear()
         self._rivals[node] = cluster_id, now
 
-    def rivals(self, since: int) -> dict[str, str]:
+    def foreign_nodes(self, since: int) -> dict[str, str]:
         """Return the nodes of rivals that were heard since this time in milliseconds, each with its cluster's id."""
         return {node: cluster_id for node, (cluster_id, heard_at) in self._rivals.items() if heard_at >= since}

@@ -13,7 +13,7 @@ from typing import Any
 
 from redpaxos.admin.doctor import examine, server_version
 from redpaxos.admin.health import Health
-from redpaxos.admin.members.waiting import waiting_troubles
+from redpaxos.admin.members.waiting import waiting_warnings
 from redpaxos.admin.report import RawReport
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.credentials import WithLogin
@@ -86,7 +86,7 @@ def cluster_status(answers: list[RawReport], waiting: Collection[str] = ()) -> d
     `waiting` names the nodes that wait to become members.
     """
     health = Health(_harmless(answer) for answer in answers)
-    troubles = health.troubles() + waiting_troubles(health, waiting)
+    troubles = health.troubles() + waiting_warnings(health, waiting)
     warnings = [f"{trouble.node}: {trouble.text}" for trouble in troubles]
     return {
         "healthy": health.healthy,

@@ -15,11 +15,11 @@ from typing import NamedTuple
 from redpaxos.admin.quota import usage_in
 from redpaxos.admin.report import RawReport, Report, read_reports
 from redpaxos.errors import CHECK_NAME_AND_SECRET
-from redpaxos.paxos.errors import AFRESH_ADVICE
+from redpaxos.paxos.errors import RESET_ADVICE
 from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, STORE_CHECK_RELEASE
 from redpaxos.support.text import printable
 
-TROUBLE_KINDS = (
+WARNING_KINDS = (
     "disk_low",
     "memory_low",
     "sync_slow",
@@ -543,7 +543,7 @@ def _why_not_founding(report: Report) -> str:
             "choose another name, or stop both and empty this node's directory"
         )
     if report.awaits_other_cluster:
-        return f"it has detected one with this name: {AFRESH_ADVICE}"
+        return f"it has detected one with this name: {RESET_ADVICE}"
     return ""
 
 

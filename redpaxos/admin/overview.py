@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 from msgspec import to_builtins
 
 from redpaxos.admin.health import Health, without_superseded
-from redpaxos.admin.members.waiting import waiting_stores, waiting_troubles
-from redpaxos.admin.replicas import replica_troubles
+from redpaxos.admin.members.waiting import waiting_stores, waiting_warnings
+from redpaxos.admin.replicas import replica_warnings
 from redpaxos.admin.report import Report, Syncs
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError
@@ -86,7 +86,7 @@ class Observer:
         health = Health(client.reports(timeout=timeout))
         names = sorted({*health.members, *health.nodes})
         waiting = waiting_stores(client, _WAITING_SECONDS)
-        troubles = health.troubles() + waiting_troubles(health, waiting) + replica_troubles(health)
+        troubles = health.troubles() + waiting_warnings(health, waiting) + replica_warnings(health)
         figures: dict[str, float] = {}
         locks = _table("Locks", "Locks cannot be listed while the cluster is unavailable.", columns=(), rows=[])
         if health.healthy:

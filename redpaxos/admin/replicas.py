@@ -3,7 +3,7 @@
 from redpaxos.admin.health import Health, Trouble
 
 
-def replica_troubles(health: Health) -> list[Trouble]:
+def replica_warnings(health: Health) -> list[Trouble]:
     """Return at most one warning. `health` needs the reports of all nodes, also of those that are no members."""
     relying = [report.node for report in health.reports if report.relies_on_replicas]
     member_count = len(health.members)

@@ -31,19 +31,19 @@ S = TypeVar("S", bound=Any)
 class Flow:
     """One flow of control, which is one `contextvars` context. A copy of the context is another flow."""
 
-    __slots__ = ("__weakref__", "askers")
+    __slots__ = ("__weakref__", "owners")
 
     def __init__(self) -> None:
-        self.askers: dict[int, ref[object]] = {}  # By id, the living objects that were passed to keep_for().
+        self.owners: dict[int, ref[object]] = {}  # By id, the living objects that were passed to keep_for().
 
-    def keep_for(self, *askers: object) -> None:
+    def keep_for(self, *owners: object) -> None:
         """Let the flows that come from this one know it, for as long as one of these objects lives.
 
         If several flows are kept for one object, a caller that comes from them all knows only the nearest.
         """
-        for asker in askers:
+        for owner in owners:
             # The callback gets the reference as an argument, which pop() takes as its default.
-            self.askers[id(asker)] = ref(asker, partial(self.askers.pop, id(asker)))
+            self.owners[id(owner)] = ref(owner, partial(self.owners.pop, id(owner)))
 
 
 class Caller(Struct, frozen=True, weakref=True):
@@ -95,7 +95,7 @@ def _still_needed(flows: tuple[Flow, ...]) -> list[Flow]:
     answered: set[int] = set()
     for flow in flows:
         count_before = len(answered)
-        answered.update(flow.askers)  # One step, because askers come and go on other threads.
+        answered.update(flow.owners)  # One step, because askers come and go on other threads.
         if len(answered) > count_before:
             needed.append(flow)
     return needed

@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 
-from redpaxos.actors.membership import BannedStoreError, FormerSeatError, NoSeatError, joined_membership
+from redpaxos.actors.membership import BannedStoreError, NotAMemberError, ReplacedMemberError, joined_membership
 from redpaxos.admin.members.changes import Reports, decided_members, join, reported_members
 from redpaxos.admin.members.waiting import WaitingNode
 from redpaxos.admin.report import read_reports
@@ -24,12 +24,12 @@ from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.node.config import NodeConfig
 from redpaxos.node.stores import MakeStorage
-from redpaxos.paxos.errors import AFRESH_ADVICE, OldCopyError
+from redpaxos.paxos.errors import RESET_ADVICE, StaleStoreError
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.membership.peers import CloneRunsError, PeerStoreMismatchError, StoreBehindError
-from redpaxos.paxos.releases import SEATS_RELEASE
+from redpaxos.paxos.releases import MEMBER_ID_RELEASE
 from redpaxos.paxos.storage.records import PeerStore
 from redpaxos.transport.base import Transport
 
@@ -43,7 +43,7 @@ _RESTART_SECONDS = 3.0
 # How long a node's former process may still answer after the new one has heard it, as when a pod is created again.
 _MOMENT_SECONDS = 4.0
 # How a node fails that has started as a first member, while the others know another store under its name.
-_REFUSALS = (NoSeatError, PeerStoreMismatchError, OldCopyError, BannedStoreError)
+_REFUSALS = (NotAMemberError, PeerStoreMismatchError, StaleStoreError, BannedStoreError)
 
 
 class Namesake:
@@ -54,21 +54,21 @@ class Namesake:
         # When the namesake first answered, in seconds; None if it never has.
         self._first_heard_at = -math.inf if was_heard else None
         # Whether the seat is taken to be the namesake's, also while that is silent.
-        self.has_seat = was_heard
+        self.has_member_id = was_heard
 
     def note_answer(self, now: float) -> None:
         """Note that a namesake has answered."""
-        self.has_seat = True
+        self.has_member_id = True
         if self._first_heard_at is None:
             self._first_heard_at = now
 
     def note_silence(self, asked_at: float) -> None:
         """Note that members have answered a question, and no namesake has."""
         if self._first_heard_at is not None and asked_at - self._first_heard_at <= _MOMENT_SECONDS:
-            self.has_seat = False
+            self.has_member_id = False
 
 
-class SeatFinder:
+class Joiner:
     """Gets one node a seat, as its configuration wishes."""
 
     def __init__(
@@ -107,8 +107,8 @@ class SeatFinder:
             seat = joined_membership(name, acceptor)
             facts = StoreFacts(acceptor)
         is_admitted = facts.is_admitted
-        self._has_heard_cluster = facts.has_heard_cluster
-        self._namesake = Namesake(was_heard=facts.has_heard_duplicate_name)
+        self._has_heard_cluster = facts.has_seen_cluster
+        self._namesake = Namesake(was_heard=facts.has_seen_duplicate_name)
         # A store that votes, but has no seat from a later change of members, belongs to a first member.
         is_first_member = is_admitted and seat is None
         wants_new_seat = self._asks_itself and self._config.replaces != name
@@ -141,30 +141,30 @@ class SeatFinder:
 
     def is_behind(self, error: Exception) -> bool:
         """Return whether the node has failed on an old copy of a store, and may go on with empty stores."""
-        if not self._is_old_copy(error):
+        if not self._is_stale_store(error):
             return False
         facts = self._facts()
-        if self._config.rejoins and facts.is_admitted and facts.has_heard_duplicate_name:
+        if self._config.rejoins and facts.is_admitted and facts.has_seen_duplicate_name:
             # New stores would not know of the namesake, and would take its seat.
             does = "keeps its stores in spite of --rejoins"
             self._warn("waiting", does, "another node has run under its name; if that is gone, empty this directory")
             return False
         return True
 
-    def _is_old_copy(self, error: Exception) -> bool:
+    def _is_stale_store(self, error: Exception) -> bool:
         """Return whether the error shows that one of the node's stores is an old copy.
 
         An emptied log store beside an acceptor that votes counts as one, because it has forgotten its ballots too.
         """
         cause = error.__cause__ or error
-        if isinstance(cause, FormerSeatError):
+        if isinstance(cause, ReplacedMemberError):
             # The store is older than this name's last replacement. If a node runs on the later disk, this node is a
             # twin, and must not go on as after a lost disk.
             return not self._is_name_in_use()
         if isinstance(cause, StoreBehindError | BannedStoreError):  # This run, or an earlier one, has found the copy.
             return True
-        # OldCopyError concerns only the log store. If the acceptor does not vote either, the disk is merely new.
-        return isinstance(cause, OldCopyError) and self._facts().is_admitted
+        # StaleStoreError concerns only the log store. If the acceptor does not vote either, the disk is merely new.
+        return isinstance(cause, StaleStoreError) and self._facts().is_admitted
 
     def note_refusal(self, error: Exception) -> None:
         """Let find() wait from now on. Call this only while the stores are closed.
@@ -174,7 +174,7 @@ class SeatFinder:
         """
         self.was_refused = True
         cause = error.__cause__ or error
-        may_have_namesake = self._config.rejoins and isinstance(cause, FormerSeatError | CloneRunsError)
+        may_have_namesake = self._config.rejoins and isinstance(cause, ReplacedMemberError | CloneRunsError)
         if may_have_namesake and self._stays_name_in_use():
             self._remember(StoreFacts.note_duplicate_name)
         if self._facts().is_admitted or isinstance(cause, CloneRunsError):
@@ -211,7 +211,7 @@ class SeatFinder:
 
     def _remember_cluster(self, cluster_id: str) -> None:
         """Write down that the node has heard a founded cluster, whose id may be empty."""
-        self._remember(lambda facts: facts.note_heard_cluster(cluster_id))
+        self._remember(lambda facts: facts.record_seen_cluster(cluster_id))
         self._has_heard_cluster = True
 
     def _connected(self) -> Client:
@@ -287,12 +287,12 @@ class SeatFinder:
         reports = reports or self._ask(client, store_id, _RESTART_SECONDS)
         if self._has_heard_cluster and not _has_members(reports):
             raise NotDoneError(
-                f"the cluster that it detected is unresponsive, and it will not bootstrap another: {AFRESH_ADVICE}"
+                f"the cluster that it detected is unresponsive, and it will not bootstrap another: {RESET_ADVICE}"
             )
         members = reported_members(reports)
         # An operator's command asks the waiting nodes, so a change may just have been decided.
         awaits_seat = is_asked and members.store_of(name) != store_id
-        if awaits_seat and any(report.release < SEATS_RELEASE for report in reports):
+        if awaits_seat and any(report.release < MEMBER_ID_RELEASE for report in reports):
             # Nodes of earlier releases count new members only when they hear from one.
             members = decided_members(client, reports, time.monotonic() + _QUERY_SECONDS)
         if members.store_of(name) == store_id:
@@ -305,7 +305,7 @@ class SeatFinder:
                 "the members know a different disk under its name; if that is permanently lost, run member replace "
                 f"{name}, which needs a running majority"
             )
-        if self._namesake.has_seat:
+        if self._namesake.has_member_id:
             raise NotDoneError(
                 "another node has run under its name; if that node's disk is permanently lost, run member replace "
                 f"{name}, which needs a running majority"
@@ -324,7 +324,7 @@ class SeatFinder:
         if is_founded and not self._has_heard_cluster:
             self._remember_cluster(cluster_id)
         if any(report.node == name and report.has_acceptor for report in reports):
-            if not self._namesake.has_seat:
+            if not self._namesake.has_member_id:
                 self._remember(StoreFacts.note_duplicate_name)
             self._namesake.note_answer(time.monotonic())
         elif _has_members(reports):

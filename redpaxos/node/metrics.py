@@ -10,7 +10,7 @@ from prometheus_client.registry import Collector
 from redpaxos.actors.metering.latency import LATENCY_BUCKETS, SAMPLE_MILLISECONDS
 from redpaxos.actors.metering.meter import KINDS, REASONS
 from redpaxos.actors.storage.files import SYNC_BUCKETS
-from redpaxos.admin.health import TROUBLE_KINDS, Health
+from redpaxos.admin.health import WARNING_KINDS, Health
 from redpaxos.admin.report import Report
 from redpaxos.node.memory_limit import nearest_limit
 from redpaxos.node.monitor import ActorStalledError, Monitor
@@ -61,7 +61,7 @@ METRICS = {
     "redis_round_trip_seconds": ("gauge", "server", "Shortest recent round-trip time to Redis."),
     "redis_reconnects_total": ("counter", "", "Reconnections to Redis."),
     "redis_subscriptions_cut_total": ("counter", "", "Times that Redis closed this node's subscription."),
-    "warning": ("gauge", "kind", f"1 while an early warning is active: {', '.join(TROUBLE_KINDS)}."),
+    "warning": ("gauge", "kind", f"1 while an early warning is active: {', '.join(WARNING_KINDS)}."),
 }
 """The type, label and help of each metric. The manual's reference is generated from this table."""
 
@@ -105,7 +105,7 @@ class NodeMetrics(Collector):
         trips = {address: seconds for address, seconds in of_all.items() if seconds is not None}
         yield _family("redis_round_trip_seconds", trips)
         kinds = {trouble.kind for trouble in self._monitor.troubles(health)}
-        warnings = {kind: kind in kinds for kind in TROUBLE_KINDS}
+        warnings = {kind: kind in kinds for kind in WARNING_KINDS}
         yield _family("warning", warnings)
 
 

@@ -130,7 +130,7 @@ class Monitor:
         finally:
             self._lock.release()
 
-    def log_troubles(self) -> None:
+    def log_warnings(self) -> None:
         """Log each warning when it begins, and when it ends."""
         health = self.health()
         if not health.reports:
@@ -196,7 +196,7 @@ class Monitor:
                     with suppress(RedpaxosError):
                         self.look_at_others()
                 with suppress(TimeoutError, RedpaxosError):
-                    self.log_troubles()
+                    self.log_warnings()
                 self.disconnect_if_idle()
             except Exception:
                 _log.exception("node %s could not check for early warnings; retrying", self.name)

@@ -28,7 +28,7 @@ from redpaxos.client.environment import connect_over
 from redpaxos.errors import NodeFailedError
 from redpaxos.node.config import NodeConfig, with_standard_machines
 from redpaxos.node.incarnation import STOPS, Incarnation, describe
-from redpaxos.node.joining import SeatFinder
+from redpaxos.node.joining import Joiner
 from redpaxos.node.monitor import Monitor
 from redpaxos.node.retries import PortTakenError, RetryPauses, Standby, can_pass, is_wrong_option, reason_of
 from redpaxos.node.stores import DiskStores, MakeStorage
@@ -127,7 +127,7 @@ class Node:
         self._has_seen_stores = False
         self._timeout = timeout
         self._process = os.getpid()
-        self._seat = SeatFinder(self.config, self._open_store_for_seat, self.connect, self._open_transport)
+        self._seat = Joiner(self.config, self._open_store_for_seat, self.connect, self._open_transport)
         self._held: ExitStack | None = None  # The directory, the monitor and the port.
         self._incarnation: Incarnation | None = None
         self._thread: threading.Thread | None = None

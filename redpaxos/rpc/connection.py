@@ -17,7 +17,7 @@ from redpaxos.errors import CHECK_NAME_AND_SECRET, NotDoneError, OtherClusterErr
 from redpaxos.paxos.effects import BROADCAST_TARGETS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import RegisterStore
 from redpaxos.paxos.messages.wire import (
     AskReport,
@@ -161,7 +161,7 @@ class Connection:
             release = self.release
         sequence = self._sent_count.get(channel, 0) + 1
         self._sent_count[channel] = sequence
-        letters = (Letter(group, message),)
+        messages = (GroupMessage(group, message),)
         envelope = Envelope(
             self._cluster,
             self.name,
@@ -169,7 +169,7 @@ class Connection:
             "",  # and so no store id.
             self._incarnation,
             sequence,
-            letters,
+            messages,
             release=release,
             cluster_id=self.cluster_id,
         )
@@ -249,10 +249,10 @@ class Connection:
             self.other_cluster = ForeignCluster(first_heard_at, printable(envelope.cluster_id))
             return
         self.heard_incarnation = (envelope.store_id, envelope.incarnation)
-        for letter in envelope.letters:
-            topic = topic_of(letter.group, letter.message)
+        for group_message in envelope.messages:
+            topic = topic_of(group_message.group, group_message.message)
             for listener in tuple(self._listeners.get(topic, ())):  # A copy, because a listener may stop listening.
-                listener(envelope.source, letter.message)
+                listener(envelope.source, group_message.message)
 
 
 def _where(cluster: str, transport: Transport) -> str:
@@ -266,7 +266,9 @@ def _where(cluster: str, transport: Transport) -> str:
 
 def _is_report_of_new_node(envelope: Envelope) -> bool:
     """Return whether a node without a cluster id only reports on itself. A node has no id until it has joined."""
-    return not envelope.cluster_id and all(_TOPICS.get(type(letter.message)) == _REPORTS for letter in envelope.letters)
+    return not envelope.cluster_id and all(
+        _TOPICS.get(type(group_message.message)) == _REPORTS for group_message in envelope.messages
+    )
 
 
 def topic_of(group: str, message: WireMessage) -> Hashable:

@@ -138,20 +138,20 @@ class LeaderFinder:
             heard = await connection.ask(PROPOSERS, question, until, accept=is_enough, repeat_seconds=SEARCH_SECONDS)
             return heard is not None
 
-        def has_turned(*_: object) -> bool:
+        def is_finalized(*_: object) -> bool:
             return connection.release >= release
 
-        def has_turned_or_leads(node: str, answer: WireMessage) -> bool:
-            return has_turned() or getattr(answer, "leader", "") == node
+        def is_finalized_or_leads(node: str, answer: WireMessage) -> bool:
+            return is_finalized() or getattr(answer, "leader", "") == node
 
-        if has_turned():
+        if is_finalized():
             return
-        if not await ask(deadline, has_turned_or_leads):
+        if not await ask(deadline, is_finalized_or_leads):
             raise connection.silence(f"no leader answered within {timeout} s")
-        if has_turned():
+        if is_finalized():
             return
         # The cluster has a leader. So it turns soon, or else it has a node that is old or down.
-        if not await ask(min(deadline, self._loop.now + _UPGRADE_SECONDS), has_turned):
+        if not await ask(min(deadline, self._loop.now + _UPGRADE_SECONDS), is_finalized):
             problem = f"{what} requires redpaxos 0.{release}, but the cluster runs as 0.{connection.release}"
             advice = (
                 "upgrade all nodes and keep them running to finalize the upgrade; redpaxos status shows which are "

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from redpaxos.channels.names import LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels, check_name
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, EVERYONE, LEARNERS, PARTNER_SUFFIX
+from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, EVERYONE, LEARNERS, THRIFTY_SUFFIX
 from redpaxos.paxos.errors import ConfigurationError, MalformedError
-from redpaxos.paxos.messages.codec import AskOriginal, Codec, Envelope, Letter, Repeat, Secret
+from redpaxos.paxos.messages.codec import AskOriginal, Codec, Envelope, GroupMessage, Repeat, Secret
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise
@@ -80,9 +80,9 @@ class EventDecoder:
         # The sender of any other frame is a proposer or a learner, and both learn.
         self._note_node(envelope.source, ACCEPTORS if has_acceptor else LEARNERS)
         events: list[ProtocolEvent] = []
-        for letter in envelope.letters:
+        for group_message in envelope.messages:
             # What follows a slash in the target only picks one actor or channel of the receiver.
-            event = self._event(time, envelope.source, target.partition("/")[0], letter)
+            event = self._event(time, envelope.source, target.partition("/")[0], group_message)
             if event is not None:
                 events.extend(self._infer(event, envelope, target))
                 events.append(event)
@@ -107,10 +107,10 @@ class EventDecoder:
             self.audiences[audience].add(node)
             self.audiences[EVERYONE].add(node)
 
-    def _event(self, time: float, source: str, target: str, letter: Letter) -> ProtocolEvent | None:
+    def _event(self, time: float, source: str, target: str, group_message: GroupMessage) -> ProtocolEvent | None:
         """Return the event for one message, or None if the message is no step of Paxos."""
-        event = partial(ProtocolEvent, time, source=source, target=target, group=letter.group)
-        match letter.message:
+        event = partial(ProtocolEvent, time, source=source, target=target, group=group_message.group)
+        match group_message.message:
             case Prepare(ballot, first_slot):
                 return event("prepare", ballot=ballot, slot=first_slot)
             case Promise(ballot, first_slot, _, votes):
@@ -192,7 +192,7 @@ def _own_answer(event: ProtocolEvent, kind: EventKind) -> ProtocolEvent:
 
 def _is_handed_over(target: str) -> bool:
     """Return whether the sender's own acceptor has got the frame's messages too, without the transport."""
-    return target == OTHER_ACCEPTORS or target.endswith(PARTNER_SUFFIX)
+    return target == OTHER_ACCEPTORS or target.endswith(THRIFTY_SUFFIX)
 
 
 def _target(channel: str, source: str) -> str:

@@ -14,7 +14,7 @@ import time
 from contextlib import suppress
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PARTNER_SUFFIX
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, THRIFTY_SUFFIX
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import ProtocolEvent
@@ -90,8 +90,8 @@ class Listener:
             self._transport.subscribe(self._channels.outgoing(OTHER_ACCEPTORS, node), self._deliver)
             # A leader sends a lone proposal only to some acceptors, its partners, each on a channel for that pair.
             for other in self._followed - {node}:
-                self._transport.subscribe(self._channels.outgoing(other + PARTNER_SUFFIX, node), self._deliver)
-                self._transport.subscribe(self._channels.outgoing(node + PARTNER_SUFFIX, other), self._deliver)
+                self._transport.subscribe(self._channels.outgoing(other + THRIFTY_SUFFIX, node), self._deliver)
+                self._transport.subscribe(self._channels.outgoing(node + THRIFTY_SUFFIX, other), self._deliver)
 
     def _follow(self, *targets: str) -> None:
         for target in targets:

@@ -8,11 +8,11 @@ from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.context import STANDARD_MACHINES
-from redpaxos.paxos.effects import PARTNER_SUFFIX
+from redpaxos.paxos.effects import THRIFTY_SUFFIX
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.members import first_members
-from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.local import StartCampaign
 from redpaxos.paxos.messages.rollback_detection import CheckMarks, MarksChecked
 from redpaxos.paxos.messages.wire import Accept, Accepted, Call, Promise
@@ -23,8 +23,8 @@ from tests.actors.stage import CHANNELS, CODEC, MEMBERS, Stage
 
 CLUSTER_ID = "0123456789abcdef"
 CLIENT = CLIENT_PREFIX + "a"
-DESK = "n1" + LEARNER_SUFFIX
-AS_PARTNER = "n1" + PARTNER_SUFFIX
+LEARNER_CHANNEL = "n1" + LEARNER_SUFFIX
+AS_PARTNER = "n1" + THRIFTY_SUFFIX
 OWN, OTHER = Ballot(1, "n1"), Ballot(1, "n2")
 
 
@@ -60,9 +60,9 @@ class FastPathStage(Stage):
         number = self._frame_counts[channel]
         if source.startswith(CLIENT_PREFIX):
             return channel, Envelope(
-                "demo", source, "", "", 1, number, (Letter(LOG, message),), release=self.context.releases.cluster
+                "demo", source, "", "", 1, number, (GroupMessage(LOG, message),), release=self.context.releases.cluster
             )
-        store = "acceptor" if target == DESK else "log"
+        store = "acceptor" if target == LEARNER_CHANNEL else "log"
         self._write_counts[source, store] += type(message) is Accepted
         return channel, self._node_envelope(source, store, number, message)
 
@@ -92,7 +92,7 @@ class FastPathStage(Stage):
             act, what = self.journal[self._searched_count]
             self._searched_count += 1
             is_frame = act == "publish" and ":from:" in what[0]
-            message = self.reader.read(what[1], what[0]).letters[0].message if is_frame else None
+            message = self.reader.read(what[1], what[0]).messages[0].message if is_frame else None
             if type(message) is CheckMarks:
                 node = message.recorded[0].store.partition("/")[0]
                 answer = MarksChecked(message.number, self._mark(node, message.store), ())
@@ -112,9 +112,9 @@ class FastPathStage(Stage):
         """
         frames = [(act, *what) for act, what in self.journal if act != "write" and ":from:" in what[0]]
         return [
-            (act, channel.partition(":from:")[0].rpartition(":")[2], letter.message)
+            (act, channel.partition(":from:")[0].rpartition(":")[2], group_message.message)
             for act, channel, payload in frames
-            for letter in self.reader.read(payload, channel).letters
+            for group_message in self.reader.read(payload, channel).messages
         ]
 
     def _mark(self, node, store):
@@ -129,7 +129,7 @@ class FastPathStage(Stage):
             f"store-of-{node}-{store}",
             1,
             number,
-            (Letter(LOG, message),),
+            (GroupMessage(LOG, message),),
             self.context.quorum.fingerprint,
             release=self.context.releases.cluster,
             offer=self._offer,
@@ -155,7 +155,7 @@ class LeaderStage(FastPathStage):
         self._put_count = 0
         self.tell(StartCampaign(ZERO))
         for member in MEMBERS:
-            self.offer(member, DESK, Promise(OWN, 0, END_SLOT, ()))
+            self.offer(member, LEARNER_CHANNEL, Promise(OWN, 0, END_SLOT, ()))
         self.call(OpenSession(CLIENT, 1, 60_000))
         self.vote("n1", "n2")
         for _ in range(3):
@@ -165,7 +165,7 @@ class LeaderStage(FastPathStage):
 
     def call(self, action):
         """Offer a call of the client. Return whether the fast path has taken it."""
-        return self.offer(CLIENT, DESK, Call((action,), 1, self.context.incarnation))
+        return self.offer(CLIENT, LEARNER_CHANNEL, Call((action,), 1, self.context.incarnation))
 
     def next_operation(self, value=b"v"):
         self._put_count += 1
@@ -177,4 +177,6 @@ class LeaderStage(FastPathStage):
 
     def vote(self, *members):
         """Offer the votes of these members for the last put. Return whether the fast path has taken each."""
-        return [self.offer(member, DESK, Accepted(OWN, self._put_count, self._put_count)) for member in members]
+        return [
+            self.offer(member, LEARNER_CHANNEL, Accepted(OWN, self._put_count, self._put_count)) for member in members
+        ]

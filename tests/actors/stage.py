@@ -17,7 +17,7 @@ from redpaxos.paxos.context import STANDARD_MACHINES, Machines, NodeContext
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import Membership, first_members
 from redpaxos.paxos.membership.facts import ADMITTED
-from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.quorum import majority
@@ -185,20 +185,20 @@ class Stage(Host):
         store: str = "log",
     ) -> bytes:
         """Return the next frame of a sender, about one group."""
-        return self._enclose(source, target, store, tuple(Letter(group, message) for message in messages))
+        return self._enclose(source, target, store, tuple(GroupMessage(group, message) for message in messages))
 
     def store_frame(self, source: str, store: str, *messages: WireMessage) -> tuple[bytes, int]:
         """Return the next frame from one store of a node, and the frame's number. Each store has an id of its own."""
         number = self._sent_count[source, store] = self._sent_count.get((source, store), 0) + 1
-        letters = tuple(Letter(LOG, message) for message in messages)
-        envelope = Envelope("demo", source, store, f"store-of-{source}-{store}", 1, number, letters, FINGERPRINT)
+        group_messages = tuple(GroupMessage(LOG, message) for message in messages)
+        envelope = Envelope("demo", source, store, f"store-of-{source}-{store}", 1, number, group_messages, FINGERPRINT)
         return CODEC.encode(envelope), number
 
-    def put_letters(self, source: str, *letters: Letter, target: str = "acceptors", store: str = "log") -> None:
+    def put_letters(self, source: str, *messages: GroupMessage, target: str = "acceptors", store: str = "log") -> None:
         """Put one frame about any groups into the mailbox."""
-        self.put_frame(CHANNELS.outgoing(target, source), self._enclose(source, target, store, letters))
+        self.put_frame(CHANNELS.outgoing(target, source), self._enclose(source, target, store, messages))
 
-    def _enclose(self, source: str, target: str, store: str, letters: tuple[Letter, ...]) -> bytes:
+    def _enclose(self, source: str, target: str, store: str, messages: tuple[GroupMessage, ...]) -> bytes:
         number = self._sent_count[source, target] = self._sent_count.get((source, target), 0) + 1
         incarnation = self.storage.identity.incarnation if source == self.node else 1
         return CODEC.encode(
@@ -209,7 +209,7 @@ class Stage(Host):
                 "store-of-" + source if store else "",
                 incarnation,
                 number,
-                letters,
+                messages,
                 FINGERPRINT if store else "",
             )
         )
@@ -265,4 +265,4 @@ class Stage(Host):
     @property
     def said(self) -> list[WireMessage]:
         """Return every published message."""
-        return [letter.message for _, envelope in self.sent for letter in envelope.letters]
+        return [group_message.message for _, envelope in self.sent for group_message in envelope.messages]

@@ -9,7 +9,7 @@ from redpaxos.actors.storage.base import StoreMismatchError
 from redpaxos.actors.storage.error_messages import damaged
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.errors import OldCopyError
+from redpaxos.paxos.errors import StaleStoreError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import encode_members, first_members
 from redpaxos.paxos.membership.facts import ADMITTED
@@ -61,7 +61,7 @@ def test_nobody_is_told_to_remove_a_directory_on_which_others_rely(store: str, r
     [
         LOST_STORE_ADVICE,
         str(StoreBehindError("n1", "log", "n2")),
-        str(OldCopyError("a gap")),
+        str(StaleStoreError("a gap")),
         str(damaged(Path("x"), "a", "b")),
     ],
     ids=["lost", "copied", "old", "damaged"],

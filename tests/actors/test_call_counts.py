@@ -70,7 +70,7 @@ def count():
     with ExitStack() as stack:
         # On a busy machine the leader would take its partner for silent, and propose to all.
         patch = stack.enter_context(pytest.MonkeyPatch.context())
-        patch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.SILENT_PARTNER, 60.0),))
+        patch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.THRIFTY_TIMEOUT, 60.0),))
         # It would also sample the latency of every request.
         patch.setattr("redpaxos.actors.metering.latency.SAMPLE_MILLISECONDS", 3_600_000)
         threading.setprofile(note)

@@ -9,11 +9,11 @@ from redpaxos.actors.storage.base import StorageError
 from redpaxos.channels.names import OTHER_ACCEPTORS
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.codec import Letter
-from redpaxos.paxos.messages.local import Doubted
+from redpaxos.paxos.messages.codec import GroupMessage
+from redpaxos.paxos.messages.local import Suspected
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskReport, Call, Nack, Prepare, Results
 from redpaxos.paxos.storage.records import Voted
-from tests.actors.fast_path_stage import AS_PARTNER, CLIENT, DESK, OTHER, OWN, LeaderStage, voting_acceptor
+from tests.actors.fast_path_stage import AS_PARTNER, CLIENT, LEARNER_CHANNEL, OTHER, OWN, LeaderStage, voting_acceptor
 from tests.actors.stage import CODEC
 
 NEXT = Accept(OTHER, 4, b"v", 4)
@@ -59,7 +59,7 @@ def test_a_failed_write_on_the_proposers_thread_gives_no_vote_and_fails_the_acce
         stage.actor.entrance.hand_over(channel, CODEC.encode(envelope))
         stage.run_cycles()
     _, vote = stage.actor.entrance.vote_inline(*stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), 7, b"v", 7)))
-    assert vote.letters == (Letter(LOG, Accepted(Ballot(2, "n1"), 7, 7)),)
+    assert vote.messages == (GroupMessage(LOG, Accepted(Ballot(2, "n1"), 7, 7)),)
     stage.forget_acts()
     stage.storage.fails = True
     assert (
@@ -82,13 +82,13 @@ def test_the_acceptors_fast_path_keeps_a_promise():
 @pytest.mark.parametrize(
     "changes",
     [
-        pytest.param({"letters": (Letter(LOG, Accept(OTHER, 4, b"v", 3)),)}, id="another slot is in flight"),
-        pytest.param({"letters": (Letter(LOG, Accept(OTHER, 32, b"v", 32)),)}, id="slot 32"),
-        pytest.param({"letters": (Letter(LOG, Accept(OTHER, 4, bytes(5000), 4)),)}, id="large"),
-        pytest.param({"letters": (Letter(LOG, Prepare(OTHER, 4)),)}, id="no proposal"),
-        pytest.param({"letters": (Letter(decree_group("colour"), NEXT),)}, id="a decree"),
-        pytest.param({"letters": (Letter(LOG, NEXT),) * 2}, id="two messages"),
-        pytest.param({"letters": ()}, id="no message"),
+        pytest.param({"messages": (GroupMessage(LOG, Accept(OTHER, 4, b"v", 3)),)}, id="another slot is in flight"),
+        pytest.param({"messages": (GroupMessage(LOG, Accept(OTHER, 32, b"v", 32)),)}, id="slot 32"),
+        pytest.param({"messages": (GroupMessage(LOG, Accept(OTHER, 4, bytes(5000), 4)),)}, id="large"),
+        pytest.param({"messages": (GroupMessage(LOG, Prepare(OTHER, 4)),)}, id="no proposal"),
+        pytest.param({"messages": (GroupMessage(decree_group("colour"), NEXT),)}, id="a decree"),
+        pytest.param({"messages": (GroupMessage(LOG, NEXT),) * 2}, id="two messages"),
+        pytest.param({"messages": ()}, id="no message"),
         pytest.param({"sequence": 3}, id="repeated"),
         pytest.param({"sequence": 5}, id="after a gap"),
         pytest.param({"store_id": "another"}, id="another store"),
@@ -118,7 +118,7 @@ def test_no_frame_overtakes_one_that_waits_in_the_mailbox():
 
 def test_a_lone_put_needs_no_cycle_and_is_answered_after_a_quorum():
     stage = LeaderStage()
-    stage.wiring.vote_inline = lambda *_: stage.next_frame("n1", DESK, Accepted(OWN, 4, 4))
+    stage.wiring.vote_inline = lambda *_: stage.next_frame("n1", LEARNER_CHANNEL, Accepted(OWN, 4, 4))
     assert stage.put_next()
     assert kinds_sent(stage) == [("publish", "n2/others", Accept)]
     stage.forget_acts()
@@ -139,7 +139,9 @@ def test_a_call_that_the_leaders_fast_path_declines_is_still_new_to_the_cycle():
     stage = LeaderStage()
     assert stage.put_next()
     stage.forget_acts()
-    channel, envelope = stage.next_frame(CLIENT, DESK, Call((stage.next_operation(),), 1, stage.context.incarnation))
+    channel, envelope = stage.next_frame(
+        CLIENT, LEARNER_CHANNEL, Call((stage.next_operation(),), 1, stage.context.incarnation)
+    )
     assert not stage.actor.entrance.fast_path(channel, CODEC.encode(envelope))
     assert stage.acts == []
     assert not stage.offer_payload(channel, CODEC.encode(envelope))
@@ -150,7 +152,7 @@ def test_a_vote_that_the_fast_path_has_counted_is_taken_back_when_its_store_is_d
     stage = LeaderStage()
     assert stage.put_next()
     stage.vote("n2")
-    stage.tell(Doubted("n2"))
+    stage.tell(Suspected("n2"))
     stage.vote("n1")
     assert Results not in map(type, stage.said)
 
@@ -179,7 +181,7 @@ def test_a_proposal_that_cannot_be_published_is_counted_and_sent_again():
 
 def test_a_refusal_of_the_own_acceptor_ends_the_fast_path_and_the_term():
     stage = LeaderStage()
-    stage.wiring.vote_inline = lambda *_: stage.next_frame("n1", DESK, Nack(OWN, Ballot(2, "n3")))
+    stage.wiring.vote_inline = lambda *_: stage.next_frame("n1", LEARNER_CHANNEL, Nack(OWN, Ballot(2, "n3")))
     stage.put_next()
     assert stage.actor.report()["phase"] == "idle"
 
@@ -200,7 +202,7 @@ def test_a_put_does_not_wait_for_the_retry_timer_after_a_partners_vote_is_taken_
     stage = LeaderStage()
     assert stage.put_next()
     stage.vote("n2")
-    stage.tell(Doubted("n2"))
+    stage.tell(Suspected("n2"))
     stage.vote("n1")
     stage.forget_acts()
     expire_last_timer(stage)

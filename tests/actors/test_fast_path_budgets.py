@@ -95,7 +95,7 @@ def puts(redis_server, tmp_path_factory):
         # Counting makes a node so slow that it would take its disk for slow, and its partner for silent.
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         patch.setattr(acceptor, "_INLINE_MILLISECONDS", 60_000)
-        patch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.SILENT_PARTNER, 60.0),))
+        patch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.THRIFTY_TIMEOUT, 60.0),))
         # The transport has heartbeats of its own, and latency is sampled by time.
         patch.setattr(heartbeat, "BEAT_SECONDS", NEVER_SECONDS)
         patch.setattr("redpaxos.actors.metering.latency.SAMPLE_MILLISECONDS", 1000 * NEVER_SECONDS)

@@ -5,7 +5,7 @@ import pytest
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.membership.peers import PeerStoreMismatchError
-from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.wire import AskReport
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage
@@ -13,8 +13,8 @@ from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Sta
 
 def new_acceptor_with(message, cluster_id="0123456789abcdef"):
     stage = Stage(storage=JournalStorage("n1", [], is_admitted=False))
-    letters = (Letter(LOG, message),)
-    envelope = Envelope("demo", "n2", "acceptor", "store-of-n2", 1, 1, letters, FINGERPRINT, cluster_id=cluster_id)
+    messages = (GroupMessage(LOG, message),)
+    envelope = Envelope("demo", "n2", "acceptor", "store-of-n2", 1, 1, messages, FINGERPRINT, cluster_id=cluster_id)
     stage.put_frame(CHANNELS.outgoing("n1", "n2"), CODEC.encode(envelope))
     return stage
 
@@ -22,7 +22,7 @@ def new_acceptor_with(message, cluster_id="0123456789abcdef"):
 def test_a_new_acceptor_writes_down_a_founded_cluster_and_warns_once_when_that_is_silent():
     stage = new_acceptor_with(AskReport())
     stage.drain()
-    assert StoreFacts(stage.storage).has_heard_cluster
+    assert StoreFacts(stage.storage).has_seen_cluster
     assert not any("will not bootstrap another" in line for line in stage.lines)
     for stage.milliseconds in (10**6, 10**7):
         stage.drain()
@@ -36,4 +36,4 @@ def test_a_new_acceptor_that_is_refused_at_once_writes_that_down_before_it_stops
         stage.drain()
     stage.actor.fail(raised.value)
     assert stage.failures == [raised.value]
-    assert StoreFacts(stage.storage).has_heard_cluster
+    assert StoreFacts(stage.storage).has_seen_cluster

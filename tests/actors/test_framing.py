@@ -3,16 +3,16 @@
 from redpaxos.actors.outgoing.framing import merge_accepted
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import Letter
+from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.wire import Accepted, Nack
 
 FIRST = Ballot(1, "p1")
 SECOND = Ballot(2, "p1")
 
 
-def accepted(first_slot: int, last_slot: int, ballot: Ballot = FIRST, group: str = LOG) -> Letter:
+def accepted(first_slot: int, last_slot: int, ballot: Ballot = FIRST, group: str = LOG) -> GroupMessage:
     """Return a letter with an acknowledgement."""
-    return Letter(group, Accepted(ballot, first_slot, last_slot))
+    return GroupMessage(group, Accepted(ballot, first_slot, last_slot))
 
 
 def test_acknowledgements_of_consecutive_slots_become_one_range() -> None:
@@ -20,8 +20,8 @@ def test_acknowledgements_of_consecutive_slots_become_one_range() -> None:
 
 
 def test_acknowledgements_are_not_merged_over_gaps_ballots_groups_and_other_letters() -> None:
-    nack = Letter(LOG, Nack(FIRST, SECOND))
-    letters = [
+    nack = GroupMessage(LOG, Nack(FIRST, SECOND))
+    messages = [
         accepted(0, 0),
         accepted(2, 2),
         accepted(3, 3, SECOND),
@@ -29,10 +29,10 @@ def test_acknowledgements_are_not_merged_over_gaps_ballots_groups_and_other_lett
         nack,
         accepted(5, 5, SECOND),
     ]
-    assert merge_accepted(letters) == letters
+    assert merge_accepted(messages) == messages
     assert merge_accepted([]) == []
 
 
 def test_acknowledgements_that_name_their_values_are_not_merged() -> None:
-    letters = [Letter(LOG, Accepted(FIRST, slot, slot, digest)) for slot, digest in enumerate((0, 7, 0, 8, 9))]
-    assert merge_accepted(letters) == letters
+    messages = [GroupMessage(LOG, Accepted(FIRST, slot, slot, digest)) for slot, digest in enumerate((0, 7, 0, 8, 9))]
+    assert merge_accepted(messages) == messages

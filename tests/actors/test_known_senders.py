@@ -9,13 +9,13 @@ from redpaxos.actors.fast_path.known_senders import KnownSenders
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import Accepted, AskReport
 from redpaxos.paxos.rollback_detection.witness import Witness
 from redpaxos.paxos.storage.records import Mark
 
 CHANNEL = "n1/desk:from:n2"
-VOTE = (Letter(LOG, Accepted(Ballot(1, "n1"), 0, 0)),)
+VOTE = (GroupMessage(LOG, Accepted(Ballot(1, "n1"), 0, 0)),)
 
 
 def mark_after(write_count, *, stamps=bytes(range(100))):
@@ -51,7 +51,7 @@ def test_the_next_frame_passes_once_and_is_noted_as_the_checks_would():
 
 
 @pytest.mark.parametrize(
-    "field", sorted(set(Envelope.__struct_fields__) - {"cluster", "letters", "mark"})
+    "field", sorted(set(Envelope.__struct_fields__) - {"cluster", "messages", "mark"})
 )  # The codec checks the cluster's name.
 def test_a_frame_with_another_header_gets_all_checks(field):
     value = getattr(NEXT, field)
@@ -76,10 +76,10 @@ def test_no_frame_of_a_doubted_store_passes():
 
 
 def test_a_known_client_may_send_only_what_clients_may():
-    question = (Letter(LOG, AskReport()),)
+    question = (GroupMessage(LOG, AskReport()),)
     first = Envelope("demo", "client-a", "", "", 1, 1, question)
     receiver = Receiver(first)
-    assert not receiver.lets_pass(replace(first, sequence=2, letters=question + VOTE))
+    assert not receiver.lets_pass(replace(first, sequence=2, messages=question + VOTE))
     assert receiver.lets_pass(replace(first, sequence=2))
 
 

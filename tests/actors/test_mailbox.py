@@ -134,7 +134,7 @@ class Socket:
         self.mailbox.begin(self.timers.run_due, self.mailbox.deliver)
         self.waiting, self.polled_for = [], []
 
-    def offer_lone_payloads(self, deliver, offer):
+    def offer_single_payloads(self, deliver, offer):
         pass
 
     def wake_on(self, descriptor):

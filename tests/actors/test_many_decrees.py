@@ -7,7 +7,7 @@ import pytest
 from redpaxos.actors.incoming.decree_queue import DecreeQueue
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.groups import decree_group, members_group
-from redpaxos.paxos.messages.codec import Letter
+from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.wire import Accept, Accepted, Outcome, OutcomeKind, Prepare, Promise, Query, Submit
 from redpaxos.paxos.values import Command, value_digest
 from tests.actors.stage import CHANNELS, Stage
@@ -18,7 +18,7 @@ def ask(stage: Stage, *groups: str, attempt: int = 1) -> None:
     """Have a client propose a value for each of these decrees, and run the cycles."""
     for group in groups:
         submit = Submit((Command(f"id-{group}", b"1"),), attempt, stage.storage.identity.incarnation)
-        stage.put_letters("client", Letter(group, submit), target="n1/desk", store="")
+        stage.put_letters("client", GroupMessage(group, submit), target="n1/desk", store="")
     stage.drain()
 
 
@@ -27,7 +27,11 @@ def vote(stage: Stage) -> int:
 
     Return how many values it proposed.
     """
-    sent = [(letter.group, letter.message) for _, envelope in stage.sent for letter in envelope.letters]
+    sent = [
+        (group_message.group, group_message.message)
+        for _, envelope in stage.sent
+        for group_message in envelope.messages
+    ]
     stage.journal.clear()
     for group, message in sent:
         for acceptor in ("n2", "n3"):
@@ -37,7 +41,7 @@ def vote(stage: Stage) -> int:
                 answer = Accepted(message.ballot, 0, 0, value_digest(message.value))
             else:
                 continue
-            stage.put_letters(acceptor, Letter(group, answer), target="n1/desk", store="acceptor")
+            stage.put_letters(acceptor, GroupMessage(group, answer), target="n1/desk", store="acceptor")
     stage.drain()
     return sum(isinstance(message, Accept) for _, message in sent)
 
@@ -84,7 +88,9 @@ def test_a_change_of_the_members_waits_for_no_decree() -> None:
     ask(stage, *(decree_group(f"{number}") for number in range(500)))
     stage.journal.clear()
     ask(stage, members_group(1))
-    assert {letter.group for _, envelope in stage.sent for letter in envelope.letters} == {members_group(1)}
+    assert {group_message.group for _, envelope in stage.sent for group_message in envelope.messages} == {
+        members_group(1)
+    }
 
 
 def test_a_decided_decree_is_answered_without_roles() -> None:
@@ -95,7 +101,7 @@ def test_a_decided_decree_is_answered_without_roles() -> None:
         pass
     open_count = stage.actor.report()["groups"]
     query = Query("q", 7, stage.storage.identity.incarnation)
-    stage.put_letters("client", Letter(groups[0], query), target="n1/desk", store="")
+    stage.put_letters("client", GroupMessage(groups[0], query), target="n1/desk", store="")
     stage.put_frame(CHANNELS.json_channel("propose"), b'{"decree": "0"}')
     stage.drain()
     (answer,) = outcomes(stage)

@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.actors.acceptor import AcceptorCycle
 from redpaxos.actors.cycle import Cycle
-from redpaxos.actors.membership import FormerSeatError, check_members, joined_membership, latest_members
+from redpaxos.actors.membership import ReplacedMemberError, check_members, joined_membership, latest_members
 from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StoreMismatchError
 from redpaxos.actors.storage.memory import MemoryStorage
@@ -15,7 +15,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG, members_group
 from redpaxos.paxos.members import Membership, encode_members, first_members
 from redpaxos.paxos.membership.facts import ADMITTED
-from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage, StoreMismatch
 from redpaxos.paxos.messages.wire import Accept, Decided, Heartbeat, Nack, Prepare, Promise, Query, Vote, WireMessage
 from redpaxos.paxos.storage.formats import recorded_release
@@ -121,7 +121,7 @@ def test_a_new_disk_keeps_the_seat_of_its_name_until_the_next_one_comes() -> Non
     latest_members("n3", stores, RETURNED)
     stores["acceptor"].write((admitted("n3"),), sync=True)
     assert latest_members("n3", stores, FOUNDERS) == RETURNED
-    with pytest.raises(FormerSeatError, match="this is the old one"):
+    with pytest.raises(ReplacedMemberError, match="this is the old one"):
         latest_members("n3", stores, RETURNED.joined("n3", "third", 2, lost="n3"))
     with pytest.raises(StoreMismatchError, match="but no acceptor"):
         latest_members("n3", {"log": stores_of("n3")["log"]}, RETURNED)
@@ -146,7 +146,7 @@ def test_a_node_starts_with_the_members_whose_decree_it_has_learned() -> None:
 def frame(members: Membership, message: WireMessage, source: str = "n2") -> tuple[str, bytes]:
     """Return a frame from a node with these members, and its channel."""
     envelope = Envelope(
-        "demo", source, "log", f"store-of-{source}", 1, 1, (Letter(LOG, message),), members.quorum.fingerprint
+        "demo", source, "log", f"store-of-{source}", 1, 1, (GroupMessage(LOG, message),), members.quorum.fingerprint
     )
     return CHANNELS.outgoing("everyone", source), CODEC.encode(envelope)
 
@@ -217,12 +217,12 @@ def test_a_new_member_restarts_once_its_transferred_state_is_on_disk() -> None:
 _numbers = itertools.count(1)
 
 
-def hear(stage: Stage, *letters: tuple[str, str, WireMessage], store_id: str = "") -> list[WireMessage]:
+def hear(stage: Stage, *messages: tuple[str, str, WireMessage], store_id: str = "") -> list[WireMessage]:
     """Give the actor one cycle with these messages, each with its sender and group. Return what it says."""
     stage.journal.clear()
-    for source, group, message in letters:
+    for source, group, message in messages:
         sender = "demo", source, "log", store_id or f"store-of-{source}", 1, next(_numbers)
-        envelope = Envelope(*sender, (Letter(group, message),), stage.wiring.context.quorum.fingerprint)
+        envelope = Envelope(*sender, (GroupMessage(group, message),), stage.wiring.context.quorum.fingerprint)
         stage.put_frame(CHANNELS.outgoing("everyone", source), CODEC.encode(envelope))
     stage.drain()
     return stage.said

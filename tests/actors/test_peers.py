@@ -15,7 +15,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.peers import PeerStoreMismatchError, StoreBehindError
-from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import Members, RegisterStore, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.wire import (
     Accept,
@@ -46,7 +46,14 @@ def unknown_store_frame(incarnation: int = 1) -> bytes:
     """Return a frame of node n2 from an unknown store."""
     return CODEC.encode(
         Envelope(
-            "demo", "n2", "log", "another", incarnation, 1, (Letter(LOG, Prepare(Ballot(9, "n2"), 0)),), FINGERPRINT
+            "demo",
+            "n2",
+            "log",
+            "another",
+            incarnation,
+            1,
+            (GroupMessage(LOG, Prepare(Ballot(9, "n2"), 0)),),
+            FINGERPRINT,
         )
     )
 
@@ -68,20 +75,20 @@ def test_an_acceptors_answer_counts_only_for_the_store_that_asked(stage: Stage) 
     channel, promise = stage.sent[-1]
     assert channel == CHANNELS.outgoing("n2/desk", "n1")
     assert promise.addressee == "store-of-n2"
-    asker = Stage(ProposerCycle, "n2")
-    asker.put_frame(channel, CODEC.encode(promise))
-    asker.drain()
-    assert not asker.refused
-    asker.put_frame(
+    caller = Stage(ProposerCycle, "n2")
+    caller.put_frame(channel, CODEC.encode(promise))
+    caller.drain()
+    assert not caller.refused
+    caller.put_frame(
         channel, CODEC.encode(replace(promise, sequence=promise.sequence + 1, addressee="the store before"))
     )
-    asker.drain()
-    assert asker.refused == {"other store": 1}
+    caller.drain()
+    assert caller.refused == {"other store": 1}
 
 
 def test_a_late_message_from_a_nodes_former_store_does_not_make_it_reject_itself() -> None:
     stage = Stage(ProposerCycle, "n1")
-    former = Envelope("demo", "n1", "log", "the store before", 7, 1, (Letter(LOG, AskReport()),), FINGERPRINT)
+    former = Envelope("demo", "n1", "log", "the store before", 7, 1, (GroupMessage(LOG, AskReport()),), FINGERPRINT)
     stage.put_frame(CHANNELS.outgoing("n1", "n1"), CODEC.encode(former))
     stage.drain()
     assert (stage.said, stage.refused) == ([], {"stranger": 1})
@@ -114,8 +121,10 @@ ORIGINAL, EMPTY = "the-original", "an-empty-one"
 
 def n2_frame(store: str, store_id: str, message: WireMessage, incarnation: int = 1, number: int = 1) -> bytes:
     """Return a frame of node n2 from one of two disks, each with a store of either kind."""
-    letters = (Letter(LOG, message),)
-    return CODEC.encode(Envelope("demo", "n2", store, f"{store}-{store_id}", incarnation, number, letters, FINGERPRINT))
+    messages = (GroupMessage(LOG, message),)
+    return CODEC.encode(
+        Envelope("demo", "n2", store, f"{store}-{store_id}", incarnation, number, messages, FINGERPRINT)
+    )
 
 
 @pytest.mark.parametrize("kind", [LearnerCycle, ProposerCycle])
@@ -189,7 +198,9 @@ def test_a_proposer_that_few_acceptors_reject_continues_and_logs_it_once() -> No
 
 def other_store_frame(source: str, message: WireMessage, number: int) -> bytes:
     """Return a frame of a node from another store than the one that is remembered."""
-    return CODEC.encode(Envelope("demo", source, "log", "another", 1, number, (Letter(LOG, message),), FINGERPRINT))
+    return CODEC.encode(
+        Envelope("demo", source, "log", "another", 1, number, (GroupMessage(LOG, message),), FINGERPRINT)
+    )
 
 
 def test_two_nodes_that_reject_each_other_do_not_answer_and_one_that_most_reject_stops(stage: Stage) -> None:
@@ -246,9 +257,9 @@ def own_frame(
     identity = replace(
         stage.storage.identity, boot_count=boot_count, nonce=stage.storage.identity.nonce if nonce is None else nonce
     )
-    letters = (Letter(LOG, AskReport()),)
+    messages = (GroupMessage(LOG, AskReport()),)
     envelope = Envelope(
-        "demo", stage.node, "log", "store-of-" + stage.node, identity.incarnation, number, letters, FINGERPRINT
+        "demo", stage.node, "log", "store-of-" + stage.node, identity.incarnation, number, messages, FINGERPRINT
     )
     return CHANNELS.outgoing(target, stage.node), CODEC.encode(envelope)
 
@@ -336,16 +347,16 @@ def test_a_node_ignores_a_mismatch_of_another_store(stage: Stage, message: Store
 
 def test_a_node_with_other_members_is_rejected_because_majorities_may_not_intersect(stage: Stage) -> None:
     other = majority(("n1", "n2", "n4")).fingerprint
-    letters = (Letter(LOG, Prepare(Ballot(9, "n2"), 0)),)
+    messages = (GroupMessage(LOG, Prepare(Ballot(9, "n2"), 0)),)
     stage.put_frame(
         CHANNELS.outgoing("acceptors", "n2"),
-        CODEC.encode(Envelope("demo", "n2", "log", "store-of-n2", 1, 1, letters, other)),
+        CODEC.encode(Envelope("demo", "n2", "log", "store-of-n2", 1, 1, messages, other)),
     )
     stage.drain()
     assert stage.said == [Members(first_members(("n1", "n2", "n3")))], "this asks n2 whether n1 missed a change"
     assert (stage.refused["other members"], stage.lines) == (1, []), "not logged, because it may pass"
     for number in range(2, 11):
-        envelope = Envelope("demo", "n2", "log", "store-of-n2", 1, number, letters, other)
+        envelope = Envelope("demo", "n2", "log", "store-of-n2", 1, number, messages, other)
         stage.put_frame(CHANNELS.outgoing("acceptors", "n2"), CODEC.encode(envelope))
     stage.drain()
     assert "n2 has a member list that differs from n1,n2,n3" in stage.lines[-1]
@@ -372,7 +383,7 @@ def test_the_acceptor_tells_the_clusters_id_to_the_actor_beside_it_that_asks_for
     cluster_id = "0123456789abcdef"
     stage = Stage()
     stage.wiring.context.cluster_id.adopt(cluster_id)
-    question = Envelope("demo", "n1", "log", "log-of-n1", 1, 1, (Letter(LOG, AskReport()),), FINGERPRINT)
+    question = Envelope("demo", "n1", "log", "log-of-n1", 1, 1, (GroupMessage(LOG, AskReport()),), FINGERPRINT)
     question = replace(question, cluster_id=cluster_id if asker_has_id else "")
     channel = CHANNELS.outgoing("n1", "n1")
     stage.put_frame(channel, CODEC.encode(question))

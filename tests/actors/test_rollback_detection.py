@@ -12,7 +12,7 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.membership.peers import StoreBehindError
-from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.rollback_detection import (
     CheckMarks,
     FramesHeard,
@@ -37,9 +37,9 @@ def turned(*records, **more):
 
 
 def play(stage, source, message, sequence=0, *, store="log", group=LOG):
-    letters = (Letter(group, message),)
+    messages = (GroupMessage(group, message),)
     envelope = Envelope(
-        "demo", source, store, f"store-of-{source}", 1, sequence, letters, FINGERPRINT, release=4, mark=MARK
+        "demo", source, store, f"store-of-{source}", 1, sequence, messages, FINGERPRINT, release=4, mark=MARK
     )
     stage.put_frame(CHANNELS.outgoing("n1", source), CODEC.encode(envelope))
     stage.drain()

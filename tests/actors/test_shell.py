@@ -12,7 +12,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.membership.facts import ADMITTED
-from redpaxos.paxos.messages.codec import FRAME_BYTES, WIRE_VERSION, Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import FRAME_BYTES, WIRE_VERSION, Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import RegisterStore, StoreRegistered
 from redpaxos.paxos.messages.wire import (
     Accept,
@@ -37,7 +37,7 @@ from redpaxos.paxos.values import SLOW_VALUE_BYTES, Command, value_digest
 from redpaxos.transport.base import TransportError
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage
 
-BALLOT, RIVAL = Ballot(1, "n2"), Ballot(2, "n3")
+BALLOT, COMPETING_BALLOT = Ballot(1, "n2"), Ballot(2, "n3")
 LARGE = encode_batch(BALLOT, (Command("id", b'"' + b"x" * 1_000_000 + b'"'),))
 
 
@@ -162,7 +162,7 @@ def test_an_actor_remembers_its_votes_after_a_restart(stage: Stage) -> None:
 
 def test_a_promise_outlives_a_cycle_with_more_groups_than_memory_keeps(stage: Stage) -> None:
     crowd = [f"decree:{number}" for number in range(5000)]
-    stage.put_letters("n2", *(Letter(group, Prepare(Ballot(9, "n2"), 0)) for group in crowd))
+    stage.put_letters("n2", *(GroupMessage(group, Prepare(Ballot(9, "n2"), 0)) for group in crowd))
     stage.put("n3", Prepare(Ballot(3, "n3"), 0), Accept(Ballot(3, "n3"), 0, b"late", 0), group=crowd[-1])
     stage.drain()
     assert stage.storage.acceptor_state(crowd[-1]).promised == Ballot(9, "n2")
@@ -194,7 +194,7 @@ def test_large_answers_travel_in_several_frames_of_moderate_size(stage: Stage) -
     stage.journal.clear()
     stage.put("n3", Prepare(Ballot(2, "n3"), 0), Prepare(Ballot(2, "n3"), 1), Prepare(Ballot(2, "n3"), 2))
     stage.drain()
-    assert [len(envelope.letters) for _, envelope in stage.sent] == [1, 1, 1]
+    assert [len(envelope.messages) for _, envelope in stage.sent] == [1, 1, 1]
 
 
 @pytest.mark.parametrize("group", [LOG, "decree:colour"])
@@ -236,8 +236,14 @@ ACCEPTORS_FROM_N2 = CHANNELS.outgoing("acceptors", "n2")
         (b"rp" + bytes((WIRE_VERSION, 1, *range(40))), "signature"),
         (bytes(FRAME_BYTES + 1), "too large"),
         (Codec("other").encode(Envelope("other", "n2", "log", "s", 1, 1, ())), "other cluster"),
-        (CODEC.encode(Envelope("demo", "n3", "log", "s", 1, 1, (Letter(LOG, Prepare(Ballot(9, "n3"), 0)),))), "forged"),
-        (CODEC.encode(Envelope("demo", "n2", "", "", 1, 1, (Letter(LOG, Prepare(Ballot(9, "n2"), 0)),))), "forged"),
+        (
+            CODEC.encode(Envelope("demo", "n3", "log", "s", 1, 1, (GroupMessage(LOG, Prepare(Ballot(9, "n3"), 0)),))),
+            "forged",
+        ),
+        (
+            CODEC.encode(Envelope("demo", "n2", "", "", 1, 1, (GroupMessage(LOG, Prepare(Ballot(9, "n2"), 0)),))),
+            "forged",
+        ),
     ],
     ids=["empty", "text", "body", "version", "signed", "huge", "cluster", "sender", "member without a store"],
 )
@@ -252,14 +258,14 @@ def test_a_rejected_message_is_counted_logged_once_and_harmless(stage: Stage, pa
 
 
 def test_a_sender_on_a_clients_channel_is_a_client_whatever_it_sends(stage: Stage) -> None:
-    letters = (Letter(LOG, Prepare(Ballot(9, "n2"), 0)),)
+    messages = (GroupMessage(LOG, Prepare(Ballot(9, "n2"), 0)),)
     evil = "n2:from:client-x"
     for channel, source, store in (
         ("client-x", "client-x", "s"),
         ("client-x:from:n2", "n2", "store-of-n2"),
         (evil, evil, "s"),
     ):
-        frame = CODEC.encode(Envelope("demo", source, "log", store, 1, 1, letters, FINGERPRINT))
+        frame = CODEC.encode(Envelope("demo", source, "log", store, 1, 1, messages, FINGERPRINT))
         stage.put_frame(CHANNELS.outgoing("acceptors", channel), frame)
     stage.drain()
     assert (stage.refused, stage.said) == ({"forged": 3}, [])
@@ -307,13 +313,13 @@ def test_conflicting_votes_for_a_decree_are_logged_and_stop_no_node() -> None:
     stage = Stage(ProposerCycle)
     group = decree_group("colour")
     submit = Submit((Command("a", b"1"),), 1, stage.storage.identity.incarnation)
-    stage.put_letters("client", Letter(group, submit), target="n1/desk", store="")
+    stage.put_letters("client", GroupMessage(group, submit), target="n1/desk", store="")
     stage.drain()
     ballot = Ballot(1, "n1")
     for acceptor, value in (("n2", b"red"), ("n3", b"blue"), ("n3", b"blue")):
         vote = Vote(0, Ballot(0, "n2"), encode_batch(Ballot(0, "n2"), (Command("x", value),)))
         stage.put_letters(
-            acceptor, Letter(group, Promise(ballot, 0, END_SLOT, (vote,))), target="n1/desk", store="acceptor"
+            acceptor, GroupMessage(group, Promise(ballot, 0, END_SLOT, (vote,))), target="n1/desk", store="acceptor"
         )
     stage.drain()
     assert stage.refused == {"contradicted": 2}
@@ -335,7 +341,7 @@ def test_a_frame_that_arrives_twice_is_handled_once(stage: Stage) -> None:
 def test_two_actors_of_one_node_are_told_apart_by_their_stores(stage: Stage) -> None:
     for store in ("log", "acceptor"):
         frame = CODEC.encode(
-            Envelope("demo", "n2", store, f"{store}-of-n2", 1, 1, (Letter(LOG, Prepare(BALLOT, 0)),), FINGERPRINT)
+            Envelope("demo", "n2", store, f"{store}-of-n2", 1, 1, (GroupMessage(LOG, Prepare(BALLOT, 0)),), FINGERPRINT)
         )
         stage.put_frame(ACCEPTORS_FROM_N2, frame)
     stage.drain()
@@ -427,7 +433,7 @@ def test_thousands_of_groups_take_turns_in_memory_and_none_forgets() -> None:
     "heard",
     [
         [("n2", Prepare(BALLOT, 0)), ("n2", Accept(BALLOT, 0, LARGE, 0))],
-        [("n2", Accept(BALLOT, 0, LARGE, 0)), ("n3", Prepare(RIVAL, 0))],
+        [("n2", Accept(BALLOT, 0, LARGE, 0)), ("n3", Prepare(COMPETING_BALLOT, 0))],
     ],
     ids=["a promise and a vote", "a vote that needed no roles"],
 )

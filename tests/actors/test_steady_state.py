@@ -53,8 +53,8 @@ def ways_of(stage, kind):
     return [
         (act, channel)
         for act, channel, payload in frames
-        for letter in stage.reader.read(payload, channel).letters
-        if type(letter.message) is kind
+        for group_message in stage.reader.read(payload, channel).messages
+        if type(group_message.message) is kind
     ]
 
 
@@ -185,7 +185,7 @@ class Waiting:
     def wake_on(self, descriptor):
         pass
 
-    def offer_lone_payloads(self, deliver, offer):
+    def offer_single_payloads(self, deliver, offer):
         pass
 
     def poll(self, longest_seconds):

@@ -18,7 +18,7 @@ from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.textbook.feed import WINDOW_COUNT
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Doubted
+from redpaxos.paxos.messages.local import Suspected
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.textbook import (
     Accept,
@@ -174,7 +174,7 @@ def test_a_promise_that_was_delayed_past_a_suspicion_of_its_sender_does_not_coun
     threading.Thread(target=pytest.raises, args=(redpaxos.RedpaxosError, proposer.propose, "blue")).start()
     promise, pass_on = held.get(timeout=SECONDS)
     (host,) = network._nodes["p1"]._incarnation._hosts  # noqa: SLF001
-    host.mailbox.put_local(LocalDelivery(LOG, Doubted("a1")))
+    host.mailbox.put_local(LocalDelivery(LOG, Suspected("a1")))
     proposer.report()
     pass_on(promise)
     # The second report comes after the end of the cycle that would have sent an Accept.

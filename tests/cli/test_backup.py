@@ -23,7 +23,7 @@ from redpaxos.transport.open import open_transport
 from tests.cli.conftest import lines_of, said
 from tests.integration.cluster import Cluster, eventually
 from tests.stores import admitted
-from tests.unit.node_context import BLUE, FIRST, RED, RIVAL, batch
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
@@ -113,7 +113,9 @@ def test_data_outlives_an_interrupted_restore_and_the_loss_of_two_nodes(start, t
 def test_a_survivor_gives_what_it_learned_or_else_voted_for_and_names_other_machines(redpaxos, redis_server, tmp_path):
     stores = {store: admitted(MemoryStorage("alone", "n1")) for store in ("acceptor", "log")}
     stores["acceptor"].write([Voted(f"decree:{name}", 0, FIRST, batch(RED)) for name in "ab"], sync=True)
-    stores["log"].write([Learned(f"decree:{name}", 0, RIVAL, batch(BLUE), 1, 1, ()) for name in "bc"], sync=True)
+    stores["log"].write(
+        [Learned(f"decree:{name}", 0, COMPETING_BALLOT, batch(BLUE), 1, 1, ()) for name in "bc"], sync=True
+    )
     machines = (*STANDARD_MACHINES, ("mine", KeyValue))
     node = Node(
         NodeConfig("n1", "alone", ("n1", "n2", "n3")),

@@ -28,7 +28,7 @@ from redpaxos.paxos.values import Append, Command, Trim, Upgrade
 from redpaxos.transport.open import open_transport
 from tests.cli.conftest import said
 from tests.integration.cluster import Cluster
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, RIVAL, batch
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, batch
 
 
 @pytest.fixture
@@ -69,7 +69,9 @@ def files_in(directory):
 
 
 def test_the_newest_log_goes_on_with_the_votes_of_the_highest_ballot_up_to_a_gap(directory):
-    behind = directory("n1", log=[], acceptor=[voted(0, GREEN), voted(1, BLUE, RIVAL), voted(2, RED), voted(4, GREEN)])
+    behind = directory(
+        "n1", log=[], acceptor=[voted(0, GREEN), voted(1, BLUE, COMPETING_BALLOT), voted(2, RED), voted(4, GREEN)]
+    )
     ahead = directory("n2", log=[learned(0, RED)], acceptor=[voted(1, GREEN)])
     for backup in (backup_of(behind, ahead), backup_of(ahead, behind)):
         # Slot 2 repeats an id, and so gives no entry.
@@ -114,7 +116,7 @@ def test_a_slot_that_only_one_node_has_purged_is_no_sign_of_another_cluster(dire
 
 
 def test_a_decree_is_forgotten_or_else_learned_or_else_has_its_latest_vote(directory):
-    first = directory("n1", acceptor=[voted(0, RED, RIVAL, f"decree:{name}") for name in "abc"])
+    first = directory("n1", acceptor=[voted(0, RED, COMPETING_BALLOT, f"decree:{name}") for name in "abc"])
     votes = [voted(0, BLUE, FIRST, f"decree:{name}") for name in "acd"] + [
         Promised("decree:a", FORGOTTEN),
         Truncated("decree:a", 1),
@@ -143,7 +145,7 @@ def test_stores_that_were_set_aside_are_read_until_the_node_has_learned_again(di
     moved = directory("n1", log=[learned(0, RED)]).rename(tmp_path / "moved")
     aside = moved.rename(directory("n1", log=[], acceptor=[]) / "set-aside-1")
     assert [entry.id for entry in backup_of(aside.parent).records(EntryRecord)] == [RED.id]
-    directory("n1", log=[learned(0, BLUE, RIVAL)])
+    directory("n1", log=[learned(0, BLUE, COMPETING_BALLOT)])
     assert [entry.id for entry in backup_of(aside.parent).records(EntryRecord)] == [BLUE.id]
     assert [entry.id for entry in backup_of(aside).records(EntryRecord)] == [RED.id]
 
@@ -175,7 +177,7 @@ def test_directories_that_are_of_no_use_are_refused(directory, tmp_path):
     with pytest.raises(RejectedError, match="belongs to cluster 'shop'"):
         back_up_directories([good], "other", io.BytesIO())
     with pytest.raises(RejectedError, match="different clusters"):
-        backup_of(good, directory("n2", log=[learned(0, BLUE, RIVAL)]))
+        backup_of(good, directory("n2", log=[learned(0, BLUE, COMPETING_BALLOT)]))
     (good / "log.sqlite3").write_bytes(b"garbage")
     with pytest.raises(RejectedError, match=r"n1/log\.sqlite3 is damaged: .*leave out"):
         backup_of(good)

@@ -22,7 +22,7 @@ from redpaxos.transport.open import open_transport
 from tests.cli.test_backup_directories import backup_of, data_in, learned, voted
 from tests.integration.cluster import eventually
 from tests.stores import admitted
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, RIVAL, batch
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, batch
 
 pytestmark = [pytest.mark.server, pytest.mark.slow]
 
@@ -64,8 +64,13 @@ def test_a_restarted_survivor_saves_the_keys_and_entries_that_it_voted_for(survi
 
 
 def test_two_survivors_of_five_give_their_highest_votes(survivors, tmp_path):
-    first = [voted(0, GREEN), voted(1, BLUE, RIVAL), voted(0, GREEN, group="decree:a")]
-    second = [voted(0, RED, RIVAL), voted(1, GREEN), voted(2, GREEN), voted(0, RED, RIVAL, "decree:a")]
+    first = [voted(0, GREEN), voted(1, BLUE, COMPETING_BALLOT), voted(0, GREEN, group="decree:a")]
+    second = [
+        voted(0, RED, COMPETING_BALLOT),
+        voted(1, GREEN),
+        voted(2, GREEN),
+        voted(0, RED, COMPETING_BALLOT, "decree:a"),
+    ]
     backup = survivors(n1={"acceptor": first}, n2={"acceptor": [*second, voted(0, BLUE, group="decree:b")]})
     assert [entry.id for entry in backup.records(EntryRecord)] == [RED.id, BLUE.id, GREEN.id]
     assert [(decree.name, decree.id) for decree in backup.records(DecreeRecord)] == [("a", RED.id), ("b", BLUE.id)]

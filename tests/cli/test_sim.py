@@ -7,13 +7,13 @@ import pytest
 
 from tests.cli.conftest import Redpaxos
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 
 
 @pytest.fixture
 def credulous_learners():
     """Make learners accept the vote of a single acceptor."""
-    with planted(BY_NAME["a learner believes one acceptor"]):
+    with mutated(BY_NAME["a learner believes one acceptor"]):
         yield
 
 

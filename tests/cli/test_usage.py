@@ -15,7 +15,7 @@ HUGE = "9" * 23
 NOT_UTF_8 = "\udcff"
 NO_SERVER = "redis://localhost:1"
 
-MISTAKES = [
+MUTANTS = [
     (("propose", "x"), "--cluster"),
     (("propose", "--cluster", "c"), "VALUE"),
     (("propose", "{broken", "--cluster", "c"), "{broken looks like JSON, but is not valid"),
@@ -119,7 +119,7 @@ BAD_FILES = [
 
 
 @pytest.mark.parametrize(
-    ("arguments", "expected"), MISTAKES, ids=[ascii(" ".join(arguments)) for arguments, _ in MISTAKES]
+    ("arguments", "expected"), MUTANTS, ids=[ascii(" ".join(arguments)) for arguments, _ in MUTANTS]
 )
 def test_a_mistake_is_one_line_that_names_it_and_exit_code_2(
     redpaxos: Redpaxos, arguments: tuple[str, ...], expected: str

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.published.channels import PROPOSE
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT
@@ -104,7 +104,7 @@ class Shot(Struct, frozen=True):
 
 def _is_numbered(envelope: Envelope) -> bool:
     """Whether the frame's number counts. Messages about the lineage may be repeated."""
-    return not isinstance(envelope.letters[0].message, RollbackMessage)
+    return not isinstance(envelope.messages[0].message, RollbackMessage)
 
 
 class Gunner:
@@ -148,9 +148,11 @@ class Gunner:
     def _envelope(self, store: str = "") -> tuple[str, Envelope]:
         """A sound frame from n2, as its channel and envelope."""
         store = store or self._chance.choice(STORES)
-        letters = tuple(Letter(self._group(), message(self._chance)) for _ in range(self._chance.choice((1, 1, 3))))
+        messages = tuple(
+            GroupMessage(self._group(), message(self._chance)) for _ in range(self._chance.choice((1, 1, 3)))
+        )
         number = self._sequences.get(store, 0) + 1
-        envelope = Envelope("demo", "n2", store, f"store-of-n2-{store}", 1, number, letters, FINGERPRINT)
+        envelope = Envelope("demo", "n2", store, f"store-of-n2-{store}", 1, number, messages, FINGERPRINT)
         return CHANNELS.outgoing(ACCEPTORS, "n2"), envelope
 
     def _group(self) -> str:
@@ -273,8 +275,10 @@ class Gunner:
 
     def _no_group(self) -> Shot:
         channel, envelope = self._envelope()
-        letters = tuple(replace(letter, group=self._chance.choice(("", "g" * 257))) for letter in envelope.letters)
-        return Shot("a group that is none", channel, CODEC.encode(replace(envelope, letters=letters)), "undecodable")
+        messages = tuple(
+            replace(group_message, group=self._chance.choice(("", "g" * 257))) for group_message in envelope.messages
+        )
+        return Shot("a group that is none", channel, CODEC.encode(replace(envelope, messages=messages)), "undecodable")
 
     def _with_leaf(self, way: str, fits: Callable[[Any], bool], part: bytes) -> Shot:
         """The frame with one of its leaves replaced by other MessagePack."""

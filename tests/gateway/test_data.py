@@ -158,8 +158,8 @@ def test_an_answer_that_was_long_under_way_does_not_make_a_later_pttl_too_high(g
     client, store = gateway.raw(), gateway.port.parts.store
     read = store.read
 
-    async def read_slowly(asker, keys):
-        results = await read(asker, keys)
+    async def read_slowly(caller, keys):
+        results = await read(caller, keys)
         await asyncio.sleep(0.3)
         return results
 
@@ -223,7 +223,7 @@ def test_watch_sees_a_write_of_the_same_value_at_another_gateway(gateway, other_
 def test_exec_does_nothing_after_a_watch_that_has_failed(gateway, monkeypatch):
     """In Redis WATCH does not fail, so libraries send what follows without looking at its reply."""
 
-    async def fail(asker, keys):
+    async def fail(caller, keys):
         raise NotDoneError("no leader")
 
     client = gateway.raw()

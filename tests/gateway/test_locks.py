@@ -53,7 +53,7 @@ def test_a_command_that_is_executed_late_does_not_end_what_the_owner_was_granted
     client, delayed = gateway.raw(), []
     client("LOCK", "job", "me", 600_000)
 
-    async def delay(asker, transaction):
+    async def delay(caller, transaction):
         delayed.append(transaction)
         raise OutcomeUnknownError("no answer", request_id="")
 
@@ -110,10 +110,10 @@ def test_a_waiter_that_gives_up_while_the_cluster_is_away_leaves_the_queue_after
     store, errors = gateway.port.parts.store, [OutcomeUnknownError("no answer", request_id="")]
     execute = store.execute
 
-    async def lose_first_removal(asker, command):
+    async def lose_first_removal(caller, command):
         if isinstance(command, CompareAndSet) and errors:
             raise errors.pop()
-        return await execute(asker, command)
+        return await execute(caller, command)
 
     monkeypatch.setattr(locks, "_WAITING_SECONDS", 600)
     monkeypatch.setattr(store, "execute", lose_first_removal)
@@ -156,8 +156,8 @@ def test_a_waiter_joins_renews_and_acquires_without_reading_a_long_queue(gateway
     client, store, sizes = gateway.raw(), gateway.port.parts.store, []
     read_page = store.page
 
-    async def count_items(asker, question):
-        found = await read_page(asker, question)
+    async def count_items(caller, question):
+        found = await read_page(caller, question)
         sizes.append(len(found.items))
         return found
 

@@ -41,10 +41,10 @@ def fail_next(monkeypatch):
     """Have the next transactions fail with these errors."""
     transact, errors = LoopStore.transact, []
 
-    async def failing(store, asker, transaction):
+    async def failing(store, caller, transaction):
         if errors:
             raise errors.pop(0)
-        return await transact(store, asker, transaction)
+        return await transact(store, caller, transaction)
 
     monkeypatch.setattr(LoopStore, "transact", failing)
     return lambda *more: errors.extend(more)

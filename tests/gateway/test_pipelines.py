@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.gateway import limits
 from redpaxos.gateway.counts import GatewayCounts
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.commits import Commits
 from redpaxos.gateway.data.drafts import Order
 from redpaxos.gateway.data.ordering import OrderedStore
@@ -49,9 +49,9 @@ def before_transaction(monkeypatch):
     transact = LoopStore.transact
 
     def install(hook):
-        async def hooked(store, asker, transaction):
+        async def hooked(store, caller, transaction):
             hook(transaction)
-            return await transact(store, asker, transaction)
+            return await transact(store, caller, transaction)
 
         monkeypatch.setattr(LoopStore, "transact", hooked)
 
@@ -118,7 +118,7 @@ def test_after_an_unknown_write_the_next_waits_until_it_can_rule_that_one_out(py
     async def run():
         events, may_end = [], asyncio.Event()
 
-        async def execute(_store, _asker, command):
+        async def execute(_store, _caller, command):
             if command == "lost":
                 raise OutcomeUnknownError("no answer", "")
             if command == "earlier":
@@ -130,7 +130,7 @@ def test_after_an_unknown_write_the_next_waits_until_it_can_rule_that_one_out(py
 
         monkeypatch.setattr(LoopStore, "execute", execute)
         store = OrderedStore(python)
-        writes = [store.execute(Asker.of_gateway(), each) for each in ("earlier", "lost", "later")]
+        writes = [store.execute(Caller.of_gateway(), each) for each in ("earlier", "lost", "later")]
         await asyncio.gather(*writes, end(), return_exceptions=True)
         assert events == ["earlier", "later"]
 
@@ -212,15 +212,15 @@ def test_a_shared_read_that_times_out_fails_no_command_with_time_left(monkeypatc
     monkeypatch.setattr(limits, "ANSWER_SECONDS", 600)
 
     async def run():
-        old, new = (replace(Asker.of_gateway(), began_at=time.monotonic() - age) for age in (2, 1))
+        old, new = (replace(Caller.of_gateway(), began_at=time.monotonic() - age) for age in (2, 1))
 
-        async def read(asker, _keys):
-            if asker.deadline == old.deadline:
+        async def read(caller, _keys):
+            if caller.deadline == old.deadline:
                 raise NotDoneError("timed out")
             return [SimpleNamespace(items=(), more=False)]
 
         commits = Commits(SimpleNamespace(read=read), SimpleNamespace(flush=lambda: None), GatewayCounts())
-        runs = [commits.run(asker, [Order.of_fence(asker, b"k", b"me")]) for asker in (old, new)]
+        runs = [commits.run(caller, [Order.of_fence(caller, b"k", b"me")]) for caller in (old, new)]
         return await asyncio.gather(*runs, return_exceptions=True)
 
     failed, answered = asyncio.run(run())

@@ -9,7 +9,7 @@ from redpaxos.errors import NotDoneError
 from redpaxos.gateway import limits
 from redpaxos.gateway.contents import STRING, Contents, from_value
 from redpaxos.gateway.counts import GatewayCounts
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.commits import Commits
 from redpaxos.gateway.data.drafts import Order
 from redpaxos.gateway.data.guesses import ABSENT, Guesses, KeyGuess
@@ -143,16 +143,16 @@ def test_a_command_does_not_share_a_read_that_began_before_it():
     async def run():
         reads = asyncio.Queue()
 
-        async def read(asker, keys):
+        async def read(caller, keys):
             answer = asyncio.get_running_loop().create_future()
             reads.put_nowait(answer)
             return await answer
 
         commits = Commits(SimpleNamespace(read=read), SimpleNamespace(flush=lambda: None), GatewayCounts())
-        fence = Order.of_fence(Asker.of_gateway(), b"lock", b"me")
-        early = asyncio.create_task(commits.run(Asker.of_gateway(), [fence]))
+        fence = Order.of_fence(Caller.of_gateway(), b"lock", b"me")
+        early = asyncio.create_task(commits.run(Caller.of_gateway(), [fence]))
         stale_answer = await reads.get()
-        late = asyncio.create_task(commits.run(Asker.of_gateway(), [fence]))
+        late = asyncio.create_task(commits.run(Caller.of_gateway(), [fence]))
         stale_answer.set_result([TimeLeft((Item("lock", b"me", 7, 7, 1),), 7, ttl=1.0)])
         assert await early == [[b":7\r\n"]]
         reads.get_nowait().set_result([TimeLeft((), 8)])
@@ -165,9 +165,9 @@ def test_no_step_begins_once_the_connection_has_closed():
     """The store also withdraws a write that has not left yet, but the client's thread may be quicker than that."""
 
     async def run():
-        asker = Asker.of_gateway()
-        asker.gone.set_result(None)
+        caller = Caller.of_gateway()
+        caller.gone.set_result(None)
         with pytest.raises(NotDoneError, match="has closed"):
-            asker.seconds_left()
+            caller.seconds_left()
 
     asyncio.run(run())

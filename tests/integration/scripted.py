@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 
 from redpaxos.channels.names import Channels
-from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, WireMessage
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.transport.memory import MemoryTransport
@@ -19,10 +19,12 @@ def script(monkeypatch: pytest.MonkeyPatch, act: Callable[[WireMessage], WireMes
     codec = Codec("test", b"")
 
     def spy(transport: MemoryTransport, channel: str, payload: bytes) -> None:
-        (letter,) = codec.decode(payload, channel).letters
-        answer = LeaderInfo("n1", 1) if isinstance(letter.message, FindLeader) else act(letter.message)
+        (group_message,) = codec.decode(payload, channel).messages
+        answer = LeaderInfo("n1", 1) if isinstance(group_message.message, FindLeader) else act(group_message.message)
         if answer is not None:
-            envelope = Envelope("test", "n1", "", "", 1, next(_numbers), (Letter(letter.group, answer),), offer=RELEASE)
+            envelope = Envelope(
+                "test", "n1", "", "", 1, next(_numbers), (GroupMessage(group_message.group, answer),), offer=RELEASE
+            )
             _publish(transport, Channels("test").outgoing(Channels.sender(channel), "n1"), codec.encode(envelope))
 
     monkeypatch.setattr(MemoryTransport, "publish", spy)

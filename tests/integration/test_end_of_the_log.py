@@ -181,11 +181,11 @@ def test_a_confirmation_does_not_count_for_a_node_that_has_restarted_since(stage
 
             def decode(self, payload, channel):
                 envelope = codec.decode(payload, channel)
-                letter = envelope.letters[0]
-                if forged or envelope.source == stage.behind or not isinstance(letter.message, LogPage):
+                group_message = envelope.messages[0]
+                if forged or envelope.source == stage.behind or not isinstance(group_message.message, LogPage):
                     return envelope
-                forged.append(replace(letter, message=replace(letter.message, end_revision=1)))
-                return replace(envelope, store_id="another", incarnation=envelope.incarnation + 1, letters=(*forged,))
+                forged.append(replace(group_message, message=replace(group_message.message, end_revision=1)))
+                return replace(envelope, store_id="another", incarnation=envelope.incarnation + 1, messages=(*forged,))
 
         monkeypatch.setattr(connection, "_codec", Restarting())
         assert client.end_revision() == 4

@@ -16,7 +16,7 @@ from redpaxos.actors.fast_path import acceptor
 from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.channels.names import OTHER_ACCEPTORS, Channels
 from redpaxos.paxos.consensus import thrifty_quorum
-from redpaxos.paxos.effects import PARTNER_SUFFIX, StartTimer
+from redpaxos.paxos.effects import THRIFTY_SUFFIX, StartTimer
 from redpaxos.paxos.fast_path import LeaderFastPath
 from redpaxos.paxos.membership import admission
 from redpaxos.paxos.messages.codec import Codec
@@ -45,14 +45,14 @@ class Proposals:
         self._codec = Codec(cluster, secret)
         # The slot and the target of each.
         self._heard = []
-        for target in (OTHER_ACCEPTORS, *(member + PARTNER_SUFFIX for member in members)):
+        for target in (OTHER_ACCEPTORS, *(member + THRIFTY_SUFFIX for member in members)):
             transport.subscribe(Channels(cluster).outgoing(target, "n1"), self._note)
 
     def _note(self, channel, payload):
         target = channel.partition(":from:")[0].rpartition(":")[2].partition("/")[0]
-        for letter in self._codec.decode(payload, channel).letters:
-            if type(letter.message) is Accept:
-                self._heard.append((letter.message.slot, target))
+        for group_message in self._codec.decode(payload, channel).messages:
+            if type(group_message.message) is Accept:
+                self._heard.append((group_message.message.slot, target))
 
     @property
     def slot_count(self):
@@ -81,7 +81,7 @@ class Nodes:
         self._count_calls(monkeypatch, LeaderFastPath, "settle", "leader")
         self._count_calls(monkeypatch, Outbox, "answer_now", "acceptor")
         # On a busy machine a node would take its disk for slow, and its partner for silent.
-        monkeypatch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.SILENT_PARTNER, 60.0),))
+        monkeypatch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.THRIFTY_TIMEOUT, 60.0),))
         monkeypatch.setattr(acceptor, "_INLINE_MILLISECONDS", 60_000)
         # While the leader waits for a busy disk, the votes pile up, and only one read alone takes the fast path.
         monkeypatch.setattr("redpaxos.actors.storage.journal.sync_content", lambda _: None)

@@ -5,12 +5,11 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from redpaxos.actors.membership import FormerSeatError
+from redpaxos.actors.membership import ReplacedMemberError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.admin.health import Health
-from redpaxos.admin.members.waiting import waiting_troubles
-from redpaxos.node import NodeConfig
-from redpaxos.node import joining
+from redpaxos.admin.members.waiting import waiting_warnings
+from redpaxos.node import NodeConfig, joining
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.membership.peers import CloneRunsError, StoreBehindError
@@ -37,7 +36,7 @@ class Spare:
         monkeypatch.setattr(joining, "time", SimpleNamespace(monotonic=lambda: self.now))
         monkeypatch.setattr(joining, "_PAUSE_SECONDS", 0.0)
         monkeypatch.setattr(
-            seat, "join", lambda client, name, store_id, lost: MEMBERS.joined(name, store_id, 1, lost=lost)
+            joining, "join", lambda client, name, store_id, lost: MEMBERS.joined(name, store_id, 1, lost=lost)
         )
 
     def start(self, *script):
@@ -45,7 +44,7 @@ class Spare:
         config = NodeConfig("n1", "demo", MEMBERS.members, rejoins=True)
         self.script = [answers(each) if isinstance(each, str) else each for each in script]
         self.has_waited = False
-        self.finder = joining.SeatFinder(config, self._open, lambda: self, lambda: MemoryTransport(MemoryHub()))
+        self.finder = joining.Joiner(config, self._open, lambda: self, lambda: MemoryTransport(MemoryHub()))
         return self.finder
 
     def run(self, *script):
@@ -112,7 +111,7 @@ def test_a_namesake_remembers_the_member_after_a_restart_and_takes_the_seat_when
     assert spare.run(answers(OTHERS, members=MEMBERS.joined("n1", "the spare's", 1, lost="n1"))) == TAKES_SEAT
 
 
-@pytest.mark.parametrize("refusal", [CloneRunsError("n1"), FormerSeatError("this is the old one")])
+@pytest.mark.parametrize("refusal", [CloneRunsError("n1"), ReplacedMemberError("this is the old one")])
 @pytest.mark.parametrize(("later", "is_set_aside"), [(ALL, False), (OTHERS, True)])
 def test_a_copy_that_has_met_the_running_member_is_not_set_aside(spare, monkeypatch, refusal, later, is_set_aside):
     monkeypatch.setattr(joining, "_MOMENT_SECONDS", 0.0)
@@ -128,6 +127,6 @@ def test_a_copy_that_has_met_the_running_member_is_not_set_aside(spare, monkeypa
 )
 def test_status_names_a_node_that_waits_for_a_running_member_or_for_a_silent_cluster(running, kinds, missing):
     health = Health(answers(running))
-    assert [trouble[:2] for trouble in waiting_troubles(health, ["n1"])] == [("n1", kind) for kind in kinds]
+    assert [trouble[:2] for trouble in waiting_warnings(health, ["n1"])] == [("n1", kind) for kind in kinds]
     assert list(health.missing(["n1"])) == missing
     assert not any("member add" in line for line in health.absences(["n1"]))

@@ -20,7 +20,7 @@ import redpaxos.asyncio
 from redpaxos import AddressError, NodeFailedError
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.actors.learner import LearnerCycle
-from redpaxos.actors.membership import BannedStoreError, NoSeatError
+from redpaxos.actors.membership import BannedStoreError, NotAMemberError
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.database import Database
 from redpaxos.actors.storage.journaled import JournalStorage
@@ -227,7 +227,7 @@ def test_with_a_damaged_store_the_application_goes_on_through_the_other_nodes(re
     assert "retrying" not in events(caplog)
 
 
-@pytest.mark.parametrize("error", [BannedStoreError("an old copy"), NoSeatError("not a member any more")])
+@pytest.mark.parametrize("error", [BannedStoreError("an old copy"), NotAMemberError("not a member any more")])
 def test_a_store_that_may_not_vote_raises_only_in_wait_and_is_not_tried_again(options, caplog, error):
     with raising(incarnation, "check_peer_stores", error), redpaxos.serve(**options) as node:
         eventually(lambda: "given_up" in events(caplog))

@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos.admin.health import Health
-from redpaxos.admin.replicas import replica_troubles
+from redpaxos.admin.replicas import replica_warnings
 from tests.monitoring.reports import MEMBERS, answer, answers
 
 
@@ -53,4 +53,4 @@ def test_the_check_of_a_node_is_as_old_as_that_of_its_slower_actor():
 def test_too_few_copies_of_deleted_votes_are_a_warning(has_deleted, has_state, kinds):
     acceptors = [answer(name, relies_on_replicas=has_deleted) for name in MEMBERS]
     replicas = [answer("p1", "proposer", has_state=True), answer("l1", "learner", has_state=has_state)]
-    assert [trouble.kind for trouble in replica_troubles(Health(acceptors + replicas))] == kinds
+    assert [trouble.kind for trouble in replica_warnings(Health(acceptors + replicas))] == kinds

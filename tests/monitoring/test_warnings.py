@@ -50,7 +50,7 @@ def test_a_warning_is_logged_when_it_begins_and_when_it_ends(caplog):
     monitor = monitor_of(report)
     for free_bytes in (5 * 10**9, 2 * 10**6, 10**6, 5 * 10**9, 5 * 10**9):
         report["disk_free_bytes"] = free_bytes
-        monitor.log_troubles()
+        monitor.log_warnings()
     assert [record.event for record in caplog.records if record.module == "monitor"] == ["disk_low", "warning_ended"]
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 
 from tests.mutations import ledger as ledgers
-from tests.mutations.catalogue.all import MISTAKES
+from tests.mutations.catalogue.all import MUTANTS
 from tests.mutations.engines import ENGINES, applies, find
 from tests.parts import Ended, read_kept, work_off
 
@@ -43,10 +43,10 @@ def main() -> int:
         click.echo(ledgers.table(ledger))
         return 0
     parts = {
-        f"{engine}: {mistake.name}": partial(look, mistake.name, engine)
+        f"{engine}: {mutant.name}": partial(look, mutant.name, engine)
         for engine in ENGINES
-        for mistake in MISTAKES
-        if given.only in mistake.name and applies(engine, mistake) and engine not in ledger.get(mistake.name, ())
+        for mutant in MUTANTS
+        if given.only in mutant.name and applies(engine, mutant) and engine not in ledger.get(mutant.name, ())
     }
     work_off(parts, given.kept)
     for part, ended in read_kept(given.kept).items():
@@ -55,7 +55,7 @@ def main() -> int:
             ledger.setdefault(name, []).append(engine)
     ledgers.write(ledger)
     click.echo(
-        f"the general engines find {len(ledger)} of {len(MISTAKES)} mistakes, and have to find {ledgers.LEAST_FOUND}"
+        f"the general engines find {len(ledger)} of {len(MUTANTS)} mistakes, and have to find {ledgers.LEAST_FOUND}"
     )
     return int(len(ledger) < ledgers.LEAST_FOUND)
 

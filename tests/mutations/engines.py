@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from redpaxos.simulation.runs.simulation import Result, run
 from tests.mutations.catalogue import classes
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import Mistake, planted
+from tests.mutations.mutant import Mutant, mutated
 from tests.recipes.simulation import run as run_recipe
 from tests.simulation.classes.running import run as run_classes
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO
@@ -40,7 +40,7 @@ SEARCHED = ("paxos.consensus.", "paxos.replica.replica", "paxos.replica.snapshot
 """The search plays these roles only, so what is wrong elsewhere is not looked for."""
 CLIENTS = ("locks.", "once.", "recipes.")
 """Only the simulation of the recipes plays these."""
-_OF_CLASSES = {mistake.name for mistake in classes.MISTAKES}
+_OF_CLASSES = {mutant.name for mutant in classes.MUTANTS}
 """Only the simulation of replicated classes reaches these mistakes."""
 
 
@@ -100,19 +100,19 @@ ENGINES: dict[str, Callable[[int], Finding]] = {
 BUDGETS = {"simulation": SEED_COUNT, "search": STATE_COUNT, "recipes": RECIPE_SEED_COUNT, "classes": CLASS_SEED_COUNT}
 
 
-def applies(engine: str, mistake: Mistake) -> bool:
+def applies(engine: str, mutant: Mutant) -> bool:
     """Whether the engine plays the code that the mistake is in."""
-    if engine == "classes" or mistake.name in _OF_CLASSES:
-        return engine == "classes" and mistake.name in _OF_CLASSES
-    if engine == "recipes" or mistake.module.startswith(CLIENTS):
-        return engine == "recipes" and mistake.module.startswith(CLIENTS)
-    return engine != "search" or mistake.module.startswith(SEARCHED)
+    if engine == "classes" or mutant.name in _OF_CLASSES:
+        return engine == "classes" and mutant.name in _OF_CLASSES
+    if engine == "recipes" or mutant.module.startswith(CLIENTS):
+        return engine == "recipes" and mutant.module.startswith(CLIENTS)
+    return engine != "search" or mutant.module.startswith(SEARCHED)
 
 
 def find(name: str, engine: str, shares: Iterable[float] = SHARES) -> str:
     """Let an engine look for a mistake with each share of its budget in turn. Return what it found, if anything."""
     for share in shares:
-        with planted(BY_NAME[name]):
+        with mutated(BY_NAME[name]):
             finding = ENGINES[engine](round(BUDGETS[engine] * share))
         if finding.found:
             return f"{finding.found} after {finding.count:,}"

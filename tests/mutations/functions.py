@@ -22,7 +22,7 @@ PRODUCT = ROOT / "redpaxos"
 Definition = ast.FunctionDef | ast.AsyncFunctionDef
 
 
-class PlantingError(Exception):
+class MutationError(Exception):
     """The mistake does not fit the code."""
 
 
@@ -69,10 +69,10 @@ def find_function(name: str, package: Path = PRODUCT) -> Function:
         if (definition := _definitions(text).get(qualified))
     ]
     if not found:
-        raise PlantingError(f"the product has no function {name}")
+        raise MutationError(f"the product has no function {name}")
     if len(found) > 1:
         choices = " or ".join(f"{function.module}:{qualified}" for function in found)
-        raise PlantingError(f"the product has {len(found)} functions {name}: write {choices}")
+        raise MutationError(f"the product has {len(found)} functions {name}: write {choices}")
     return found[0]
 
 

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 from redpaxos.simulation.runs.campaign import write_whole
-from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MISTAKES, PAIRS
+from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
 
 LEAST_FOUND = 45
 """So many mistakes the general engines have to find."""
@@ -52,10 +52,10 @@ def write(ledger: Ledger) -> None:
 
 def table(ledger: Ledger) -> str:
     """Return the catalogue and the ledger as tables in Markdown."""
-    rows = [HEAD.format(found=len(ledger), total=len(MISTAKES))]
+    rows = [HEAD.format(found=len(ledger), total=len(MUTANTS))]
     rows += [
         _row(one.name, one.breaks, f"`{one.function}`", f"`{_test(one.test)}`", ", ".join(ledger.get(one.name, ())))
-        for one in MISTAKES
+        for one in MUTANTS
     ]
     rows.append(PAIRS_HEAD)
     rows += [_row(pair.first.name, pair.second.name, pair.because, f"`{_test(pair.test)}`") for pair in PAIRS]

@@ -16,10 +16,10 @@ from types import CodeType
 
 from msgspec import Struct
 
-from tests.mutations.functions import PRODUCT, Function, PlantingError, find_function
+from tests.mutations.functions import PRODUCT, Function, MutationError, find_function
 
 
-class Mistake(Struct, frozen=True):
+class Mutant(Struct, frozen=True):
     """A mistake that somebody could make in one line, and the test of its own that finds it."""
 
     # What goes wrong, in words that name it in every report.
@@ -45,20 +45,20 @@ class Mistake(Struct, frozen=True):
 class Pair(Struct, frozen=True):
     """Two mistakes of which each hides the other: the test fails only where both were made."""
 
-    first: Mistake
-    second: Mistake
+    first: Mutant
+    second: Mutant
     test: str
     # Why one alone does no harm.
     because: str
 
 
 @contextmanager
-def planted(*mistakes: Mistake, package: Path = PRODUCT) -> Iterator[None]:
-    """Make these mistakes while it lasts. Raise PlantingError if one does not fit."""
-    by_function: dict[Function, list[Mistake]] = defaultdict(list)
-    for mistake in mistakes:
-        with _blamed_on(mistake):
-            by_function[find_function(mistake.function, package)].append(mistake)
+def mutated(*mutants: Mutant, package: Path = PRODUCT) -> Iterator[None]:
+    """Make these mistakes while it lasts. Raise MutationError if one does not fit."""
+    by_function: dict[Function, list[Mutant]] = defaultdict(list)
+    for mutant in mutants:
+        with _blamed_on(mutant):
+            by_function[find_function(mutant.function, package)].append(mutant)
     with ExitStack() as undo:
         for function, made in by_function.items():
             running = function.running()
@@ -71,7 +71,7 @@ def changed_source(source: str, right: str, wrong: str) -> str:
     """Return a function's source with the wrong text in place of the right one."""
     matches = list(re.finditer(_pattern(right), source))
     if len(matches) != 1:
-        raise PlantingError(f"the function says {right!r} {len(matches)} times, instead of once:\n{source}")
+        raise MutationError(f"the function says {right!r} {len(matches)} times, instead of once:\n{source}")
     start, end = matches[0].span()
     touched_lines = source[source.rfind("\n", 0, start) + 1 : end].splitlines()
     margin = min(len(line) - len(line.lstrip()) for line in touched_lines)
@@ -89,12 +89,12 @@ def _token_pattern(token: str) -> str:
     return rf"\b{token}\b" if re.match(r"\w", token) else re.escape(token)
 
 
-def _code_with(mistakes: list[Mistake], function: Function) -> CodeType:
+def _code_with(mutants: list[Mutant], function: Function) -> CodeType:
     source = function.source
     code = function.compiled(source)
-    for mistake in mistakes:
-        with _blamed_on(mistake):
-            source = changed_source(source, mistake.right, mistake.wrong)
+    for mutant in mutants:
+        with _blamed_on(mutant):
+            source = changed_source(source, mutant.right, mutant.wrong)
             code = _checked_code(function, source, before=code)
     return code
 
@@ -104,13 +104,13 @@ def _checked_code(function: Function, source: str, before: CodeType) -> CodeType
     try:
         code = function.compiled(source)
     except SyntaxError as error:
-        raise PlantingError(f"the changed function is no Python ({error.msg}):\n{source}") from None
+        raise MutationError(f"the changed function is no Python ({error.msg}):\n{source}") from None
     if code == before:
-        raise PlantingError(f"the changed function has the same code:\n{source}")
+        raise MutationError(f"the changed function has the same code:\n{source}")
     known = {*function.running().__globals__, *vars(builtins)}
     unknown = sorted(set(_global_names(code)) - known)
     if unknown:
-        raise PlantingError(f"the changed function does not know {', '.join(unknown)}:\n{source}")
+        raise MutationError(f"the changed function does not know {', '.join(unknown)}:\n{source}")
     return code
 
 
@@ -122,8 +122,8 @@ def _global_names(code: CodeType) -> Iterator[str]:
 
 
 @contextmanager
-def _blamed_on(mistake: Mistake) -> Iterator[None]:
+def _blamed_on(mutant: Mutant) -> Iterator[None]:
     try:
         yield
-    except PlantingError as error:
-        raise PlantingError(f"{mistake.name!r} does not fit {mistake.function}: {error}") from None
+    except MutationError as error:
+        raise MutationError(f"{mutant.name!r} does not fit {mutant.function}: {error}") from None

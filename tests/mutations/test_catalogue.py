@@ -6,28 +6,28 @@ from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare
 from redpaxos.paxos.quorum import majority
-from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MISTAKES, PAIRS
-from tests.mutations.mutant import Mistake, planted
+from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
+from tests.mutations.mutant import Mutant, mutated
 from tests.transcripts.test_transcripts import TRAPS
-from tests.unit.node_context import FIRST, RIVAL, empty_store
+from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store
 
 ONE_SHORT = BY_NAME["a quorum one short is enough for phase 2"]
 
 
 def test_the_catalogue_is_large_and_names_each_mistake_once() -> None:
-    assert len(MISTAKES) >= 60
-    assert len(BY_NAME) == len(MISTAKES)
-    assert len({(mistake.function, mistake.right, mistake.wrong) for mistake in MISTAKES}) == len(MISTAKES)
+    assert len(MUTANTS) >= 60
+    assert len(BY_NAME) == len(MUTANTS)
+    assert len({(mutant.function, mutant.right, mutant.wrong) for mutant in MUTANTS}) == len(MUTANTS)
 
 
-@pytest.mark.parametrize("mistake", [*MISTAKES, *EQUIVALENT], ids=lambda mistake: mistake.name)
-def test_a_mistake_fits_its_function(mistake: Mistake) -> None:
-    with planted(mistake):
+@pytest.mark.parametrize("mutant", [*MUTANTS, *EQUIVALENT], ids=lambda mutant: mutant.name)
+def test_a_mistake_fits_its_function(mutant: Mutant) -> None:
+    with mutated(mutant):
         pass
 
 
 def test_every_script_is_a_trap_for_somebody() -> None:
-    trapped = {mistake.test.partition("[")[2].removesuffix("]") for mistake in MISTAKES}
+    trapped = {mutant.test.partition("[")[2].removesuffix("]") for mutant in MUTANTS}
     assert trapped.issuperset(script.__name__ for script in TRAPS)
 
 
@@ -38,19 +38,19 @@ def test_there_are_pairs_that_hide_each_other() -> None:
 def test_a_mistake_is_in_the_code_for_as_long_as_it_is_planted() -> None:
     three = majority(("a1", "a2", "a3"))
     assert not three.accepted(("a1",))
-    with planted(ONE_SHORT):
+    with mutated(ONE_SHORT):
         assert three.accepted(("a1",))
     assert not three.accepted(("a1",))
 
 
 def test_several_mistakes_are_made_together_in_one_class_or_in_two() -> None:
     acceptor = Acceptor(LOG, empty_store("a1"))
-    with planted(
+    with mutated(
         BY_NAME["an acceptor accepts below its promise"],
         BY_NAME["an acceptor keeps its promise in memory only"],
         ONE_SHORT,
     ):
-        assert acceptor.handle("p2", Prepare(RIVAL, 0)).persist == ()
+        assert acceptor.handle("p2", Prepare(COMPETING_BALLOT, 0)).persist == ()
         (accepted,) = acceptor.handle("p1", Accept(FIRST, 0, b"v", 0)).send
         assert majority(("a1", "a2", "a3")).accepted(("a1",))
     assert accepted.message == Accepted(FIRST, 0, 0)

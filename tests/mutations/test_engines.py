@@ -10,9 +10,9 @@ from redpaxos.simulation.runs.drawing import picture
 from redpaxos.simulation.runs.minimize import Minimizer, size
 from redpaxos.simulation.runs.simulation import Result, run
 from tests.mutations import engines
-from tests.mutations.catalogue.all import BY_NAME, MISTAKES
+from tests.mutations.catalogue.all import BY_NAME, MUTANTS
 from tests.mutations.ledger import LEAST_FOUND, read, table
-from tests.mutations.mutant import Mistake, planted
+from tests.mutations.mutant import Mutant, mutated
 
 LEDGER = read()
 
@@ -47,15 +47,15 @@ def test_the_general_engines_found_most_mistakes() -> None:
 @pytest.mark.parametrize("invariant", BROKEN_BY)
 @pytest.mark.slow
 def test_the_simulator_sees_that_a_mistake_breaks_an_invariant(invariant: str) -> None:
-    with planted(BY_NAME[BROKEN_BY[invariant]]):
+    with mutated(BY_NAME[BROKEN_BY[invariant]]):
         assert broken(invariant)
 
 
 @pytest.mark.slow
 def test_a_revision_that_is_given_twice_breaks_fencing() -> None:
     right = "self._revision = self._latest_revision"
-    with planted(
-        Mistake("a revision is given twice", "KeyValue._carry_out", right, f"{right} - 1", "tokens only grow", "")
+    with mutated(
+        Mutant("a revision is given twice", "KeyValue._carry_out", right, f"{right} - 1", "tokens only grow", "")
     ):
         assert broken("fencing")
 
@@ -77,13 +77,11 @@ def test_only_a_run_that_does_not_end_counts_as_a_hang_and_not_many_that_do(monk
 
 def test_the_table_has_every_mistake_of_the_catalogue():
     rows = table(LEDGER).splitlines()
-    assert [
-        mistake.name for mistake in MISTAKES if not any(row.startswith(f"| {mistake.name} |") for row in rows)
-    ] == []
+    assert [mutant.name for mutant in MUTANTS if not any(row.startswith(f"| {mutant.name} |") for row in rows)] == []
 
 
 @pytest.mark.parametrize(
-    ("invariant", "mistake", "run_count", "most"),
+    ("invariant", "mutant", "run_count", "most"),
     [
         ("agreement", BROKEN_BY["agreement"], 50, (8, 20)),
         pytest.param("promises", "an acceptor accepts below its promise", 1000, (12, 40), marks=pytest.mark.prove),
@@ -91,9 +89,9 @@ def test_the_table_has_every_mistake_of_the_catalogue():
 )
 @pytest.mark.slow
 def test_a_failing_run_shrinks_to_a_handful_of_messages_and_still_fails(
-    invariant: str, mistake: str, run_count: int, most: tuple[int, int]
+    invariant: str, mutant: str, run_count: int, most: tuple[int, int]
 ) -> None:
-    with planted(BY_NAME[mistake]):
+    with mutated(BY_NAME[mutant]):
         small = Minimizer(broken(invariant), run_count=run_count).minimize()
         again = run(plan=small.plan)
     assert small.violation is not None

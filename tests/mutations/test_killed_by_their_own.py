@@ -5,8 +5,8 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MISTAKES, PAIRS
-from tests.mutations.mutant import Mistake, Pair
+from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
+from tests.mutations.mutant import Mutant, Pair
 from tests.mutations.trials import Trial, trials
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -19,10 +19,10 @@ def complaint_on() -> Iterator[Trial]:
         yield trial
 
 
-@pytest.mark.parametrize("mistake", MISTAKES, ids=lambda mistake: mistake.name)
-def test_a_mistake_is_found_by_its_own_test(mistake: Mistake, complaint_on: Trial) -> None:
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
+def test_a_mistake_is_found_by_its_own_test(mutant: Mutant, complaint_on: Trial) -> None:
     """Takes as long as the test that it runs, and the first one also as its collection."""
-    assert complaint_on(mistake) == ""
+    assert complaint_on(mutant) == ""
 
 
 @pytest.mark.parametrize("pair", PAIRS, ids=lambda pair: f"{pair.first.name} and {pair.second.name}")
@@ -31,7 +31,7 @@ def test_a_pair_of_mistakes_is_found_although_each_hides_the_other(pair: Pair, c
 
 
 def test_a_mistake_that_its_test_overlooks_is_reported(complaint_on: Trial) -> None:
-    harmless = replace(EQUIVALENT[0], test=MISTAKES[0].test)
+    harmless = replace(EQUIVALENT[0], test=MUTANTS[0].test)
     assert "overlooks it" in complaint_on(harmless)
 
 

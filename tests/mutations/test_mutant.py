@@ -6,8 +6,8 @@ from importlib import import_module
 import pytest
 from msgspec.structs import replace
 
-from tests.mutations.functions import PlantingError
-from tests.mutations.mutant import Mistake, changed_source, planted
+from tests.mutations.functions import MutationError
+from tests.mutations.mutant import Mutant, changed_source, mutated
 
 GATE = """
 class Gate:
@@ -58,7 +58,7 @@ class Gate:
     def admits(age, name):
         return age >= 18 and name != "nobody"
 """
-CHILDREN = Mistake("a gate admits children", "Gate.admits", 'age >= 18 and name != "nobody"', "True", "", "")
+CHILDREN = Mutant("a gate admits children", "Gate.admits", 'age >= 18 and name != "nobody"', "True", "", "")
 
 
 @pytest.fixture
@@ -89,22 +89,22 @@ def admits_a_child(module):
     ids=["plain", "reformatted", "commented", "beside a namesake", "with super", "decorated"],
 )
 def test_a_mistake_fits_whatever_the_layout(package_of, text):
-    with planted(CHILDREN, package=package_of(gate=text)):
+    with mutated(CHILDREN, package=package_of(gate=text)):
         assert admits_a_child("gate")
     assert not admits_a_child("gate")
 
 
 def test_a_mistake_follows_its_class_to_another_file(package_of):
     package = package_of(gate="from venue.north.entrance import Gate", north__entrance=GATE)
-    with planted(CHILDREN, package=package):
+    with mutated(CHILDREN, package=package):
         assert admits_a_child("north.entrance")
 
 
 def test_a_name_that_two_modules_have_needs_its_module(package_of):
     package = package_of(north=GATE, south=GATE)
-    with pytest.raises(PlantingError, match=r"write venue\.north:Gate\.admits or"), planted(CHILDREN, package=package):
+    with pytest.raises(MutationError, match=r"write venue\.north:Gate\.admits or"), mutated(CHILDREN, package=package):
         pass
-    with planted(replace(CHILDREN, function="south:Gate.admits"), package=package):
+    with mutated(replace(CHILDREN, function="south:Gate.admits"), package=package):
         assert admits_a_child("south")
         assert not admits_a_child("north")
 
@@ -112,7 +112,7 @@ def test_a_name_that_two_modules_have_needs_its_module(package_of):
 def test_two_mistakes_are_made_together_in_one_function(package_of):
     any_age = replace(CHILDREN, right="age >= 18", wrong="True")
     any_name = replace(CHILDREN, right="name != 'nobody'", wrong="True")
-    with planted(any_age, any_name, package=package_of(gate=GATE)):
+    with mutated(any_age, any_name, package=package_of(gate=GATE)):
         assert import_module("venue.gate").Gate().admits(7, "nobody")
 
 
@@ -137,7 +137,7 @@ def test_further_lines_are_indented_from_the_outermost_line_that_is_quoted():
 )
 def test_a_mistake_that_does_not_fit_is_refused_by_name(package_of, change, said):
     package = package_of(gate=GATE)
-    with pytest.raises(PlantingError, match=said) as refusal, planted(replace(CHILDREN, **change), package=package):
+    with pytest.raises(MutationError, match=said) as refusal, mutated(replace(CHILDREN, **change), package=package):
         pass
     assert CHILDREN.name in str(refusal.value)
     assert not admits_a_child("gate")

@@ -12,11 +12,11 @@ from multiprocessing.connection import Connection
 
 import pytest
 
-from tests.mutations.catalogue.all import MISTAKES, PAIRS
+from tests.mutations.catalogue.all import MUTANTS, PAIRS
 from tests.mutations.functions import ROOT
-from tests.mutations.mutant import Mistake, Pair, planted
+from tests.mutations.mutant import Mutant, Pair, mutated
 
-Trial = Callable[[Mistake | Pair], str]
+Trial = Callable[[Mutant | Pair], str]
 """Return what is wrong with how its own test takes a mistake: an empty string if the test fails as it should."""
 
 _OPTIONS = (
@@ -41,7 +41,7 @@ def trials() -> Iterator[Trial]:
     process.start()
     theirs.close()
 
-    def complaint_on(case: Mistake | Pair) -> str:
+    def complaint_on(case: Mutant | Pair) -> str:
         ours.send(case)
         return ours.recv()
 
@@ -53,7 +53,7 @@ def trials() -> Iterator[Trial]:
 
 
 def _serve(cases: Connection) -> None:
-    files = {str(ROOT / case.test.partition("::")[0]) for case in (*MISTAKES, *PAIRS)}
+    files = {str(ROOT / case.test.partition("::")[0]) for case in (*MUTANTS, *PAIRS)}
     pytest.main([*_OPTIONS, *sorted(files)], plugins=[_Server(cases)])
 
 
@@ -76,10 +76,10 @@ class _Server:
         if report.failed and not self._failure:
             self._failure = report.longreprtext
 
-    def _failure_of(self, session: pytest.Session, test: str, *mistakes: Mistake) -> str:
+    def _failure_of(self, session: pytest.Session, test: str, *mutants: Mutant) -> str:
         """Run a test with the mistakes made, and return how it failed."""
         self._failure = ""
-        with planted(*mistakes):
+        with mutated(*mutants):
             for item in session.items:
                 if test in (item.nodeid, item.nodeid.partition("[")[0]) and not self._failure:
                     # Without a next item all fixtures are torn down, so that none outlives the mistake.
@@ -87,9 +87,9 @@ class _Server:
         return self._failure
 
 
-def _complaint_on(case: Mistake | Pair, failure_of: Callable[..., str]) -> str:
+def _complaint_on(case: Mutant | Pair, failure_of: Callable[..., str]) -> str:
     """A pair has to be found only if both mistakes were made."""
-    if isinstance(case, Mistake):
+    if isinstance(case, Mutant):
         failure = failure_of(case.test, case)
         if not failure:
             return f"{case.test} overlooks it, or CI runs no such test"

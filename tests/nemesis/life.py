@@ -163,15 +163,15 @@ class Life:
         """Promises and votes bind whoever speaks of them."""
         if payload[FLAGS] in SHORT_FLAGS:
             return  # Only heartbeats and the like are repeated.
-        for letter in self._codec.decode(payload).letters:
-            match letter.message:
+        for group_message in self._codec.decode(payload).messages:
+            match group_message.message:
                 case Promise(ballot):
-                    self._say({"said": "promise", "group": letter.group, "ballot": list(ballot)})
+                    self._say({"said": "promise", "group": group_message.group, "ballot": list(ballot)})
                 case Accepted(ballot, first_slot, last_slot):
                     self._say(
                         {
                             "said": "vote",
-                            "group": letter.group,
+                            "group": group_message.group,
                             "ballot": list(ballot),
                             "slots": [first_slot, last_slot],
                         }

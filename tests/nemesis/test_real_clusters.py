@@ -11,8 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.cluster import eventually
-from tests.nemesis import duplicate_nodes
-from tests.nemesis import volumes
+from tests.nemesis import duplicate_nodes, volumes
 from tests.nemesis.arena import Arena
 from tests.nemesis.hosts import NEEDS
 from tests.nemesis.judge import complaints, gather

@@ -15,7 +15,7 @@ from redpaxos.paxos.consensus.decree_proposer import BACK_OFF
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, StartTimer
-from redpaxos.paxos.errors import InvariantViolation, OldCopyError
+from redpaxos.paxos.errors import InvariantViolation, StaleStoreError
 from redpaxos.paxos.groups import decree_group
 from redpaxos.paxos.messages.local import ConflictingVotes, Expired, FindDecision, JsonRequest, Message
 from redpaxos.paxos.messages.wire import Accepted, AskChosen, Decided, Nack, Query, Submit
@@ -101,7 +101,7 @@ class Node:
             return None
         try:
             effects = self.role_group.flush() if isinstance(step, str) else self.role_group.handle(*step)
-        except OldCopyError as error:
+        except StaleStoreError as error:
             return str(error)
         self._unwritten.append(effects)
         if step == CYCLE_END:

@@ -18,9 +18,9 @@ from redpaxos.paxos.assembly import assemble_acceptor, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST, DecisionBroadcaster
 from redpaxos.paxos.consensus.proposer import Proposer
-from redpaxos.paxos.consensus.thrifty_quorum import SILENT_PARTNER
+from redpaxos.paxos.consensus.thrifty_quorum import THRIFTY_TIMEOUT
 from redpaxos.paxos.context import STANDARD_MACHINES
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, PARTNER_SUFFIX, sending_local
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, THRIFTY_SUFFIX, sending_local
 from redpaxos.paxos.election.candidate import Candidate
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changes, Get, Put, encode
@@ -28,13 +28,13 @@ from redpaxos.paxos.membership.admission import admission_of
 from redpaxos.paxos.messages.local import (
     HEARTBEAT,
     Chosen,
-    Doubted,
     Executed,
     Expired,
     JsonCommands,
     Propose,
     Proposed,
     StartCampaign,
+    Suspected,
 )
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read
 from redpaxos.paxos.messages.replicas import SnapshotSaved
@@ -62,7 +62,7 @@ from redpaxos.paxos.releases import THRIFTY_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, OpenSession, Operations, Trim
-from tests.actors.fast_path_stage import AS_PARTNER, CLIENT, DESK, FastPathStage, LeaderStage
+from tests.actors.fast_path_stage import AS_PARTNER, CLIENT, LEARNER_CHANNEL, FastPathStage, LeaderStage
 from tests.actors.stage import CHANNELS, CODEC
 from tests.integration.test_own_machine import Sum
 from tests.unit.node_context import context, empty_store
@@ -219,23 +219,23 @@ class Leader(Side):
 
     def hand_over(self, channel, payload):
         super().hand_over(channel, payload)
-        for letter in self.reader.read(payload, channel).letters:
-            if self._votes_at_once and type(letter.message) is Accept:
-                channel, envelope = self._own_vote(letter.message)
+        for group_message in self.reader.read(payload, channel).messages:
+            if self._votes_at_once and type(group_message.message) is Accept:
+                channel, envelope = self._own_vote(group_message.message)
                 self.mailbox.deliver(channel, CODEC.encode(envelope))
 
     def _vote_inline(self, channel, envelope):
         if not self._votes_at_once:
             return None
         super().hand_over(channel, CODEC.encode(envelope))
-        return self._own_vote(envelope.letters[0].message)
+        return self._own_vote(envelope.messages[0].message)
 
     @property
     def has_slots_in_flight(self):
         return bool(getattr(self.role(Proposer).phase, "in_flight", None))
 
     def _own_vote(self, accept):
-        return self.next_frame("n1", DESK, Accepted(accept.ballot, accept.slot, accept.slot))
+        return self.next_frame("n1", LEARNER_CHANNEL, Accepted(accept.ballot, accept.slot, accept.slot))
 
 
 class Surroundings:
@@ -273,13 +273,13 @@ class Surroundings:
         if self.waiting and draw < 0.85:
             place = 0 if draw < 0.7 else chance.randrange(len(self.waiting))
             source, message = self.waiting[place] if chance.random() < 0.08 else self.waiting.pop(place)
-            self.answer(pair.offer(source, DESK, message))
+            self.answer(pair.offer(source, LEARNER_CHANNEL, message))
         elif draw < 0.85 and pair.plain.has_slots_in_flight:
             self.answer(self.expire())
         elif draw < 0.9 and self.is_mixed and chance.random() < 0.6:
             self.answer(self.command_or_watch())
         elif draw < 0.9:
-            self.answer(pair.offer(CLIENT, DESK, self.call()))
+            self.answer(pair.offer(CLIENT, LEARNER_CHANNEL, self.call()))
         elif draw < 0.95:
             self.answer(self.expire())
         else:
@@ -319,9 +319,9 @@ class Surroundings:
         trim = Trim(replica.next_revision, chance.choice((1, replica.next_revision)))
         acts = [
             lambda: pair.publish(command),
-            lambda: pair.offer(CLIENT, DESK, Submit((command,), number, incarnation)),
-            lambda: pair.offer(CLIENT, DESK, watch),
-            lambda: pair.offer(CLIENT, DESK, ReadLog(number, replica.next_revision, waits=True)),
+            lambda: pair.offer(CLIENT, LEARNER_CHANNEL, Submit((command,), number, incarnation)),
+            lambda: pair.offer(CLIENT, LEARNER_CHANNEL, watch),
+            lambda: pair.offer(CLIENT, LEARNER_CHANNEL, ReadLog(number, replica.next_revision, waits=True)),
             lambda: pair.tell(Propose((trim,))),
         ]
         return chance.choices(acts, (10, 10, 4, 2, 1))[0]()
@@ -334,8 +334,8 @@ class Surroundings:
         """Let a timer expire. That of the decisions may run on one side alone."""
         names = [name for name in self.pair.plain.timer_names if name != BROADCAST]
         name = (
-            SILENT_PARTNER
-            if SILENT_PARTNER in names and self.chance.random() < 0.3
+            THRIFTY_TIMEOUT
+            if THRIFTY_TIMEOUT in names and self.chance.random() < 0.3
             else self.chance.choice([*names, BROADCAST])
         )
         self.counts[name] += 1
@@ -350,11 +350,11 @@ class Surroundings:
         member = chance.choice(self.members)
         read = Read(self.number, KEY_VALUE, encode(Get("k")), linearizable=chance.random() < 0.5)
         acts = [
-            lambda: pair.tell(Doubted(member)),
-            lambda: pair.offer(CLIENT, DESK, read),
-            lambda: pair.offer("n9", DESK, Accepted(ballot, self.slot, self.slot)),
-            lambda: pair.offer(member, DESK, Accepted(Ballot(0, "n1"), self.slot, self.slot)),
-            lambda: pair.offer(member, DESK, Accepted(ballot, 0, 0)),
+            lambda: pair.tell(Suspected(member)),
+            lambda: pair.offer(CLIENT, LEARNER_CHANNEL, read),
+            lambda: pair.offer("n9", LEARNER_CHANNEL, Accepted(ballot, self.slot, self.slot)),
+            lambda: pair.offer(member, LEARNER_CHANNEL, Accepted(Ballot(0, "n1"), self.slot, self.slot)),
+            lambda: pair.offer(member, LEARNER_CHANNEL, Accepted(ballot, 0, 0)),
             lambda: pair.offer("n9", "n1", AskChosen(0)),
         ]
         return chance.choice([*acts * 2, *[self.pause] * 5, self.depose])()
@@ -366,7 +366,7 @@ class Surroundings:
 
     def depose(self):
         higher = self.ballot.above("n9")
-        self.answer(self.pair.offer(self.members[-1], DESK, Nack(self.ballot, higher)))
+        self.answer(self.pair.offer(self.members[-1], LEARNER_CHANNEL, Nack(self.ballot, higher)))
         return self.pair.tell(StartCampaign(higher))
 
     def answer(self, sent):
@@ -379,7 +379,7 @@ class Surroundings:
                 self.ballot = message.ballot
             if type(message) is Accept:
                 self.slot = message.slot
-            if target.endswith(PARTNER_SUFFIX) and target != OTHER_ACCEPTORS:
+            if target.endswith(THRIFTY_SUFFIX) and target != OTHER_ACCEPTORS:
                 assert self.may_use_partners
                 assert self.pair.plain.context.releases.cluster >= THRIFTY_RELEASE
                 self.counts["to a partner"] += 1
@@ -429,7 +429,7 @@ def compare_leaders(seeds, *, is_mixed):
         pair = surroundings.pair
         pair.expire(BROADCAST)
         # A message that is not of the steady state makes the fast path and the observers catch up.
-        pair.tell(Doubted("n9"))
+        pair.tell(Suspected("n9"))
         assert pair.quick.decisions == pair.plain.decisions, seed
         assert pair.quick.state() == pair.plain.state(), seed
         counts["snapshot"] += bool(pair.quick.saved_parts)
@@ -452,7 +452,7 @@ def test_a_leader_with_its_fast_path_does_what_one_without_does():
     assert counts["Accepted", True] > 500
     assert counts["to a partner"] > 100
     assert all(
-        counts[rare] for rare in (SILENT_PARTNER, "snapshot", ResultKind.REJECTED, ResultKind.EXPIRED, ("Nack", False))
+        counts[rare] for rare in (THRIFTY_TIMEOUT, "snapshot", ResultKind.REJECTED, ResultKind.EXPIRED, ("Nack", False))
     )
 
 
@@ -479,7 +479,7 @@ def handlers_of(roles, kind):
         (JsonCommands, {"CommandHandler"}),
         (Propose, {"LogProposer"}),
         (Proposed, {"CatchingUpLearner"}),
-        (Accepted, {"CatchingUpLearner", "Partners", "Candidate"}),
+        (Accepted, {"CatchingUpLearner", "ThriftyQuorum", "Candidate"}),
         (Chosen, {"Replica", "LogProposer", "DecisionBroadcaster"}),
         # The broadcaster and Retention look only at entries and digests, and the roles get each such slot.
         (Executed, {"OperationHandler", "LogProposer", "DecisionBroadcaster", "Retention"}),

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from msgspec.structs import replace
 
 from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 from tests.prove import __main__ as prove
 from tests.prove.engines import ENGINES, LARGE_COUNTS, Engine
 from tests.prove.lasting import ALLOWED_GROWTH, judge
@@ -131,7 +131,7 @@ def test_an_engine_does_not_run_twice_at_once(tmp_path: Path) -> None:
 
 
 def test_a_counterexample_of_the_search_is_told_with_a_ladder_that_people_can_read() -> None:
-    with planted(BY_NAME["an acceptor keeps its promise in memory only"]):
+    with mutated(BY_NAME["an acceptor keeps its promise in memory only"]):
         ended = look("a decree", 1_000)
     assert ended.is_wrong
     lines = ended.text.splitlines()

@@ -28,7 +28,7 @@ def cluster(redis_server, tmp_path, releases, monkeypatch):
         yield cluster
 
 
-def has_turned(client):
+def is_finalized(client):
     return [report["cluster_release"] for report in client.status()] == [RELEASE] * 6
 
 
@@ -42,7 +42,7 @@ def upgrade(cluster, client, machines):
         assert cluster.terminate(node) == 0
         cluster.start(node, options=machines)
         eventually(lambda node=node: not Health(client.status()).why_unhealthy(node), 60)
-    eventually(lambda: has_turned(client), 60)
+    eventually(lambda: is_finalized(client), 60)
 
 
 def test_each_call_counts_once_and_a_new_member_with_other_code_runs_no_old_call(cluster, releases):

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.scenarios.swarm import draw
-from redpaxos.simulation.scenarios.targeted.members import changing_seats, replacing
+from redpaxos.simulation.scenarios.targeted.members import changing_members, replacing
 from tests.parts import Ended
 from tests.simulation.seeds import try_seeds
 from tests.simulation.truncated_logs import without_short_horizon
@@ -35,7 +35,7 @@ def changing(seed: int, change: Callable[[Plan, Random], Plan] = replacing) -> P
 
 def try_some(first: int, end: int) -> Ended:
     """Run the seeds from `first` up to `end`."""
-    plans = (changing(seed, change) for seed in range(first, end) for change in (replacing, changing_seats))
+    plans = (changing(seed, change) for seed in range(first, end) for change in (replacing, changing_members))
     results = [run(plan=plan) for plan in plans if plan is not None]
     found = [result.report() for result in results if result.violation is not None]
     return Ended("\n".join([f"{len(results)} clusters, {len(found)} violations", *found]), is_wrong=bool(found))

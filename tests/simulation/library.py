@@ -58,7 +58,7 @@ class ClientSimulation(Simulation):
         """Tell the checkers which commands and operations the clients send."""
         seen = self._inspect_before(endpoint, channel, payload)
         if endpoint.name.startswith(USER) and isinstance(seen, Envelope):
-            for group, message in ((letter.group, letter.message) for letter in seen.letters):
+            for group, message in ((group_message.group, group_message.message) for group_message in seen.messages):
                 if isinstance(message, Submit):
                     for command in message.commands:
                         self.invariants.requests.note_command(group, command)

@@ -4,7 +4,7 @@ from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 
 NAMES = ("n1", "n2", "n3")
 
@@ -32,5 +32,5 @@ def test_a_deposed_leader_does_not_tell_the_end_of_the_log():
 
 
 def test_the_model_of_the_log_finds_an_end_that_no_quorum_has_confirmed():
-    with planted(BY_NAME["a leader tells the end of the log without a quorum"]):
+    with mutated(BY_NAME["a leader tells the end of the log without a quorum"]):
         assert "length" in str(run(plan=DEPOSED_LEADER).violation)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.consensus.decree_proposer import DecreeProposer, DecreeProposerMessage
 from redpaxos.paxos.effects import Effects
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 from tests.simulation.exhaustive.actors import Actors
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.network import Network, System
@@ -93,7 +93,7 @@ def test_no_schedule_of_a_log_with_any_leader_breaks_a_promise() -> None:
 
 # ---- the search can fail ---------------------------------------------------------------------------------------------
 
-MISTAKES: list[tuple[str, Case, str, int]] = [
+MUTANTS: list[tuple[str, Case, str, int]] = [
     ("an acceptor accepts below its promise", DECREE, "promise", 8),
     ("an acceptor accepts below its promise", replace(DECREE, checks=AGREEMENT), "agreement", 14),
     ("an acceptor keeps its promise in memory only", DECREE, "promise", 3),
@@ -121,16 +121,14 @@ MISTAKES: list[tuple[str, Case, str, int]] = [
 ROWS = [
     # A longer counterexample takes the search seconds. In `make test` the mistake's own test finds it.
     pytest.param(*row, id=f"{row[0]}-{row[2]}", marks=[pytest.mark.prove] if row[3] > 9 else [])
-    for row in MISTAKES
+    for row in MUTANTS
 ]
 
 
-@pytest.mark.parametrize(("mistake", "case", "check", "event_count"), ROWS)
+@pytest.mark.parametrize(("mutant", "case", "check", "event_count"), ROWS)
 @pytest.mark.slow
-def test_a_planted_mistake_has_a_shortest_counterexample(
-    mistake: str, case: Case, check: str, event_count: int
-) -> None:
-    with planted(BY_NAME[mistake]):
+def test_a_planted_mistake_has_a_shortest_counterexample(mutant: str, case: Case, check: str, event_count: int) -> None:
+    with mutated(BY_NAME[mutant]):
         result = search(case, states=200_000)
     assert result.counterexample is not None
     assert result.counterexample.violation.startswith(f"{check}: ")
@@ -138,7 +136,7 @@ def test_a_planted_mistake_has_a_shortest_counterexample(
 
 
 def test_a_counterexample_is_drawn_as_a_ladder() -> None:
-    with planted(BY_NAME["an acceptor keeps its promise in memory only"]):
+    with mutated(BY_NAME["an acceptor keeps its promise in memory only"]):
         result = search(DECREE)
     assert str(result).splitlines() == [
         "15 distinct states, every schedule of up to 3 events",

@@ -9,7 +9,7 @@ from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import expiring, keeping
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded, upgrading
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 
 # Few runs last until a key ends. The run of this seed does, so a search that needs one begins there.
 A_KEY_ENDS = 31
@@ -33,15 +33,15 @@ def test_keys_end_and_none_early(first):
 
 
 @pytest.mark.parametrize(
-    ("mistake", "invariant", "first"),
+    ("mutant", "invariant", "first"),
     [
         ("the new command is executed before the slot that the log names", "releases", 0),
         ("a time to live counts from the beginning of the log", "ephemeral", A_KEY_ENDS),
     ],
 )
-def test_a_planted_mistake_is_found(mistake, invariant, first):
+def test_a_planted_mistake_is_found(mutant, invariant, first):
     """Runs clusters until one shows it."""
-    with planted(BY_NAME[mistake]):
+    with mutated(BY_NAME[mutant]):
         assert next(result.violation for result in runs(first) if result.violation).invariant == invariant
 
 
@@ -60,6 +60,6 @@ def test_times_are_kept_and_told_truly():
 
 def test_a_time_that_is_not_kept_is_found():
     """Runs clusters until one shows it."""
-    with planted(BY_NAME["a write that is to keep its key's time starts it again"]):
+    with mutated(BY_NAME["a write that is to keep its key's time starts it again"]):
         violation = next(result.violation for result in keeping_runs(A_TIME_IS_KEPT) if result.violation)
     assert violation.invariant in ("leases", "ephemeral")

@@ -139,10 +139,10 @@ def test_a_new_node_takes_a_repeat_that_it_cannot_read_for_a_founded_cluster_and
     channel = CHANNELS.outgoing("everyone", "n9")
     stage.put_frame(channel, codec.encode_short(Repeat(b"abcd", 1), channel))
     stage.drain()
-    assert list(stage.wiring.context.rivals) == ["n9"]
+    assert list(stage.wiring.context.foreign_nodes) == ["n9"]
     assert stage.sent == [(CHANNELS.outgoing("n9", "n1"), AskOriginal(b"abcd"))]
     stage.wiring.context.cluster_id.adopt("0123456789abcdef")
-    assert not stage.wiring.context.rivals
+    assert not stage.wiring.context.foreign_nodes
 
 
 @pytest.mark.parametrize("sender", ["everyone", "client-a", "n9:from:n2", ""])

@@ -13,7 +13,7 @@ from redpaxos.paxos.election.responder import ElectionResponder, ElectionRespond
 from redpaxos.paxos.messages.local import HEARTBEAT, Expired, StepDown
 from redpaxos.paxos.messages.wire import Probe, ProbeReply
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 from tests.simulation.link_graph_run import (
     GraphRun,
     Pair,
@@ -126,6 +126,6 @@ def test_an_acceptor_that_always_reports_a_leader_is_found(monkeypatch: pytest.M
 
 
 def test_a_stale_answer_of_an_isolated_node_is_found() -> None:
-    with planted(BY_NAME["a replica answers a linearizable read without asking the leader"]):
+    with mutated(BY_NAME["a replica answers a linearizable read without asking the leader"]):
         (fault, *_) = faults_under(3, [kept(3, ("n1", "n2"))])
     assert "linearizability" in fault

@@ -12,7 +12,7 @@ from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, LinkPlan, Node
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.world.cluster import PRODUCTION
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 
 NAMES = ("n1", "n2", "n3")
 
@@ -137,7 +137,7 @@ def test_a_violation_is_reported_with_a_lost_disk_and_a_closed_store() -> None:
 
 
 def test_two_values_are_chosen_when_a_lost_disk_is_trusted() -> None:
-    with planted(*(BY_NAME[name] for name in (*TRUSTING, TOO_SOON[0]))):
+    with mutated(*(BY_NAME[name] for name in (*TRUSTING, TOO_SOON[0]))):
         violation = run(plan=FORGOTTEN_DISK).violation
     assert violation is not None
     assert violation.invariant == "chosen is for ever"
@@ -167,7 +167,7 @@ def test_answers_to_a_lost_store_elect_no_leader() -> None:
 
 @pytest.mark.parametrize("name", TOO_SOON)
 def test_two_values_are_chosen_when_an_unknown_disk_votes(name: str) -> None:
-    with planted(BY_NAME[name]):
+    with mutated(BY_NAME[name]):
         violation = run(plan=UNHEARD_DISK).violation
     assert violation is not None
     assert violation.invariant == "chosen is for ever"
@@ -179,7 +179,7 @@ def test_seeds_that_lose_the_disk_of_a_voter_find_stores_that_vote_too_soon(name
     forgetting = [
         seed for seed in range(800) if [fault.kind for fault in draw(seed).faults] == ["split", "crash", "wipe"]
     ]
-    with planted(BY_NAME[name]):
+    with mutated(BY_NAME[name]):
         violations = (run(seed).violation for seed in forgetting)
         found = next((violation for violation in violations if violation is not None), None)
     assert found is not None

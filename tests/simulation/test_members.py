@@ -10,10 +10,10 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import FAULTS, JOINED, REMOVED, REPLACED, RETURNED
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
-from redpaxos.simulation.scenarios.targeted.members import changing_seats
+from redpaxos.simulation.scenarios.targeted.members import changing_members
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 from tests.simulation.changing_members import changing
 
 NAMES = ("n1", "n2", "n3")
@@ -92,7 +92,7 @@ def test_new_members_get_the_state_although_no_node_can_lead_before_they_vote() 
     "name", ["a newcomer does not keep the votes that it is told of", "a newcomer takes part before it knows enough"]
 )
 def test_two_values_are_decided_if_a_new_member_knows_too_little(name: str) -> None:
-    with planted(BY_NAME[name]):
+    with mutated(BY_NAME[name]):
         result = run(plan=HEARSAY)
     assert result.violation is not None
     assert result.violation.invariant in ("agreement", "chosen is for ever")
@@ -108,7 +108,7 @@ def test_every_change_is_a_fault_that_is_counted() -> None:
 def test_members_are_removed_and_come_back_in_any_cluster_and_nothing_is_lost() -> None:
     """Simulates whole clusters, each with up to four changes."""
     fired: Counter[str] = Counter()
-    for plan in filter(None, (changing(seed, changing_seats) for seed in range(6))):
+    for plan in filter(None, (changing(seed, changing_members) for seed in range(6))):
         result = run(plan=plan)
         assert result.violation is None, result.report()
         fired += result.fired
@@ -173,6 +173,6 @@ def test_a_decision_outlives_all_disks_that_voted_for_it(plan: Plan) -> None:
     ids=lambda given: given if isinstance(given, str) else "",
 )
 def test_a_mistake_about_seats_is_found(name: str, plan: Plan) -> None:
-    with planted(BY_NAME[name]):
+    with mutated(BY_NAME[name]):
         result = run(plan=upgraded(plan))
     assert result.violation is not None

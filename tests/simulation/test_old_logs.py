@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.consensus.stale_stores import OldCopyGuard
+from redpaxos.paxos.consensus.stale_stores import StaleStoreGuard
 from redpaxos.simulation.checkers.invariants import Violation
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import Plan
@@ -21,7 +21,7 @@ from redpaxos.simulation.scenarios.targeted.disks import (
     roll_back_proposer,
 )
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 
 Draw = Callable[[Plan, Random], Plan]
 
@@ -33,9 +33,9 @@ def runs(draw: Draw, seeds: Iterable[int]) -> Iterable[Result]:
         yield run(plan=draw(draw_any(chance, seed), chance))
 
 
-def first_violation(draw: Draw, seeds: Iterable[int], *mistakes: str) -> Violation | None:
+def first_violation(draw: Draw, seeds: Iterable[int], *mutants: str) -> Violation | None:
     """Return the first violation of these plans with these mistakes planted, or None."""
-    with planted(*(BY_NAME[mistake] for mistake in mistakes)):
+    with mutated(*(BY_NAME[mutant] for mutant in mutants)):
         return next((result.violation for result in runs(draw, seeds) if result.violation is not None), None)
 
 
@@ -52,11 +52,11 @@ def test_an_old_log_does_no_harm_and_is_detected() -> None:
 
 @pytest.mark.prove
 def test_a_node_on_an_old_log_may_stop_only_for_that_reason(monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(self: OldCopyGuard, ballot: Ballot, round_used: int) -> None:
+    def fail(self: StaleStoreGuard, ballot: Ballot, round_used: int) -> None:
         if ballot.node == self._node and ballot.round > round_used:
             raise ZeroDivisionError
 
-    monkeypatch.setattr(OldCopyGuard, "check_remembered", fail)
+    monkeypatch.setattr(StaleStoreGuard, "check_remembered", fail)
     violation = first_violation(roll_back_proposer, range(60))
     assert violation is not None
     assert "ZeroDivisionError" in violation.text

@@ -8,7 +8,7 @@ from redpaxos.paxos.machines.kv.quota import Quota
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.swarm import draw
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 
 
 def results_with_quotas(count):
@@ -30,5 +30,5 @@ def test_writes_that_a_quota_rejects_break_no_promise(monkeypatch):
 
 @pytest.mark.slow
 def test_the_simulator_finds_puts_that_pass_the_quota():
-    with planted(BY_NAME["puts that are executed together pass the quota"]):
+    with mutated(BY_NAME["puts that are executed together pass the quota"]):
         assert any(result.violation for result in results_with_quotas(60))

@@ -23,7 +23,7 @@ from redpaxos.simulation.world.file_system import SECTOR_BYTES, FileSystem
 from redpaxos.simulation.world.real_stores import temporary_disks
 from redpaxos.simulation.world.world import World
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 
 BALLOT = Ballot(1, "n1")
 SYNCED: list[Record] = [Promised("log", BALLOT), Voted("log", 0, BALLOT, b"synced")]
@@ -97,7 +97,7 @@ def test_an_old_copy_is_refused_unless_its_guard_is_as_old() -> None:
         disk = make_disk("sim", "n1", "log", "id", NullObserver())
         disk.open().write(SYNCED, sync=True)
         disk.lose_power(Random(0))
-        disk.restore_old_copy()
+        disk.restore_stale_copy()
         with pytest.raises(StorageError, match="synced writes are lost"):
             disk.open()
         disk.roll_back(Random(0))
@@ -112,7 +112,7 @@ def test_the_directory_of_a_run_is_deleted() -> None:
     assert not directory.exists()
 
 
-MISTAKES = (
+MUTANTS = (
     "a journal does not sync what it is told to",
     "frames of a journal need not follow on each other",
     "the journal forgets what the database does not have",
@@ -120,9 +120,9 @@ MISTAKES = (
 
 
 @pytest.mark.prove
-@pytest.mark.parametrize("name", MISTAKES)
+@pytest.mark.parametrize("name", MUTANTS)
 def test_only_clusters_with_real_stores_find_mistakes_in_stores(name: str) -> None:
-    with planted(BY_NAME[name]):
+    with mutated(BY_NAME[name]):
         failing = next(result for plan in real_plans() if (result := run(plan=plan)).violation is not None)
         assert run(plan=replace(failing.plan, has_real_stores=False)).violation is None
     assert failing.violation is not None

@@ -10,7 +10,7 @@ from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting
 from redpaxos.simulation.scenarios.targeted.upgrades import upgrading
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 from tests.simulation.truncated_logs import truncated
 
 
@@ -29,7 +29,7 @@ def test_some_upgrades_end_and_some_stay_half_finished():
 
 def test_a_cluster_that_turns_before_every_member_can_is_found():
     """Simulates upgrades until one shows the mistake, from a seed that is known to."""
-    with planted(BY_NAME["a node offers a release that it lacks"]):
+    with mutated(BY_NAME["a node offers a release that it lacks"]):
         assert any(result.violation and result.violation.invariant == "releases" for result in upgrades(range(25, 85)))
 
 

@@ -17,15 +17,15 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     ON_FAST_PATH,
     OWN_VOTE,
     REVERTED,
-    SILENT_PARTNER,
-    TO_PARTNERS,
+    THRIFTY_PROPOSAL,
+    THRIFTY_TIMEOUT,
     VISIT,
 )
 from redpaxos.simulation.scenarios.plan import Fault
 from redpaxos.simulation.scenarios.swarm import draw, draw_sequential
 from redpaxos.simulation.scenarios.targeted.sequential import BYSTANDER, LEADING, PARTNER, copy_under_caller
 
-SHORT_PATHS = {ON_FAST_PATH, OWN_VOTE, VISIT, TO_PARTNERS}
+SHORT_PATHS = {ON_FAST_PATH, OWN_VOTE, VISIT, THRIFTY_PROPOSAL}
 HEALTHY = replace(copy_under_caller(0, CLONED, LEADING, 0.1), faults=())
 AMID_THE_CALLS = 1.05
 
@@ -41,7 +41,7 @@ def test_one_caller_takes_every_short_path_under_faults():
     fired = Counter()
     for seed in range(4):
         fired.update(checked_run(draw_sequential(seed)).fired)
-    assert set(fired) >= {*SHORT_PATHS, SILENT_PARTNER}
+    assert set(fired) >= {*SHORT_PATHS, THRIFTY_TIMEOUT}
 
 
 def test_ordinary_seeds_draw_one_caller_with_any_members_and_the_ways_without_lanes():
@@ -57,8 +57,8 @@ def test_ordinary_seeds_draw_one_caller_with_any_members_and_the_ways_without_la
     ("plan", "taken"),
     [
         pytest.param(HEALTHY, SHORT_PATHS, id="as in production"),
-        pytest.param(replace(HEALTHY, offers_frames=False), {VISIT, TO_PARTNERS}, id="a user's transport"),
-        pytest.param(replace(HEALTHY, busy_chance=1.0), {TO_PARTNERS}, id="busy actors"),
+        pytest.param(replace(HEALTHY, offers_frames=False), {VISIT, THRIFTY_PROPOSAL}, id="a user's transport"),
+        pytest.param(replace(HEALTHY, busy_chance=1.0), {THRIFTY_PROPOSAL}, id="busy actors"),
         pytest.param(
             replace(HEALTHY, settings=replace(HEALTHY.settings, quorum_first=False)),
             {ON_FAST_PATH, OWN_VOTE, VISIT},
@@ -77,7 +77,10 @@ def slots_voted_in(result, name):
         what for _, who, what in result.trace.notes if who == f"{name} -> {LEADING}" and isinstance(what, Envelope)
     ]
     votes = [
-        letter.message for envelope in envelopes for letter in envelope.letters if isinstance(letter.message, Accepted)
+        group_message.message
+        for envelope in envelopes
+        for group_message in envelope.messages
+        if isinstance(group_message.message, Accepted)
     ]
     return {slot for vote in votes for slot in range(vote.first_slot, vote.last_slot + 1)}
 

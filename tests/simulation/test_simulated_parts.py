@@ -9,7 +9,7 @@ from redpaxos.actors.storage.base import StorageError
 from redpaxos.channels.names import Channels
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import MalformedError
-from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import StoreRegistered
 from redpaxos.paxos.messages.wire import FindLeader, Nack
 from redpaxos.paxos.quorum import majority
@@ -205,7 +205,7 @@ def test_messages_that_wait_for_a_slow_disk_are_lost_in_a_crash() -> None:
 def test_an_old_copy_of_a_disk_is_detected_when_it_is_opened() -> None:
     disk, _ = make_disk()
     disk.open().write([LOW], sync=True)
-    disk.restore_old_copy()
+    disk.restore_stale_copy()
     with pytest.raises(StorageError, match="guard"):
         disk.open()
 
@@ -245,7 +245,7 @@ def corrupted(secret: bytes) -> MessageChecker:
 def test_a_corrupted_frame_is_refused_wherever_it_is_hit(secret: bytes) -> None:
     observer = corrupted(secret)
     frame = CachingCodec("sim", secret).encode(
-        Envelope("sim", "n1", "", "", 1, 1, (Letter("log", FindLeader()),)), "heard here"
+        Envelope("sim", "n1", "", "", 1, 1, (GroupMessage("log", FindLeader()),)), "heard here"
     )
     mangled = {observer.corrupt("heard here", frame, number / 200) for number in range(200)}
     assert frame not in mangled
@@ -259,7 +259,7 @@ def test_an_acceptor_may_report_only_what_is_on_disk(message: Nack | StoreRegist
     invariants = Invariants(majority(("n1",)), {})
     codec, channels, world = CachingCodec("sim"), Channels("sim"), World(1)
     endpoint = Network(world, LinkPlan()).endpoint("n1")
-    frame = codec.encode(Envelope("sim", "n1", "acceptor", "its-store", 1, 1, (Letter("log", message),)))
+    frame = codec.encode(Envelope("sim", "n1", "acceptor", "its-store", 1, 1, (GroupMessage("log", message),)))
     MessageChecker(invariants, codec, channels).inspect(endpoint, channels.outgoing("n2", "n1"), frame)
     assert invariants.violation is not None
     assert invariants.violation.invariant == "durable first"

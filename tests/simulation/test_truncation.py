@@ -10,7 +10,7 @@ import pytest
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import SNAPSHOT_LOST
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 from tests.simulation.truncated_logs import LAYOUTS, trimmed, truncated
 
 
@@ -44,6 +44,6 @@ def test_every_layout_truncates_and_trims_without_losing_anything(layout: str) -
     ],
 )
 def test_a_node_that_continues_without_the_state_is_found(name: str) -> None:
-    with planted(BY_NAME[name]):
+    with mutated(BY_NAME[name]):
         results = (run(plan=truncated(seed)) for seed in range(400))
         assert any(result.violation is not None for result in results)

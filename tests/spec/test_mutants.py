@@ -30,7 +30,7 @@ INVARIANTS Agreement ChosenForEver OneValuePerBallot VotesNotAbovePromise NoLead
 """
 
 
-class Mistake(Struct, frozen=True):
+class Mutant(Struct, frozen=True):
     """Definitions that take the place of others, where the story starts, and the property that TLC finds broken."""
 
     name: str
@@ -46,56 +46,56 @@ class Mistake(Struct, frozen=True):
     properties: str = ""
 
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a promise is not persisted", {"PromiseOnDisk": "PromiseForgotten"}, "ProposedToTwo", "VotesNotAbovePromise"
     ),
-    Mistake(
+    Mutant(
         "a promise falls",
         {"PromiseOnDisk": "PromiseForgotten"},
         "ProposedToTwo",
         "PromisesNeverFall",
         properties="PROPERTY PromisesNeverFall",
     ),
-    Mistake("a vote is not persisted", {"VotesOnDisk": "VotesForgotten"}, "ChosenByTwo", "NoLeaderIsSurprised"),
-    Mistake(
+    Mutant("a vote is not persisted", {"VotesOnDisk": "VotesForgotten"}, "ChosenByTwo", "NoLeaderIsSurprised"),
+    Mutant(
         "a round is not persisted",
         {"RoundOnDisk": "RoundForgotten"},
         "ProposedToTwo",
         "OneValuePerBallot",
         commands='"x", "y"',
     ),
-    Mistake(
+    Mutant(
         "a vote below the promise",
         {"MayVote": "VotesForAnything", "Raised": "PromiseStays"},
         "ProposedToTwo",
         "NoLeaderIsSurprised",
     ),
-    Mistake(
+    Mutant(
         "a vote that does not raise the promise",
         {"Raised": "PromiseNotRaised"},
         "ProposedToTwo",
         "VotesNotAbovePromise",
     ),
-    Mistake(
+    Mutant(
         "ballots of one round are taken for equal", {"Below": "BelowByRound"}, "ProposedToTwo", "NoLeaderIsSurprised"
     ),
-    Mistake("the highest vote is not kept", {"Keeps": "FirstIsKept"}, "TwoVotes", "ChosenForEver", max_round=2),
-    Mistake("no vote is kept", {"Keeps": "NoneIsKept"}, "ChosenByTwo", "NoLeaderIsSurprised"),
-    Mistake(
+    Mutant("the highest vote is not kept", {"Keeps": "FirstIsKept"}, "TwoVotes", "ChosenForEver", max_round=2),
+    Mutant("no vote is kept", {"Keeps": "NoneIsKept"}, "ChosenByTwo", "NoLeaderIsSurprised"),
+    Mutant(
         "a quorum by the count of messages", {"Prepared": "PreparedByMessages"}, "ChosenByTwo", "NoLeaderIsSurprised"
     ),
-    Mistake("votes of different ballots add up", {"Voters": "VotersAtAnyBallot"}, "ProposedToTwo", "Agreement"),
-    Mistake("one vote is believed", {"Accepted": "OneVoterIsEnough"}, "ProposedToTwo", "NoLeaderIsSurprised"),
-    Mistake("quorums that need not meet", {}, "ProposedToTwo", "NoLeaderIsSurprised", accept_count=1),
-    Mistake(
+    Mutant("votes of different ballots add up", {"Voters": "VotersAtAnyBallot"}, "ProposedToTwo", "Agreement"),
+    Mutant("one vote is believed", {"Accepted": "OneVoterIsEnough"}, "ProposedToTwo", "NoLeaderIsSurprised"),
+    Mutant("quorums that need not meet", {}, "ProposedToTwo", "NoLeaderIsSurprised", accept_count=1),
+    Mutant(
         "anybody begins without phase 1",
         {"MayProposeFirst": "AnybodyProposesFirst"},
         "Nothing",
         "NoLeaderIsSurprised",
         first_owner=1,
     ),
-    Mistake(
+    Mutant(
         "a first ballot is used again",
         {"RoundAfterFirst": "RoundNotWritten"},
         "Nothing",
@@ -103,10 +103,10 @@ MISTAKES = (
         first_owner=1,
         commands='"x", "y"',
     ),
-    Mistake(
+    Mutant(
         "gaps are counted over", {"FreeSlot": "FreeSlotByCount"}, "ChosenAfterAGap", "NoLeaderIsSurprised", max_slot=1
     ),
-    Mistake(
+    Mutant(
         "a page that leaves votes out",
         {"IsGapless": "AnyPageIsGapless"},
         "PageAsked",
@@ -115,7 +115,7 @@ MISTAKES = (
         paging=True,
         commands="",
     ),
-    Mistake(
+    Mutant(
         "one page is taken for all",
         {"Complete": "AnyPageIsComplete"},
         "PageAskedAfterAGap",
@@ -124,7 +124,7 @@ MISTAKES = (
         paging=True,
         commands="",
     ),
-    Mistake(
+    Mutant(
         "what one acceptor has told is proposed again",
         {"Tellers": "AnyTeller"},
         "PageAsked",
@@ -137,29 +137,29 @@ MISTAKES = (
 
 
 @pytest.mark.parametrize(
-    "mistake",
+    "mutant",
     [
-        pytest.param(MISTAKES[0], marks=pytest.mark.slow),
-        *(pytest.param(mistake, marks=pytest.mark.prove) for mistake in MISTAKES[1:]),
+        pytest.param(MUTANTS[0], marks=pytest.mark.slow),
+        *(pytest.param(mutant, marks=pytest.mark.prove) for mutant in MUTANTS[1:]),
     ],
-    ids=lambda mistake: mistake.name,
+    ids=lambda mutant: mutant.name,
 )
-def test_tlc_finds_a_mistake_that_is_written_into_the_model(mistake: Mistake) -> None:
-    verdict = check("Mistakes", _config(mistake), timeout_seconds=200)
-    assert verdict.violated == mistake.violated, verdict.output[-3000:]
+def test_tlc_finds_a_mistake_that_is_written_into_the_model(mutant: Mutant) -> None:
+    verdict = check("Mistakes", _config(mutant), timeout_seconds=200)
+    assert verdict.violated == mutant.violated, verdict.output[-3000:]
 
 
-def _config(mistake: Mistake) -> str:
-    overrides = "\n".join(f"    {right} <- {wrong}" for right, wrong in mistake.overrides.items())
+def _config(mutant: Mutant) -> str:
+    overrides = "\n".join(f"    {right} <- {wrong}" for right, wrong in mutant.overrides.items())
     return _CONFIG.format(
         prepare_count=2,
-        accept_count=mistake.accept_count,
-        commands=mistake.commands,
-        first_owner=mistake.first_owner,
-        max_round=mistake.max_round,
-        max_slot=mistake.max_slot,
-        paging="TRUE" if mistake.paging else "FALSE",
-        start=mistake.start,
+        accept_count=mutant.accept_count,
+        commands=mutant.commands,
+        first_owner=mutant.first_owner,
+        max_round=mutant.max_round,
+        max_slot=mutant.max_slot,
+        paging="TRUE" if mutant.paging else "FALSE",
+        start=mutant.start,
         overrides=overrides,
-        properties=mistake.properties,
+        properties=mutant.properties,
     )

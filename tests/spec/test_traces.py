@@ -24,7 +24,7 @@ from redpaxos.simulation.scenarios.plan import Plan
 from tests.histories import Chronicle
 from tests.integration.cluster import MEMBERS, Cluster
 from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import planted
+from tests.mutations.mutant import mutated
 from tests.servers import RedisServer
 from tests.spec.simulated import plan_of, said, shape_of
 from tests.spec.validation import Shape, refusals
@@ -174,16 +174,16 @@ def test_a_trace_that_was_tampered_with_is_refused() -> None:
 
 @pytest.mark.prove
 @pytest.mark.parametrize(
-    "mistake",
+    "mutant",
     [
         "an acceptor keeps its votes to itself",
         "an acceptor accepts below its promise",
         "a proposer does not listen to votes",
     ],
 )
-def test_a_run_of_actors_with_a_mistake_is_refused(mistake: str) -> None:
+def test_a_run_of_actors_with_a_mistake_is_refused(mutant: str) -> None:
     """A run ends where the simulator sees the mistake, so the shortest are looked at whole."""
-    with planted(BY_NAME[mistake]):
+    with mutated(BY_NAME[mutant]):
         traces = [events_of(said(plan), LOG) for plan in _plans(_MISTAKEN_SEED_COUNT)]
     assert refusals(_SHAPE, sorted(traces, key=len)[:_MISTAKEN_TRACE_COUNT]) != []
 
@@ -191,7 +191,7 @@ def test_a_run_of_actors_with_a_mistake_is_refused(mistake: str) -> None:
 @pytest.mark.prove
 def test_a_run_in_which_a_node_tells_what_was_decided_at_the_ballot_of_another_is_refused():
     """Most such runs end at the decree of the members, before the log has decided anything."""
-    with planted(BY_NAME["a broadcaster tells what was decided at another's ballot"]):
+    with mutated(BY_NAME["a broadcaster tells what was decided at another's ballot"]):
         traces = [events_of(said(plan), LOG) for plan in _plans(_MISTAKEN_SEED_COUNT)]
     deciding = [events for events in traces if any(event.kind == "Decided" for event in events)]
     assert refusals(_SHAPE, sorted(deciding, key=len)[:_MISTAKEN_TRACE_COUNT]) != []

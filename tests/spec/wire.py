@@ -49,9 +49,9 @@ def events_of(envelopes: Iterable[Envelope], group: str) -> list[Event]:
             lives[envelope.source, envelope.store] = envelope.incarnation
             if envelope.store == "log":
                 events.append(Event("Restart", envelope.source, {"kept": _EVER}))
-        for letter in envelope.letters:
-            if letter.group == group:
-                events += _events(envelope.source, letter.message)
+        for group_message in envelope.messages:
+            if group_message.group == group:
+                events += _events(envelope.source, group_message.message)
     _note_what_is_kept(events)
     return _in_order(events)
 

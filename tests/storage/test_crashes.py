@@ -10,7 +10,7 @@ import pytest
 from tests.storage.crashes.damage import damages, do_damage, moments
 from tests.storage.crashes.points import enumerate_points
 from tests.storage.crashes.recording import record
-from tests.storage.crashes.storage_mutants import MISTAKES
+from tests.storage.crashes.storage_mutants import MUTANTS
 
 pytestmark = pytest.mark.needs("strace")
 
@@ -43,20 +43,20 @@ def test_damage_is_believed_where_the_checksum_of_a_frame_is_not_checked(quick_p
     run = "small-journal"
     moment = next(moments(record(quick_path, run, SEED), run))
     flips = [damage for damage in damages(moment.files, stride=31) if damage.name.endswith("-frames")]
-    report = do_damage(moment, flips, run, SEED, quick_path / "store", mistake="the checksum is not checked")
+    report = do_damage(moment, flips, run, SEED, quick_path / "store", mutant="the checksum is not checked")
     assert len(report.believed) > 0
 
 
-@pytest.mark.parametrize("mistake", MISTAKES)
+@pytest.mark.parametrize("mutant", MUTANTS)
 @pytest.mark.slow
-def test_a_mistake_is_found_at_a_crash_point(quick_path: Path, mistake: str) -> None:
+def test_a_mistake_is_found_at_a_crash_point(quick_path: Path, mutant: str) -> None:
     """Stores crash at one call after the other, until the mistake shows."""
     run = "killed-once"
     # A thread decides how far the database is behind the journal, and one mistake shows only if that is far.
     for seed in range(SEED, SEED + 5):
         directory = quick_path / f"{seed}"
         directory.mkdir()
-        events = record(directory, run, seed, mistake)
-        if enumerate_points(events, run, seed, directory / "store", mistake=mistake, stop_after=1).violations:
+        events = record(directory, run, seed, mutant)
+        if enumerate_points(events, run, seed, directory / "store", mutant=mutant, stop_after=1).violations:
             return
     pytest.fail("no crash point shows it")

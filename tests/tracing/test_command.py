@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from redpaxos.channels.names import Channels
 from redpaxos.cli import cli
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import Prepare
 from tests.cli.conftest import DEADLINE_SECONDS, Output
 from tests.forks import Fork
@@ -52,7 +52,7 @@ def chosen(output, value):
 
 def prepare(server, number, secret=b""):
     channel = Channels("test").outgoing("acceptors", "n1")
-    envelope = Envelope("test", "n1", "log", "id", 1, number, (Letter("log", Prepare(Ballot(number, "n1"), 0)),))
+    envelope = Envelope("test", "n1", "log", "id", 1, number, (GroupMessage("log", Prepare(Ballot(number, "n1"), 0)),))
     server.cli("PUBLISH", channel, Codec("test", secret).encode(envelope, channel))
 
 

@@ -11,7 +11,7 @@ from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.machines.classes.replicated import methods_of
 from redpaxos.paxos.machines.kv.messages import Put, encode
-from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.repeats import SentOriginals
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise, Vote
 from redpaxos.paxos.values import Command, Operations
@@ -50,7 +50,7 @@ class Wire:
             source + store,
             1,
             next(self._numbers),
-            (Letter(group, message),),
+            (GroupMessage(group, message),),
             release=release,
             **fields,
         )
@@ -73,8 +73,8 @@ def heartbeat_frames():
     """Return a channel, and a leader's first two heartbeats on it: an original and its repeat."""
     channel = CHANNELS.outgoing("everyone", "n1")
     sender = SentOriginals(Codec("c"))
-    letters = (Letter("log", Heartbeat(FIRST, 0)),)
-    envelopes = [Envelope("c", "n1", "log", "n1log", 1, number, letters, release=5) for number in (1, 2)]
+    messages = (GroupMessage("log", Heartbeat(FIRST, 0)),)
+    envelopes = [Envelope("c", "n1", "log", "n1log", 1, number, messages, release=5) for number in (1, 2)]
     return channel, [sender.encode(envelope, channel, "everyone") for envelope in envelopes]
 
 

@@ -33,7 +33,7 @@ class Receiver:
         self.offered = []
         # For each vote, how many payloads of `bulk` had come before it.
         self.votes = []
-        self.transport.offer_lone_payloads(self._deliver, self._offer)
+        self.transport.offer_single_payloads(self._deliver, self._offer)
         self.transport.subscribe_bulk("bulk", self._deliver, self._deliver_many)
         self.transport.subscribe("votes", lambda *_: self.votes.append(len(self.payloads)))
         self.poll_until(lambda: not self.transport.stats().problem)

@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
-from redpaxos.transport.paths import AVOID_SECONDS, DOUBT_SECONDS, FORGET_SECONDS, PROBE_SECONDS, Paths
+from redpaxos.transport.paths import AVOID_SECONDS, FORGET_SECONDS, PROBE_SECONDS, SUSPICION_SECONDS, Paths
 from redpaxos.transport.relays import COPY_SECONDS, Relays
 
 CHANNELS = Channels("demo")
@@ -78,8 +78,8 @@ def test_an_audience_gets_a_server_that_all_its_nodes_share_or_else_all(paths):
 def test_the_last_payloads_are_sent_again_once_when_their_server_falls_silent(paths):
     hear(paths, "n2", BOTH)
     route(paths, "n2")
-    assert paths.review(DOUBT_SECONDS / 2) == []
-    assert paths.review(DOUBT_SECONDS) == [(B, TO_N2, b"next")]
+    assert paths.review(SUSPICION_SECONDS / 2) == []
+    assert paths.review(SUSPICION_SECONDS) == [(B, TO_N2, b"next")]
     assert not paths.needs_review
 
 

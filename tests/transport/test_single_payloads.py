@@ -23,7 +23,7 @@ class Receiver:
     def __init__(self, url):
         self.transport = PolledTransport(find_addresses(url))
         self.arrivals = []
-        self.transport.offer_lone_payloads(self.deliver, self.offer)
+        self.transport.offer_single_payloads(self.deliver, self.offer)
 
     def __enter__(self):
         return self
@@ -97,7 +97,7 @@ def test_an_offer_may_publish(redis_server):
         def answer(channel, payload):
             receiver.transport.publish("lone answer", payload)
 
-        receiver.transport.offer_lone_payloads(answer, answer)
+        receiver.transport.offer_single_payloads(answer, answer)
         receiver.transport.subscribe("lone question", answer)
         receiver.transport.subscribe("lone answer", receiver.deliver)
         receiver.transport.publish("lone question", b"echo")

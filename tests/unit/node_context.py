@@ -15,7 +15,7 @@ from redpaxos.paxos.values import Command
 MEMBERS = ("a1", "a2", "a3")
 SETTINGS = Settings()
 FIRST = Ballot(1, "p1")
-RIVAL = Ballot(1, "p2")
+COMPETING_BALLOT = Ballot(1, "p2")
 BLUE = Command("id-blue", b'"blue"')
 RED = Command("id-red", b'"red"')
 GREEN = Command("", b'"green"')

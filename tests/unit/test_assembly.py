@@ -61,7 +61,7 @@ from redpaxos.paxos.scrub.chosen_mark import ChosenMark
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Promised, RoundUsed
 from redpaxos.paxos.values import OpenSession, Operations
-from tests.unit.node_context import BLUE, FIRST, RED, RIVAL, batch, context, empty_store, end_cycle
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch, context, empty_store, end_cycle
 from tests.unit.replica.test_executor import Echoes, Newer
 
 DECREE = decree_group("colour")
@@ -80,7 +80,7 @@ def test_a_role_group_persists_only_records_of_its_own_group(group: str) -> None
         assemble_learner(context("l1"), group, store_reader),
         assemble_proposer(context(), group, store_reader),
     ):
-        assert persisted(role_group.handle("p2", Decided(RIVAL, 0, batch(BLUE)))) == {group}
+        assert persisted(role_group.handle("p2", Decided(COMPETING_BALLOT, 0, batch(BLUE)))) == {group}
     assert persisted(assemble_proposer(context(), group, store_reader).handle("p1", StartCampaign(ZERO))) == {group}
 
 
@@ -96,7 +96,7 @@ def test_local_messages_have_the_node_as_their_source(group: str, monkeypatch: p
     monkeypatch.setattr(Replica, "handle", note)
     for make in (assemble_proposer, assemble_learner):
         role_group = make(context(), group, empty_store())
-        role_group.handle("p2", Decided(RIVAL, 0, batch(BLUE)))
+        role_group.handle("p2", Decided(COMPETING_BALLOT, 0, batch(BLUE)))
     assert sources == ["p1", "p1"]
 
 
@@ -113,7 +113,7 @@ def test_only_a_log_has_machines() -> None:
 def test_log_pages_come_from_the_role_group_that_learned_the_log() -> None:
     store_reader = empty_store()
     role_group = assemble_proposer(context(), LOG, store_reader)
-    effects = role_group.handle("p1", Chosen(0, RIVAL, batch(BLUE)))
+    effects = role_group.handle("p1", Chosen(0, COMPETING_BALLOT, batch(BLUE)))
     end_cycle(store_reader, role_group, effects)
     (send,) = role_group.handle("c", ReadLog(1, 1, False)).send
     assert isinstance(send.message, LogPage)
@@ -174,7 +174,7 @@ def test_only_the_logs_acceptor_has_an_election_responder() -> None:
 def test_a_restarted_proposer_knows_which_commands_were_executed() -> None:
     store_reader = empty_store()
     role_group = assemble_proposer(context(), LOG, store_reader)
-    end_cycle(store_reader, role_group, role_group.handle("p1", Chosen(0, RIVAL, batch(BLUE))))
+    end_cycle(store_reader, role_group, role_group.handle("p1", Chosen(0, COMPETING_BALLOT, batch(BLUE))))
     again = assemble_proposer(context(), LOG, store_reader)
     again.handle("p1", Elected(FIRST, 1))
     again.handle("p1", Following("p1"))
@@ -222,10 +222,10 @@ def test_a_fresh_read_on_the_leader_waits_for_what_it_has_proposed() -> None:
 
 
 def test_the_logs_clock_goes_on_after_a_restart() -> None:
-    store_reader = restarted_store(value=encode_batch(RIVAL, (BLUE,), timestamp=5_000))
+    store_reader = restarted_store(value=encode_batch(COMPETING_BALLOT, (BLUE,), timestamp=5_000))
     role_group = assemble_proposer(context(), LOG, store_reader)
     ballot = Ballot(2, "p1")
-    role_group.handle("p1", StartCampaign(RIVAL))
+    role_group.handle("p1", StartCampaign(COMPETING_BALLOT))
     for acceptor in ("a1", "a2"):
         role_group.handle(acceptor, Promise(ballot, 1, END_SLOT, ()))
     role_group.handle("p1", Propose((RED,)))
@@ -237,7 +237,7 @@ def test_a_restarted_leader_that_has_learned_all_slots_proposes_at_once() -> Non
     store_reader = empty_store()
     role_group = assemble_proposer(context(), LOG, store_reader)
     for slot in range(2):
-        end_cycle(store_reader, role_group, role_group.handle("p1", Chosen(slot, RIVAL, batch())))
+        end_cycle(store_reader, role_group, role_group.handle("p1", Chosen(slot, COMPETING_BALLOT, batch())))
     again = assemble_proposer(context(), LOG, store_reader)
     again.handle("p1", Elected(FIRST, 2))
     assert Propose((BLUE,)) in again.handle("c", Submit((BLUE,), 1, 1)).send_local
@@ -252,16 +252,20 @@ def test_a_rejection_on_the_json_channel_names_the_decree() -> None:
 def test_a_restarted_transferee_that_has_learned_all_slots_is_ready() -> None:
     role_group = assemble_proposer(context(), LOG, restarted_store())
     (probe,) = (
-        send.message for send in role_group.handle("p2", AskReady(RIVAL, 1)).send if isinstance(send.message, Probe)
+        send.message
+        for send in role_group.handle("p2", AskReady(COMPETING_BALLOT, 1)).send
+        if isinstance(send.message, Probe)
     )
-    replies = [role_group.handle(acceptor, ProbeReply(probe.number, True, RIVAL, 1)) for acceptor in ("a1", "a2")]
-    assert replies[1].send == (Send("p2", Ready(RIVAL, 1)),)
+    replies = [
+        role_group.handle(acceptor, ProbeReply(probe.number, True, COMPETING_BALLOT, 1)) for acceptor in ("a1", "a2")
+    ]
+    assert replies[1].send == (Send("p2", Ready(COMPETING_BALLOT, 1)),)
 
 
 def test_a_leader_asks_the_transferee_to_learn_all_that_it_has_learned() -> None:
     role_group = assemble_proposer(context(), LOG, restarted_store())
-    role_group.handle("p1", Elected(RIVAL, 1))
-    assert role_group.handle("c", TransferLeadership("p2", 1, 1)).send == (Send("p2", AskReady(RIVAL, 1)),)
+    role_group.handle("p1", Elected(COMPETING_BALLOT, 1))
+    assert role_group.handle("c", TransferLeadership("p2", 1, 1)).send == (Send("p2", AskReady(COMPETING_BALLOT, 1)),)
 
 
 def test_a_snapshot_is_saved_as_often_as_the_settings_say() -> None:
@@ -278,7 +282,7 @@ def test_an_election_responder_reports_the_priority_of_its_node() -> None:
 def test_a_learned_decree_is_answered_in_the_same_cycle_and_after_it() -> None:
     store_reader = empty_store()
     role_group = assemble_proposer(context(), DECREE, store_reader)
-    learned = role_group.handle("p2", Decided(RIVAL, 0, batch(BLUE, ballot=RIVAL)))
+    learned = role_group.handle("p2", Decided(COMPETING_BALLOT, 0, batch(BLUE, ballot=COMPETING_BALLOT)))
     at_once = role_group.handle("c", Submit((RED,), 1, 1))
     end_cycle(store_reader, role_group, learned + at_once)
     later = assemble_proposer(context(), DECREE, store_reader)
@@ -291,7 +295,11 @@ def test_a_learned_decree_is_answered_in_the_same_cycle_and_after_it() -> None:
 def test_a_decree_learned_in_an_earlier_cycle_is_answered_by_roles_made_later() -> None:
     store_reader = empty_store()
     role_group = assemble_proposer(context(), DECREE, store_reader)
-    end_cycle(store_reader, role_group, role_group.handle("p2", Decided(RIVAL, 0, batch(BLUE, ballot=RIVAL))))
+    end_cycle(
+        store_reader,
+        role_group,
+        role_group.handle("p2", Decided(COMPETING_BALLOT, 0, batch(BLUE, ballot=COMPETING_BALLOT))),
+    )
     (send,) = role_group.handle("c", Submit((RED,), 1, 1)).send
     assert isinstance(send.message, Outcome)
     assert send.message.kind is OutcomeKind.DONE

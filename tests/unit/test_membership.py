@@ -68,14 +68,14 @@ def test_a_name_that_returns_gets_a_new_seat_each_time_with_rounds_above_all_bef
     once = FOUNDERS.joined("n3", "second", 1, lost="n3")
     twice = once.joined("n3", "third", 2, lost="n3")
     after_removal = FOUNDERS.without("n3", 1).joined("n3", "second", 2)
-    assert [members.seat_of("n3") for members in (FOUNDERS, once, twice, after_removal)] == [
+    assert [members.member_id_of("n3") for members in (FOUNDERS, once, twice, after_removal)] == [
         "n3",
         "n3+1",
         "n3+2",
         "n3+1",
     ]
     assert [members.used_round("n3") for members in (FOUNDERS, once, twice)] == [0, 10**9, 2 * 10**9]
-    assert (twice.members, twice.newcomers, twice.seat_of("n1"), twice.used_round("n1")) == (
+    assert (twice.members, twice.newcomers, twice.member_id_of("n1"), twice.used_round("n1")) == (
         FOUNDERS.members,
         (("n3", "third"),),
         "n1",

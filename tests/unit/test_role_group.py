@@ -6,7 +6,7 @@ from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.decree_proposer import DecreeProposer
 from redpaxos.paxos.consensus.log_proposer import LogProposer
-from redpaxos.paxos.consensus.thrifty_quorum import Partners
+from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
 from redpaxos.paxos.effects import NOTHING, Effects, sending_local
 from redpaxos.paxos.election.candidate import Candidate
 from redpaxos.paxos.election.leader_timeout import Follower
@@ -167,7 +167,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         OperationHandler,
         DecisionBroadcaster,
         LogProposer,
-        Partners,
+        ThriftyQuorum,
         Candidate,
         JsonAnnouncer,
         CommandHandler,

@@ -14,7 +14,7 @@ from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Learned, RoundUsed, may_wait
 from redpaxos.paxos.values import Entry, OpenSession, Operations
-from tests.unit.node_context import FIRST, RIVAL, context, empty_store
+from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store
 
 TIMER = Expired("any")
 ENTRY = Entry(1, 0, FIRST, "", b"1")
@@ -84,7 +84,7 @@ def test_an_observer_that_waits_gets_every_slot_at_once() -> None:
     assert observer.got == [executed(0), "flush", executed(1), "flush"]
 
 
-@pytest.mark.parametrize("news", [Executed(2, FIRST, (), digest=7), Deposed(RIVAL)])
+@pytest.mark.parametrize("news", [Executed(2, FIRST, (), digest=7), Deposed(COMPETING_BALLOT)])
 def test_an_observer_catches_up_before_a_digest_or_another_local_message(news) -> None:
     run(observer := Observer(), Chosen(1, FIRST, b""), executed(1), news)
     assert observer.got == [executed(1), news, "flush"]
@@ -102,9 +102,9 @@ def test_an_observer_that_needs_entries_gets_each_slot_with_entries_once(answer)
 
 
 def test_what_an_observer_does_as_it_catches_up_is_carried_out() -> None:
-    answer = sending("n2", AskReport()) + sending_local(Deposed(RIVAL))
+    answer = sending("n2", AskReport()) + sending_local(Deposed(COMPETING_BALLOT))
     assert run(observer := Observer(answer=answer), executed(0)).handle("n1", TIMER) == answer
-    assert observer.got == [executed(0), Deposed(RIVAL), TIMER]
+    assert observer.got == [executed(0), Deposed(COMPETING_BALLOT), TIMER]
 
 
 @pytest.mark.parametrize(
@@ -120,11 +120,13 @@ def test_what_waits_is_answered_in_the_cycle_of_its_slot(read) -> None:
     def cycle(source, message) -> Effects:
         return role_group.handle(source, message) + role_group.flush()
 
-    cycle("p2", Decided(RIVAL, 0, encode_batch(RIVAL, (OpenSession("c", 1, 1000),))))
+    cycle("p2", Decided(COMPETING_BALLOT, 0, encode_batch(COMPETING_BALLOT, (OpenSession("c", 1, 1000),))))
     cycle("c", read)
-    cycle("p2", Decided(RIVAL, 1, encode_batch(RIVAL, ())))
+    cycle("p2", Decided(COMPETING_BALLOT, 1, encode_batch(COMPETING_BALLOT, ())))
     put = Operations(1, 0, 0, KEY_VALUE, (encode(Put("key", b"value")),))
-    answers = [send.message for send in cycle("p2", Decided(RIVAL, 2, encode_batch(RIVAL, (put,)))).send]
+    answers = [
+        send.message for send in cycle("p2", Decided(COMPETING_BALLOT, 2, encode_batch(COMPETING_BALLOT, (put,)))).send
+    ]
     assert [b"value" in answer.body for answer in answers if isinstance(answer, Answer)] == [True]
 
 

@@ -175,13 +175,13 @@ class SparingWatches(Watches):
         first = self._revision + 1
         roused: list[Watch] = []
         # The watches that compete for the free keys of each range.
-        rivals: defaultdict[Free, list[FreeWatch]] = defaultdict(list)
+        foreign_nodes: defaultdict[Free, list[FreeWatch]] = defaultdict(list)
         for watch in super().roused():
             if isinstance(watch, FreeWatch):
-                rivals[watch.free].append(watch)
+                foreign_nodes[watch.free].append(watch)
             else:
                 roused.append(watch)
-        for watches in rivals.values():
+        for watches in foreign_nodes.values():
             # Changes that were dropped may have freed any number of keys.
             count = len(watches) if first < self._history.start else watches[0].freed_count(first)
             # The client that has asked last is the most likely to be still there.

@@ -13,10 +13,10 @@ from redpaxos.actors.storage.base import StoreIdentity
 from redpaxos.admin.health import Health, Trouble
 from redpaxos.channels.names import Channels
 from redpaxos.client import Client, thread_of
-from redpaxos.paxos.errors import AFRESH_ADVICE, MalformedError
+from redpaxos.paxos.errors import RESET_ADVICE, MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
-from redpaxos.paxos.messages.codec import Codec, Envelope, Letter, Secret
+from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage, Secret
 from redpaxos.paxos.messages.membership import RegisterStore
 from redpaxos.paxos.messages.wire import AskReport
 from redpaxos.transport.base import Transport, TransportError
@@ -44,11 +44,11 @@ class WaitingNode:
         # Anyone may publish here, and a client that gets no answer asks again.
         with suppress(MalformedError, TransportError):
             # A waiting node has no roles, so it ignores every other message.
-            if Letter(LOG, AskReport()) not in self._codec.decode(payload, channel).letters:
+            if GroupMessage(LOG, AskReport()) not in self._codec.decode(payload, channel).messages:
                 return
             store = self._store
             # The message RegisterStore serves here only to carry the store's id.
-            answer = Letter(_WAITING, RegisterStore(store.store_id))
+            answer = GroupMessage(_WAITING, RegisterStore(store.store_id))
             # The fields by which an envelope names its sender, in the envelope's order.
             sender = (store.cluster, store.node, ACCEPTOR_STORE, store.store_id, store.incarnation)
             target = self._channels.outgoing(Channels.sender(channel), store.node)
@@ -66,7 +66,7 @@ def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str
     return dict(sorted(found.items()))
 
 
-def waiting_troubles(health: Health, waiting: Collection[str]) -> list[Trouble]:
+def waiting_warnings(health: Health, waiting: Collection[str]) -> list[Trouble]:
     """Warn of each waiting node that has a running member's name, or that waits while no founded cluster answers."""
     running = [report.node for report in health.reports if report.has_acceptor]
     namesake = (
@@ -75,6 +75,6 @@ def waiting_troubles(health: Health, waiting: Collection[str]) -> list[Trouble]:
     )
     troubles = [Trouble(name, "namesake_waits", namesake) for name in waiting if name in running]
     if not any(report.admitted for report in health.reports):
-        stranded = f"it is waiting for an unresponsive cluster, and will not bootstrap another: {AFRESH_ADVICE}"
+        stranded = f"it is waiting for an unresponsive cluster, and will not bootstrap another: {RESET_ADVICE}"
         troubles += [Trouble(name, "cluster_awaited", stranded) for name in waiting if name not in running]
     return troubles

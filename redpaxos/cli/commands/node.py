@@ -294,7 +294,7 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
     Errors of Redis, a store or a state are left out, because the node's last line explains them.
     """
     from redpaxos.actors.storage.base import StorageError
-    from redpaxos.paxos.errors import ConflictingStoresError, LogDiffersError, OldCopyError, StateDiffersError
+    from redpaxos.paxos.errors import ConflictingStoresError, LogDiffersError, StaleStoreError, StateDiffersError
     from redpaxos.paxos.membership.peers import PeerStoreMismatchError
     from redpaxos.transport.base import TransportError
 
@@ -302,7 +302,7 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
         TransportError
         | StorageError
         | PeerStoreMismatchError
-        | OldCopyError
+        | StaleStoreError
         | ConflictingStoresError
         | StateDiffersError
         | LogDiffersError

@@ -81,17 +81,17 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
     """Print every node and the verdict on the cluster, and return the exit code."""
     from redpaxos.admin.distance import priority_advice
     from redpaxos.admin.health import Health
-    from redpaxos.admin.members.waiting import waiting_stores, waiting_troubles
+    from redpaxos.admin.members.waiting import waiting_stores, waiting_warnings
     from redpaxos.admin.quota import usage_in
-    from redpaxos.admin.replicas import replica_troubles
+    from redpaxos.admin.replicas import replica_warnings
 
     with cluster.connect() as client:
         health = Health(client.status(timeout=timeout))
-        if replica_troubles(health):
+        if replica_warnings(health):
             # status() waits only briefly for nodes that neither vote nor lead.
             health = Health(client.reports(timeout=timeout))
         waiting = waiting_stores(client, _WAITING_SECONDS)
-    of_cluster = waiting_troubles(health, waiting) + replica_troubles(health)
+    of_cluster = waiting_warnings(health, waiting) + replica_warnings(health)
     advice = priority_advice(health)
     if as_json:
         fields: ClusterStatus = {

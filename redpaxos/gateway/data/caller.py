@@ -12,7 +12,7 @@ from redpaxos.gateway.data.names import database_prefix
 from redpaxos.gateway.users import ANYONE, User
 
 
-class Asker(Struct, frozen=True):
+class Caller(Struct, frozen=True):
     """A connection, as of the beginning of one command."""
 
     user: User
@@ -23,7 +23,7 @@ class Asker(Struct, frozen=True):
     began_at: float  # By the monotonic clock.
 
     @classmethod
-    def of_gateway(cls) -> "Asker":
+    def of_gateway(cls) -> "Caller":
         """Return an asker for what the gateway does on its own."""
         never = asyncio.get_running_loop().create_future()
         return cls(ANYONE, protocol=2, database=0, ending=never, gone=never, began_at=time.monotonic())
@@ -43,11 +43,11 @@ class Asker(Struct, frozen=True):
             raise NotDoneError(f"not done within {limits.ANSWER_SECONDS} s: the cluster is slow, or the key is busy")
         return seconds
 
-    def anew(self) -> "Asker":
+    def anew(self) -> "Caller":
         """Return the same asker with its whole time, for a command that was asked to wait."""
         return replace(self, began_at=time.monotonic())
 
-    def detached(self) -> "Asker":
+    def detached(self) -> "Caller":
         """Return an asker with the same deadline, for work that goes on if the connection closes."""
         return replace(self, gone=self.gone.get_loop().create_future())
 

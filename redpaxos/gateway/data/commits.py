@@ -19,7 +19,7 @@ from typing import NamedTuple, TypeAlias
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError
 from redpaxos.gateway import limits
 from redpaxos.gateway.counts import GatewayCounts
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.drafts import Draft, Drafting, Order, WatchedKey, after_write, counted_keys
 from redpaxos.gateway.data.guesses import ABSENT, Guesses, KeyGuess, guess_from
 from redpaxos.gateway.data.store import LoopStore
@@ -49,39 +49,41 @@ class Commits:
         self._turns: TurnQueues = {}
         self._reads: dict[tuple[str, ...], _SharedRead] = {}  # The latest read of these keys, while it is under way.
 
-    async def run(self, asker: Asker, orders: Sequence[Order]) -> list[Outcome]:
+    async def run(self, caller: Caller, orders: Sequence[Order]) -> list[Outcome]:
         """Carry out the first orders, at least one, and return their outcomes. Only a lone order may watch keys.
 
         Raises RejectedError or NotDoneError if nothing was done. A rejection may be due to any one of the orders.
         """
-        if not asker.gone.done():
+        if not caller.gone.done():
             try:
-                return await self._run(asker, orders, only_releases=False)
+                return await self._run(caller, orders, only_releases=False)
             except NotDoneError:
-                if not asker.gone.done():
+                if not caller.gone.done():
                     raise
-        return await self._run(asker.detached(), orders, only_releases=True)
+        return await self._run(caller.detached(), orders, only_releases=True)
 
-    async def watch(self, asker: Asker, names: list[bytes], watched: dict[str, WatchedKey]) -> dict[str, WatchedKey]:
+    async def watch(self, caller: Caller, names: list[bytes], watched: dict[str, WatchedKey]) -> dict[str, WatchedKey]:
         """Return the watched keys, after adding those with these names."""
-        keys = counted_keys([*map(asker.store_key, names), *watched])
+        keys = counted_keys([*map(caller.store_key, names), *watched])
         new_keys = tuple(key for key in keys if key not in watched)
-        results = await self._store.read(asker, new_keys) if new_keys else []
-        truths = self._learn(asker, new_keys, results)
+        results = await self._store.read(caller, new_keys) if new_keys else []
+        truths = self._learn(caller, new_keys, results)
         return watched | {key: WatchedKey(truth.revision, results[0].revision) for key, truth in truths.items()}
 
-    async def _run(self, asker: Asker, orders: Sequence[Order], *, only_releases: bool) -> list[Outcome]:
+    async def _run(self, caller: Caller, orders: Sequence[Order], *, only_releases: bool) -> list[Outcome]:
         for key, seen in orders[0].watched.items():
             # A key that was made and removed again has revision 0 as before, and the client may have read it meanwhile.
-            if not seen.revision and await self._store.may_have_changed(asker, key, seen.store_revision):
+            if not seen.revision and await self._store.may_have_changed(caller, key, seen.store_revision):
                 return [None]
         turn = Turn(self._turns)
         try:
-            return await self._settle(asker, _fitting(orders), turn, only_releases=only_releases)
+            return await self._settle(caller, _fitting(orders), turn, only_releases=only_releases)
         finally:
             turn.leave()
 
-    async def _settle(self, asker: Asker, orders: Sequence[Order], turn: Turn, *, only_releases: bool) -> list[Outcome]:
+    async def _settle(
+        self, caller: Caller, orders: Sequence[Order], turn: Turn, *, only_releases: bool
+    ) -> list[Outcome]:
         """Compute until a guess was right. The asker's deadline ends this with NotDoneError."""
         keys = _keys_of(orders)
         guesses = self._guesses.of(keys)
@@ -91,28 +93,28 @@ class Commits:
         while True:
             if not is_confirmed and any(guess.has_old_time for guess in guesses.values()):
                 # A command may depend on a key's time, and no condition would notice that the time was wrong.
-                guesses = await self._read(asker, keys)
+                guesses = await self._read(caller, keys)
                 is_confirmed = True
             # The group halves with each further miss, so that a busy key does not fail the commands for other keys.
             tried = orders if miss_count < 2 else orders[: (len(orders) + 1) // 2]
-            drafts = await Drafting(self._embedded_redis, asker, guesses, only_releases=only_releases).run(tried)
+            drafts = await Drafting(self._embedded_redis, caller, guesses, only_releases=only_releases).run(tried)
             if len(drafts) < len(orders):
                 orders = orders[: len(drafts)]
                 keys = _keys_of(orders)
                 guesses = {key: guesses[key] for key in keys}
             if not any(draft.operations for draft in drafts):
                 turn.leave()
-                truths = guesses if is_confirmed or not keys else await self._read(asker, keys)
+                truths = guesses if is_confirmed or not keys else await self._read(caller, keys)
                 if all(guesses[key].agrees_with(truths[key]) for key in keys):
                     return [draft.outcome for draft in drafts]
-            elif not turn.is_taken and await self._is_overtaken(asker, guesses, turn, is_again=was_overtaken):
+            elif not turn.is_taken and await self._is_overtaken(caller, guesses, turn, is_again=was_overtaken):
                 guesses = self._guesses.of(keys)
                 is_confirmed = False
                 was_overtaken = True
                 continue
             else:
                 try:
-                    truths = await self._commit(asker, guesses, drafts)
+                    truths = await self._commit(caller, guesses, drafts)
                 except OutcomeUnknownError as unknown:
                     not_done = NotDoneError("timed out waiting for the cluster")
                     return [unknown if draft.operations else not_done for draft in drafts]
@@ -123,10 +125,10 @@ class Commits:
             guesses = truths
             is_confirmed = True
 
-    async def _is_overtaken(self, asker: Asker, guesses: dict[str, KeyGuess], turn: Turn, *, is_again: bool) -> bool:
+    async def _is_overtaken(self, caller: Caller, guesses: dict[str, KeyGuess], turn: Turn, *, is_again: bool) -> bool:
         """Wait for the turn, and return whether the commands ahead have changed a key, so that a write would fail."""
         if not turn.take(tuple(guesses)):
-            await turn.wait(asker.deadline, partial(self._gives_way, guesses, is_again=is_again))
+            await turn.wait(caller.deadline, partial(self._gives_way, guesses, is_again=is_again))
         return not turn.is_taken or self._guesses.has_changed(guesses)
 
     def _gives_way(self, guesses: dict[str, KeyGuess], *, is_again: bool) -> bool:
@@ -136,15 +138,15 @@ class Commits:
         """
         return self._guesses.has_changed(guesses) and (not is_again or list(guesses.values()) == [ABSENT])
 
-    async def _commit(self, asker: Asker, guesses: dict[str, KeyGuess], drafts: list[Draft]) -> dict[str, KeyGuess]:
+    async def _commit(self, caller: Caller, guesses: dict[str, KeyGuess], drafts: list[Draft]) -> dict[str, KeyGuess]:
         """Write the drafts if the guesses are right, and return nothing. Otherwise return the keys as they are."""
         conditions = tuple(Condition(key, Subject.REVISION, "=", guess.revision) for key, guess in guesses.items())
         operations = tuple(operation for draft in drafts for operation in draft.operations)
         transaction = Transaction(conditions, operations, otherwise=tuple(map(GetTtl, guesses)))
         sent_at = time.monotonic()
-        branch = await self._store.transact(asker, transaction)
+        branch = await self._store.transact(caller, transaction)
         if not branch.succeeded:
-            return self._learn(asker, list(guesses), [expect(result, TimeLeft) for result in branch.results])
+            return self._learn(caller, list(guesses), [expect(result, TimeLeft) for result in branch.results])
         latest = dict(guesses)
         for draft in drafts:
             for key, write in draft.writes:
@@ -152,29 +154,29 @@ class Commits:
                 self._guesses.note(key, latest[key])
         return {}
 
-    async def _read(self, asker: Asker, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
+    async def _read(self, caller: Caller, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
         """Return the keys as they are. Those who poll one lock share a read that began after their commands did."""
         shared = self._reads.get(keys)
-        if shared is None or shared.began_at <= asker.began_at or shared.deadline > asker.deadline:
+        if shared is None or shared.began_at <= caller.began_at or shared.deadline > caller.deadline:
             # The read goes on for the others if this asker's connection closes.
-            task = asyncio.create_task(self._read_anew(asker.detached(), keys))
-            shared = _SharedRead(time.monotonic(), asker.deadline, task)
+            task = asyncio.create_task(self._read_anew(caller.detached(), keys))
+            shared = _SharedRead(time.monotonic(), caller.deadline, task)
             self._reads[keys] = shared
         try:
             return await shared.task
         except NotDoneError:
-            if shared.deadline == asker.deadline:
+            if shared.deadline == caller.deadline:
                 raise
-            return await self._read_anew(asker, keys)  # An older command has timed out, but this one has time left.
+            return await self._read_anew(caller, keys)  # An older command has timed out, but this one has time left.
         finally:
             if self._reads.get(keys) is shared:
                 del self._reads[keys]
 
-    async def _read_anew(self, asker: Asker, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
-        return self._learn(asker, keys, await self._store.read(asker, keys))
+    async def _read_anew(self, caller: Caller, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
+        return self._learn(caller, keys, await self._store.read(caller, keys))
 
-    def _learn(self, asker: Asker, keys: Sequence[str], results: list[TimeLeft]) -> dict[str, KeyGuess]:
-        truths = [guess_from(found, asked_at=asker.began_at) for found in results]
+    def _learn(self, caller: Caller, keys: Sequence[str], results: list[TimeLeft]) -> dict[str, KeyGuess]:
+        truths = [guess_from(found, asked_at=caller.began_at) for found in results]
         return {key: self._guesses.learn(key, truth) for key, truth in zip(keys, truths, strict=True)}
 
 

@@ -15,7 +15,7 @@ from msgspec import Struct
 from redpaxos.errors import NotDoneError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.contents import from_value
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.guesses import ABSENT, KeyGuess
 from redpaxos.gateway.data.names import MESSAGES
 from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
@@ -47,15 +47,15 @@ class Order(Struct, frozen=True):
     fence_owner: bytes | None = None  # Only for FENCE, which has one key and no instruction.
 
     @classmethod
-    def of(cls, asker: Asker, instructions: list[Instruction], watched: dict[str, WatchedKey]) -> "Order":
+    def of(cls, caller: Caller, instructions: list[Instruction], watched: dict[str, WatchedKey]) -> "Order":
         """Return the order for these instructions. Raises RefusalError if their keys are not allowed."""
-        store_keys = {name: asker.store_key(name) for instruction in instructions for name in instruction.keys}
+        store_keys = {name: caller.store_key(name) for instruction in instructions for name in instruction.keys}
         return cls(instructions, store_keys, watched, counted_keys([*store_keys.values(), *watched]))
 
     @classmethod
-    def of_fence(cls, asker: Asker, name: bytes, owner: bytes) -> "Order":
+    def of_fence(cls, caller: Caller, name: bytes, owner: bytes) -> "Order":
         """Return the order for FENCE."""
-        return cls([], {}, {}, (asker.store_key(name),), owner)
+        return cls([], {}, {}, (caller.store_key(name),), owner)
 
 
 class Draft(Struct, frozen=True):
@@ -78,10 +78,10 @@ class Drafting:
     """One pass over a group, from one set of guesses."""
 
     def __init__(
-        self, embedded_redis: EmbeddedRedis, asker: Asker, guesses: dict[str, KeyGuess], *, only_releases: bool
+        self, embedded_redis: EmbeddedRedis, caller: Caller, guesses: dict[str, KeyGuess], *, only_releases: bool
     ) -> None:
         self._embedded_redis = embedded_redis
-        self._asker = asker
+        self._caller = caller
         self._only_releases = only_releases
         self._view = dict(guesses)  # The keys after the drafts so far.
         self._drafts: list[Draft] = []
@@ -90,7 +90,7 @@ class Drafting:
 
     async def run(self, orders: Sequence[Order]) -> list[Draft]:
         """Return the drafts of the first orders: at least one, and at most what one transaction takes."""
-        self._asker.seconds_left()
+        self._caller.seconds_left()
         if len(orders) == 1:  # The fast path of a lone command.
             job = self._submit(orders[0], is_grouped=False)
             self._embedded_redis.flush()
@@ -146,12 +146,12 @@ class Drafting:
             if view[key].revision
         }
         try:
-            computation = Computation(order.instructions, loaded, self._asker.protocol)
+            computation = Computation(order.instructions, loaded, self._caller.protocol)
         except RefusalError as refusal:
             refused = asyncio.get_running_loop().create_future()
             refused.set_exception(refusal)
             return refused
-        return self._embedded_redis.submit(computation, self._asker.deadline, is_grouped=is_grouped)
+        return self._embedded_redis.submit(computation, self._caller.deadline, is_grouped=is_grouped)
 
     async def _draft(self, order: Order, job: asyncio.Future[Computed] | None) -> Draft | None:
         """Return an order's draft, or None if the orders before it have to be committed first."""
@@ -166,7 +166,7 @@ class Drafting:
             writes = [
                 each for each in computed.writes if each.value is not None or self._view[keys[each.name]].revision
             ]
-            operations = _operations(self._asker, order, writes, computed)
+            operations = _operations(self._caller, order, writes, computed)
         except RefusalError as refusal:
             return Draft(refusal)
         if self._only_releases and operations and not self._is_release(order, writes):
@@ -178,7 +178,7 @@ class Drafting:
         if key.revision == _UNCOMMITTED:
             return None
         is_owner = key.revision and owner in from_value(key.value).names()
-        return Draft([resp.integer(key.revision) if is_owner else resp.nil(self._asker.protocol)])
+        return Draft([resp.integer(key.revision) if is_owner else resp.nil(self._caller.protocol)])
 
     def _is_release(self, order: Order, writes: list[KeyWrite]) -> bool:
         """Return whether an order removes a key or an element, by commands with which libraries release locks."""
@@ -219,14 +219,14 @@ def after_write(write: KeyWrite, before: KeyGuess, revision: int, sent_at: float
     return KeyGuess(revision, write.value, ends_at=sent_at + write.seconds, timed_at=sent_at, date=write.date)
 
 
-def _operations(asker: Asker, order: Order, writes: list[KeyWrite], computed: Computed) -> tuple[Operation, ...]:
+def _operations(caller: Caller, order: Order, writes: list[KeyWrite], computed: Computed) -> tuple[Operation, ...]:
     """Return the operations of the store for these writes and messages. Raises RefusalError if they are not allowed."""
     if len(writes) + 2 * len(computed.messages) > limits.STEP_COUNT:
         steps = "each changed key counts as one step, each published message as two"
         raise RefusalError(f"a transaction may have at most {limits.STEP_COUNT} steps, so nothing was changed: {steps}")
     changes = [_operation(order.store_keys[write.name], write) for write in writes]
     if computed.messages:
-        changes += _publishing(asker, computed)
+        changes += _publishing(caller, computed)
     return tuple(changes)
 
 
@@ -239,9 +239,9 @@ def _operation(key: str, write: KeyWrite) -> Operation:
     return put if write.seconds == math.inf else Expiring(put, write.seconds)
 
 
-def _publishing(asker: Asker, computed: Computed) -> Iterator[Operation]:
+def _publishing(caller: Caller, computed: Computed) -> Iterator[Operation]:
     """Yield the operations that publish messages. They leave nothing behind, so a full quota does not stop them."""
     for channel, message in computed.messages:
-        key = MESSAGES + asker.user.channel(channel)
+        key = MESSAGES + caller.user.channel(channel)
         yield Put(key, message)
         yield Delete(key)

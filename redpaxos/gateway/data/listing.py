@@ -10,7 +10,7 @@ from typing import NamedTuple
 from redpaxos.errors import RejectedError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.contents import from_value
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.names import CURSORS, database_prefix
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.patterns import Glob
@@ -29,34 +29,34 @@ class _Page(NamedTuple):
     size_bytes: int  # Of the values that were read.
 
 
-async def scan(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
+async def scan(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]"""
     options = {name.upper(): value for name, value in zip(words[2::2], words[3::2], strict=False)}
     has_count = resp.integer_in(options.get(b"COUNT", b"1")) > 0
     if len(words) % 2 or options.keys() - {b"MATCH", b"COUNT", b"TYPE"} or not has_count:
         raise RefusalError("syntax error")
     pattern = Glob(options.get(b"MATCH", b"*"))
-    after = await _name_at(store, asker, words[1])
+    after = await _name_at(store, caller, words[1])
     kind = options.get(b"TYPE")
-    page = await _read_page(store, asker, pattern, after, kind=kind, limit=_SCAN_COUNT)
+    page = await _read_page(store, caller, pattern, after, kind=kind, limit=_SCAN_COUNT)
     if len(page.names) < _SCAN_COUNT and page.last_name is not None:
         # Not all keys match. Each call costs a write, so it looks further.
-        further = await _read_page(store, asker, pattern, page.last_name, kind=kind)
+        further = await _read_page(store, caller, pattern, page.last_name, kind=kind)
         if page.size_bytes + further.size_bytes <= limits.READ_BYTES:
             page = _Page(page.names + further.names, further.last_name, page.size_bytes + further.size_bytes)
     names = page.names[:_SCAN_COUNT]
     last_name = names[-1].decode() if len(page.names) > _SCAN_COUNT else page.last_name
-    cursor = 0 if last_name is None else await _save_cursor(store, asker, last_name)
+    cursor = 0 if last_name is None else await _save_cursor(store, caller, last_name)
     return resp.array([resp.bulk(b"%d" % cursor), resp.word_list(names)])
 
 
-async def keys(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
+async def keys(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
     """KEYS pattern. Each page is read at its own moment."""
     pattern = Glob(words[1])
     names: list[bytes] = []
     after = None
     while True:
-        page = await _read_page(store, asker, pattern, after, kind=None)
+        page = await _read_page(store, caller, pattern, after, kind=None)
         names += page.names
         if len(names) > limits.LISTED_COUNT:
             raise RefusalError(f"KEYS returns at most {limits.LISTED_COUNT} keys: use SCAN")
@@ -65,57 +65,57 @@ async def keys(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
         after = page.last_name
 
 
-async def flush(store: LoopStore, asker: Asker, words: list[bytes]) -> bytes:
+async def flush(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
     """FLUSHDB [SYNC|ASYNC], or FLUSHALL for all databases. Neither touches a claim of LOCK."""
     if [word.upper() for word in words[1:]] not in ([], [b"SYNC"], [b"ASYNC"]):
         raise RefusalError("syntax error")
-    if "" not in asker.user.keys:
+    if "" not in caller.user.keys:
         raise RefusalError("this user has no permissions to flush, which requires access to all keys", "NOPERM")
-    databases = range(limits.DATABASE_COUNT) if words[0] == b"FLUSHALL" else [asker.database]
+    databases = range(limits.DATABASE_COUNT) if words[0] == b"FLUSHALL" else [caller.database]
     removals = tuple(Delete(database_prefix(database), prefix=True) for database in databases)
-    await store.transact(asker, Transaction((), removals, ()))
+    await store.transact(caller, Transaction((), removals, ()))
     return resp.OK
 
 
-async def _save_cursor(store: LoopStore, asker: Asker, name: str) -> int:
+async def _save_cursor(store: LoopStore, caller: Caller, name: str) -> int:
     """Return a new cursor that goes on after this name."""
     try:
         note = Expiring(Append(CURSORS, name.encode()), limits.CURSOR_SECONDS)
-        return expect(await store.execute(asker, note), Written).revision
+        return expect(await store.execute(caller, note), Written).revision
     except RejectedError as error:
         if not is_over_quota(error):
             raise
-    branch = await store.transact(asker, Transaction((), (Put(CURSORS, name.encode()), Delete(CURSORS)), ()))
+    branch = await store.transact(caller, Transaction((), (Put(CURSORS, name.encode()), Delete(CURSORS)), ()))
     return branch.revision
 
 
-async def _name_at(store: LoopStore, asker: Asker, cursor: bytes) -> str | None:
+async def _name_at(store: LoopStore, caller: Caller, cursor: bytes) -> str | None:
     """Return the name after which a cursor goes on; None for the cursor that begins."""
     if not cursor.isdigit() or len(cursor) > 20:
         raise RefusalError("invalid cursor")
     if not int(cursor):
         return None
-    (found,) = await store.read(asker, [appended_key(CURSORS, int(cursor))])
+    (found,) = await store.read(caller, [appended_key(CURSORS, int(cursor))])
     if found.items:
         return found.items[0].value.decode(errors="replace")
-    name = await store.value_written_at(asker, CURSORS, int(cursor)) if int(cursor) <= found.revision else None
+    name = await store.value_written_at(caller, CURSORS, int(cursor)) if int(cursor) <= found.revision else None
     if name is None:
         raise RefusalError("invalid cursor: it is unknown or has expired, so restart the scan from 0")
     return name.decode(errors="replace")
 
 
 async def _read_page(
-    store: LoopStore, asker: Asker, pattern: Glob, after: str | None, *, kind: bytes | None, limit: int = PAGE_COUNT
+    store: LoopStore, caller: Caller, pattern: Glob, after: str | None, *, kind: bytes | None, limit: int = PAGE_COUNT
 ) -> _Page:
     """Read one page of the store, and return the names in it that match and that the user may see."""
-    database = database_prefix(asker.database)
+    database = database_prefix(caller.database)
     # The pattern's prefix may end inside a character. Whatever else is dropped from it, no key can match.
     first = database + pattern.prefix.decode(errors="ignore")
-    found = await store.page(asker, Range(first, after=None if after is None else database + after, limit=limit))
+    found = await store.page(caller, Range(first, after=None if after is None else database + after, limit=limit))
     names = []
     for item in found.items:
         name = item.key.removeprefix(database)
-        is_wanted = name.startswith(asker.user.keys) and pattern.matches(name.encode())
+        is_wanted = name.startswith(caller.user.keys) and pattern.matches(name.encode())
         if is_wanted and (kind is None or from_value(item.value).kind == kind.lower()):
             names.append(name.encode())
     last_name = found.items[-1].key.removeprefix(database) if found.more else None

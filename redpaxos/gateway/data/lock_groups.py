@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.gateway import limits, resp
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.locks import FairLocks, seconds_in
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.kv import (
@@ -60,16 +60,16 @@ class LockGroups:
         self._store = store
         self._locks = locks
 
-    async def run(self, asker: Asker, requests: Iterable[list[bytes]]) -> list[RedpaxosError | bytes]:
+    async def run(self, caller: Caller, requests: Iterable[list[bytes]]) -> list[RedpaxosError | bytes]:
         """Return the results of the first requests, or none if the first has to run alone. No LOCK waits."""
-        commands = self._parsed(asker, requests)
+        commands = self._parsed(caller, requests)
         if all(command.verb == b"UNLOCK" for command in commands):
-            asker = asker.detached()
+            caller = caller.detached()
         while len(commands) > 1:
             try:
-                results = await self._attempt(asker, commands)
+                results = await self._attempt(caller, commands)
             except NotDoneError as error:
-                return [] if asker.gone.done() else [error] * len(commands)
+                return [] if caller.gone.done() else [error] * len(commands)
             except RejectedError:
                 results = None
             if results is not None:
@@ -77,14 +77,14 @@ class LockGroups:
             del commands[len(commands) // 2 :]  # A busy or rejected lock must not fail the others.
         return []
 
-    def _parsed(self, asker: Asker, requests: Iterable[list[bytes]]) -> list[_LockCommand]:
+    def _parsed(self, caller: Caller, requests: Iterable[list[bytes]]) -> list[_LockCommand]:
         """Return the commands before the first invalid one."""
         commands: list[_LockCommand] = []
         for words in requests:
             if len(words) > 5 or len(commands) == _COMMAND_COUNT:
                 break
             try:
-                prefix = self._locks.checked_prefix(asker, words)
+                prefix = self._locks.checked_prefix(caller, words)
                 seconds = seconds_in(words[3], least=1) if words[3:] else 0.0
                 would_wait = bool(words[4:] and seconds_in(words[4], least=0))
             except RejectedError:
@@ -94,33 +94,33 @@ class LockGroups:
             commands.pop()  # Alone, it also waits after losing a race.
         return commands
 
-    async def _attempt(self, asker: Asker, commands: list[_LockCommand]) -> list[RedpaxosError | bytes] | None:
+    async def _attempt(self, caller: Caller, commands: list[_LockCommand]) -> list[RedpaxosError | bytes] | None:
         """Return the results of the first commands, or None if a lock has changed since it was read."""
         reads = tuple(Range(command.prefix, limit=1) for command in commands)
         try:
-            read = await self._store.transact(asker, Transaction((), reads, ()))
+            read = await self._store.transact(caller, Transaction((), reads, ()))
         except OutcomeUnknownError as error:
             raise NotDoneError(_NO_ANSWER) from error
-        plans = _plans(commands, [expect(result, Found) for result in read.results], may_wait=not asker.ending.done())
+        plans = _plans(commands, [expect(result, Found) for result in read.results], may_wait=not caller.ending.done())
         operations = tuple(operation for plan in plans for operation in plan.operations)
         if not operations:
-            return [_denial(asker, plan.command) for plan in plans]
+            return [_denial(caller, plan.command) for plan in plans]
         holders = [plan.holder for plan in plans if plan.holder is not None]
         conditions = tuple(Condition(holder.key, Subject.REVISION, "=", holder.revision) for holder in holders)
         try:
-            branch = await self._store.transact(asker, Transaction(conditions, operations, ()))
+            branch = await self._store.transact(caller, Transaction(conditions, operations, ()))
         except OutcomeUnknownError as unknown:
             return [unknown if plan.operations else NotDoneError(_NO_ANSWER) for plan in plans]
-        return await self._results(asker, plans, branch) if branch.succeeded else None
+        return await self._results(caller, plans, branch) if branch.succeeded else None
 
-    async def _results(self, asker: Asker, plans: list[_LockPlan], branch: Branch) -> list[RedpaxosError | bytes]:
+    async def _results(self, caller: Caller, plans: list[_LockPlan], branch: Branch) -> list[RedpaxosError | bytes]:
         """Return the results of committed plans, after removing the claims that have lost a race for a free lock."""
         results: list[RedpaxosError | bytes] = []
         removals = []
         queues = (result for result in branch.results if isinstance(result, Found))
         for command, _, operations in plans:
             if not operations:
-                results.append(_denial(asker, command))
+                results.append(_denial(caller, command))
                 continue
             if command.verb != b"LOCK":
                 results.append(resp.integer(1))
@@ -131,11 +131,11 @@ class LockGroups:
                 results.append(resp.integer(branch.revision))
                 continue
             is_repeated = first.value == command.owner
-            results.append(NotDoneError("the owner has sent LOCK twice") if is_repeated else _denial(asker, command))
+            results.append(NotDoneError("the owner has sent LOCK twice") if is_repeated else _denial(caller, command))
             claim = Item(key, command.owner, branch.revision, created=branch.revision, version=1)
             removals.append(self._locks.start_removal(claim))
         if removals:
-            await asyncio.wait(removals, timeout=asker.deadline - time.monotonic())
+            await asyncio.wait(removals, timeout=caller.deadline - time.monotonic())
         return results
 
 
@@ -170,8 +170,8 @@ def _operations(command: _LockCommand, holder: Item | None) -> tuple[Operation, 
     return (Delete(holder.key),) if command.verb == b"UNLOCK" else None
 
 
-def _denial(asker: Asker, command: _LockCommand) -> RedpaxosError | bytes:
+def _denial(caller: Caller, command: _LockCommand) -> RedpaxosError | bytes:
     """Return the result for an owner that does not hold the lock."""
     if command.verb != b"LOCK":
         return resp.integer(0)
-    return NotDoneError(WAIT_ENDED) if command.would_wait else resp.nil(asker.protocol)
+    return NotDoneError(WAIT_ENDED) if command.would_wait else resp.nil(caller.protocol)

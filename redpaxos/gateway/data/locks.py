@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.gateway import limits, resp
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.owners import Owners
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.refusals import RefusalError
@@ -52,36 +52,36 @@ class FairLocks:
         self._owners = Owners(store)
         self.removals: set[asyncio.Task[None]] = set()  # Of the claims of those who wait no longer.
 
-    async def lock(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def lock(self, caller: Caller, words: list[bytes]) -> bytes:
         """LOCK name owner ms [wait-ms]"""
         if len(words) > 5:
             raise RefusalError("syntax error: expected LOCK name owner ms [wait-ms]")
-        prefix = self.checked_prefix(asker, words)
+        prefix = self.checked_prefix(caller, words)
         seconds = seconds_in(words[3], least=1)
         wait_seconds = seconds_in(words[4], least=0) if words[4:] else 0.0
-        waiter = _Waiter(self._store, self._owners, asker, prefix, owner=words[2])
+        waiter = _Waiter(self._store, self._owners, caller, prefix, owner=words[2])
         try:
-            token = await waiter.acquire(seconds, wait_until=asker.began_at + wait_seconds)
+            token = await waiter.acquire(seconds, wait_until=caller.began_at + wait_seconds)
         finally:
             if waiter.written is not None:
                 removal = self.start_removal(waiter.written)
-                await asyncio.wait([removal], timeout=waiter.asker.deadline - time.monotonic())
-        return resp.nil(asker.protocol) if token is None else resp.integer(token)
+                await asyncio.wait([removal], timeout=waiter.caller.deadline - time.monotonic())
+        return resp.nil(caller.protocol) if token is None else resp.integer(token)
 
-    async def renew(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def renew(self, caller: Caller, words: list[bytes]) -> bytes:
         """RENEW name owner ms"""
         seconds = seconds_in(words[3], least=1)
-        return await self._if_held(asker, words, lambda claim: Expiring(Put(claim.key, claim.value), seconds))
+        return await self._if_held(caller, words, lambda claim: Expiring(Put(claim.key, claim.value), seconds))
 
-    async def unlock(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def unlock(self, caller: Caller, words: list[bytes]) -> bytes:
         """UNLOCK name owner"""
-        return await self._if_held(asker, words, lambda claim: Delete(claim.key))
+        return await self._if_held(caller, words, lambda claim: Delete(claim.key))
 
-    def checked_prefix(self, asker: Asker, words: list[bytes]) -> str:
+    def checked_prefix(self, caller: Caller, words: list[bytes]) -> str:
         """Check a command's name and owner, and return what the lock's claims begin with."""
         if not 0 < len(words[2]) <= limits.OWNER_BYTES:
             raise RefusalError(f"a lock owner must have 1 to {limits.OWNER_BYTES} bytes, found {len(words[2])}")
-        return self._store.claims_prefix(asker.user.lock(words[1]))
+        return self._store.claims_prefix(caller.user.lock(words[1]))
 
     def start_removal(self, claim: Item) -> asyncio.Task[None]:
         """Remove a claim that was not granted, in a task that outlasts the command."""
@@ -90,11 +90,11 @@ class FairLocks:
         removal.add_done_callback(self.removals.discard)
         return removal
 
-    async def _if_held(self, asker: Asker, words: list[bytes], change: Callable[[Item], Operation]) -> bytes:
+    async def _if_held(self, caller: Caller, words: list[bytes], change: Callable[[Item], Operation]) -> bytes:
         """Change the first claim and reply 1 if it is the owner's, and otherwise reply 0."""
-        first = Range(self.checked_prefix(asker, words), limit=1)
-        while claim := _claim_of(words[2], await self._store.page(asker, first)):
-            branch = await self._store.transact(asker, _unless_changed(claim, change(claim)))
+        first = Range(self.checked_prefix(caller, words), limit=1)
+        while claim := _claim_of(words[2], await self._store.page(caller, first)):
+            branch = await self._store.transact(caller, _unless_changed(claim, change(claim)))
             if branch.succeeded:
                 return resp.integer(1)
         return resp.integer(0)
@@ -103,7 +103,7 @@ class FairLocks:
         """Remove a claim, however long the cluster is away. Otherwise it would get the lock, for nobody."""
         while True:
             try:
-                await self._store.execute(Asker.of_gateway(), CompareAndSet(claim.key, claim.revision, None))
+                await self._store.execute(Caller.of_gateway(), CompareAndSet(claim.key, claim.revision, None))
                 return
             except RejectedError:
                 return  # Then the claim's time ends it.
@@ -122,8 +122,8 @@ class _Place(NamedTuple):
 class _Waiter:
     """One LOCK, from its beginning until it has the lock or gives up."""
 
-    def __init__(self, store: LoopStore, owners: Owners, asker: Asker, prefix: str, *, owner: bytes) -> None:
-        self.asker = asker  # Gets its whole time again after each wait.
+    def __init__(self, store: LoopStore, owners: Owners, caller: Caller, prefix: str, *, owner: bytes) -> None:
+        self.caller = caller  # Gets its whole time again after each wait.
         self.written: Item | None = None  # The claim as this command has written it last, unless it is granted.
         self._store = store
         self._prefix = prefix
@@ -147,10 +147,10 @@ class _Waiter:
                     await self._stand_in_line(claim, ahead, revision, wait_until)
             except NotDoneError:
                 # While it may wait, a caller also waits for the cluster to come back.
-                if time.monotonic() >= wait_until or self.asker.ending.done():
+                if time.monotonic() >= wait_until or self.caller.ending.done():
                     raise
                 await asyncio.sleep(_PAUSE_SECONDS)
-                self.asker = self.asker.anew()
+                self.caller = self.caller.anew()
 
     async def _find_place(self, wait_until: float) -> _Place:
         """Find the owner's first claim. After `wait_until`, the queue is not searched beyond its holder."""
@@ -158,12 +158,12 @@ class _Waiter:
         if place is not None:
             return place
         self._key = ""
-        head = await self._store.page(self.asker, Range(self._prefix, limit=1))
+        head = await self._store.page(self.caller, Range(self._prefix, limit=1))
         claim = _claim_of(self._owner, head)
         if claim is not None or not head.items:
             return _Place(claim, None, head.revision)
         if time.monotonic() < wait_until:
-            for key in await self._owners.keys_of(self.asker, self._prefix, self._owner, head.revision):
+            for key in await self._owners.keys_of(self.caller, self._prefix, self._owner, head.revision):
                 if place := await self._place_of(key):
                     self._key = key
                     return place
@@ -171,7 +171,7 @@ class _Waiter:
 
     async def _place_of(self, key: str) -> _Place | None:
         """Read a claim and the one before it. Return None unless it exists, and is the owner's."""
-        found = await self._store.page(self.asker, Range(self._prefix, end=key + "\0", limit=2, descending=True))
+        found = await self._store.page(self.caller, Range(self._prefix, end=key + "\0", limit=2, descending=True))
         claim = _claim_of(self._owner, found)
         if claim is None or claim.key != key:
             self._owners.forget(self._prefix, self._owner, key)
@@ -195,7 +195,7 @@ class _Waiter:
         """Return what is left of a time that another command has given the claim. The owner may count on it."""
         if self.written is not None and self.written.revision == claim.revision:
             return 0.0
-        (found,) = await self._store.read(self.asker, [claim.key])
+        (found,) = await self._store.read(self.caller, [claim.key])
         return min(found.ttl or 0.0, limits.TIME_SECONDS)
 
     async def _stand_in_line(self, claim: Item | None, ahead: Item, revision: int, wait_until: float) -> None:
@@ -213,7 +213,7 @@ class _Waiter:
     async def _append(self, seconds: float) -> bool:
         """Make a claim, and return whether it is first."""
         append = Expiring(Append(self._prefix, self._owner), seconds)
-        branch = await self._store.transact(self.asker, Transaction((), (append, Range(self._prefix, limit=1)), ()))
+        branch = await self._store.transact(self.caller, Transaction((), (append, Range(self._prefix, limit=1)), ()))
         key = appended_key(self._prefix, branch.revision)
         self.written = Item(key, self._owner, branch.revision, created=branch.revision, version=1)
         self._renew_at = 0.0
@@ -222,7 +222,7 @@ class _Waiter:
     async def _write_again(self, claim: Item, seconds: float) -> bool:
         """Give a claim this time, and return True, unless it has been written or removed since it was read."""
         renewal = Expiring(Put(claim.key, claim.value), seconds)
-        branch = await self._store.transact(self.asker, _unless_changed(claim, renewal))
+        branch = await self._store.transact(self.caller, _unless_changed(claim, renewal))
         if branch.succeeded:
             self.written = Item(claim.key, claim.value, branch.revision, claim.created, claim.version + 1)
         return branch.succeeded
@@ -230,18 +230,18 @@ class _Waiter:
     async def _drop_duplicate(self, claim: Item | None) -> None:
         """Remove this command's claim if the owner has an earlier one, because it has sent LOCK twice at once."""
         if claim is not None and self.written is not None and claim.key != self.written.key:
-            await self._store.execute(self.asker, CompareAndSet(self.written.key, self.written.revision, None))
+            await self._store.execute(self.caller, CompareAndSet(self.written.key, self.written.revision, None))
             self.written = None
             self._renew_at = 0.0
 
     async def _await_removal(self, ahead: Item, revision: int, until: float) -> None:
         watching = asyncio.create_task(self._store.await_removal(ahead.key, revision, until - time.monotonic()))
-        await asyncio.wait([watching, self.asker.ending], return_when=asyncio.FIRST_COMPLETED)
-        self.asker = self.asker.anew()
+        await asyncio.wait([watching, self.caller.ending], return_when=asyncio.FIRST_COMPLETED)
+        self.caller = self.caller.anew()
         if watching.done():
             watching.result()  # Raises what the watch has raised.
         watching.cancel()
-        if self.asker.ending.done():
+        if self.caller.ending.done():
             raise NotDoneError("stopped waiting for the lock: the gateway is closing this connection")
 
 

@@ -9,7 +9,7 @@ import logging
 from typing import NamedTuple, Protocol
 
 from redpaxos.errors import HistoryLostError, RedpaxosError
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.names import MESSAGES
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.patterns import Glob
@@ -51,9 +51,9 @@ class MessageWatch:
         """How many subscriptions all connections have."""
         return sum(map(len, self._subscribers.values()))
 
-    async def present_revision(self, asker: Asker) -> int:
+    async def present_revision(self, caller: Caller) -> int:
         """Return a revision that every later message exceeds."""
-        return (await self._store.page(asker, Range(MESSAGES, limit=0))).revision
+        return (await self._store.page(caller, Range(MESSAGES, limit=0))).revision
 
     def add(self, subscriber: Subscriber, topic: Topic, revision: int) -> None:
         """Deliver the messages after this revision."""

@@ -9,7 +9,7 @@ from itertools import takewhile
 
 from redpaxos.client import Client
 from redpaxos.errors import OutcomeUnknownError
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.paxos.machines.kv.messages import KeyValueCommand, KeyValueResult
 
@@ -22,14 +22,14 @@ class OrderedStore(LoopStore):
         self._in_flight: dict[asyncio.Future[None], None] = {}  # The end of each write, oldest first.
         self._awaited: set[asyncio.Future[None]] = set()
 
-    async def execute(self, asker: Asker, command: KeyValueCommand) -> KeyValueResult:
+    async def execute(self, caller: Caller, command: KeyValueCommand) -> KeyValueResult:
         """Have a command executed, and return its result. Raises the error of any other outcome."""
         while self._awaited:
-            await asyncio.wait([next(iter(self._awaited))], timeout=asker.seconds_left())
+            await asyncio.wait([next(iter(self._awaited))], timeout=caller.seconds_left())
         end: asyncio.Future[None] = self._loop.create_future()
         self._in_flight[end] = None
         try:
-            return await super().execute(asker, command)
+            return await super().execute(caller, command)
         except OutcomeUnknownError:
             self._awaited.update(takewhile(lambda earlier: earlier is not end, self._in_flight))
             raise

@@ -7,7 +7,7 @@ share one index, which reads only the claims that are new.
 import asyncio
 
 from redpaxos.errors import NotDoneError
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.kv import Range
 
@@ -22,15 +22,15 @@ class Owners:
         self._store = store
         self._by_prefix: dict[str, _Index] = {}
 
-    async def keys_of(self, asker: Asker, prefix: str, owner: bytes, revision: int) -> list[str]:
+    async def keys_of(self, caller: Caller, prefix: str, owner: bytes, revision: int) -> list[str]:
         """Return the keys of the owner's claims up to at least this revision, in order. Some may have been removed."""
         if prefix not in self._by_prefix:
             self._by_prefix[prefix] = _Index(self._store, prefix)
             asyncio.get_running_loop().call_later(_LIFETIME_SECONDS, self._by_prefix.pop, prefix)
         index = self._by_prefix[prefix]
         try:
-            async with asyncio.timeout(asker.seconds_left()):
-                await index.catch_up(asker, revision)
+            async with asyncio.timeout(caller.seconds_left()):
+                await index.catch_up(caller, revision)
         except TimeoutError:
             raise NotDoneError("timed out reading from the cluster") from None
         return list(index.keys_by_owner.get(owner, ()))
@@ -53,11 +53,11 @@ class _Index:
         self._revision = 0  # No claim up to this revision is missing.
         self._reading = asyncio.Lock()
 
-    async def catch_up(self, asker: Asker, revision: int) -> None:
+    async def catch_up(self, caller: Caller, revision: int) -> None:
         """Add the claims up to this revision. One read serves all callers that have waited for it."""
         async with self._reading:
             while self._revision < revision:
-                page = await self._store.page(asker, Range(self._prefix, after=self._last_key))
+                page = await self._store.page(caller, Range(self._prefix, after=self._last_key))
                 for claim in page.items:
                     self.keys_by_owner.setdefault(claim.value, []).append(claim.key)
                     self._last_key = claim.key

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from redpaxos.errors import RedpaxosError, RejectedError
 from redpaxos.gateway import limits
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.names import SCRIPTS
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
@@ -45,17 +45,17 @@ class Scripts:
         for renewal in self._renewals:
             renewal.cancel()
 
-    async def load(self, asker: Asker, script: bytes) -> bytes:
+    async def load(self, caller: Caller, script: bytes) -> bytes:
         """Keep a script for all gateways if it compiles, and return the reply to SCRIPT LOAD."""
-        computation = Computation([Instruction([b"SCRIPT", b"LOAD", script], [])], {}, asker.protocol)
-        (reply,) = (await self._embedded_redis.compute(computation, asker.deadline)).replies
+        computation = Computation([Instruction([b"SCRIPT", b"LOAD", script], [])], {}, caller.protocol)
+        (reply,) = (await self._embedded_redis.compute(computation, caller.deadline)).replies
         if reply.startswith(b"-"):
             return reply
         sha = self.remember(script)
         known = self._by_sha[sha]
         known.is_loaded = True
         try:
-            await self._save(asker, sha, known)
+            await self._save(caller, sha, known)
         except RejectedError as error:
             # A library loads the script that releases its lock, which has to work in a full store too. This gateway
             # knows the script now, and any other answers NOSCRIPT, so that the library loads it there.
@@ -63,12 +63,12 @@ class Scripts:
                 raise
         return reply
 
-    async def find(self, asker: Asker, sha: bytes) -> bytes | None:
+    async def find(self, caller: Caller, sha: bytes) -> bytes | None:
         """Return the script with this SHA-1, or None if neither this gateway nor the store has it."""
         sha = sha.lower()
         if sha not in self._by_sha and len(sha) == _SHA_LENGTH and sha.isalnum():
             # The script may be a release, which runs even after its connection has closed.
-            (found,) = await self._store.read(asker.detached(), [SCRIPTS + sha.decode()])
+            (found,) = await self._store.read(caller.detached(), [SCRIPTS + sha.decode()])
             for item in found.items:
                 self.remember(item.value)  # Under its own SHA-1, so a key with other text is never run in its place.
         if sha not in self._by_sha:
@@ -99,18 +99,18 @@ class Scripts:
 
     async def _renew(self, sha: bytes, script: _Script) -> None:
         """Give a loaded script its whole time again, unless another gateway just has. No command waits for this."""
-        asker = Asker.of_gateway()
+        caller = Caller.of_gateway()
         try:
-            (found,) = await self._store.read(asker, [SCRIPTS + sha.decode()])
+            (found,) = await self._store.read(caller, [SCRIPTS + sha.decode()])
             script.is_loaded |= bool(found.items)
             if script.is_loaded and (found.ttl or 0.0) < limits.LOADED_SCRIPT_SECONDS - _RENEWAL_SECONDS:
-                await self._save(asker, sha, script)
+                await self._save(caller, sha, script)
         except RedpaxosError:
             script.renew_at = time.monotonic() + _RETRY_SECONDS
 
-    async def _save(self, asker: Asker, sha: bytes, script: _Script) -> None:
+    async def _save(self, caller: Caller, sha: bytes, script: _Script) -> None:
         put = Put(SCRIPTS + sha.decode(), script.text)
-        await self._store.execute(asker, Expiring(put, limits.LOADED_SCRIPT_SECONDS))
+        await self._store.execute(caller, Expiring(put, limits.LOADED_SCRIPT_SECONDS))
         script.renew_at = time.monotonic() + _RENEWAL_SECONDS
 
 

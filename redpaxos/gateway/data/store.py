@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.kv import Branch, Found, GetTtl, Range, TimeLeft, Transaction
 from redpaxos.locks.claims import ClaimQueue, await_change
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changed, Changes, KeyValueCommand, KeyValueResult
@@ -46,60 +46,60 @@ class LoopStore:
         if self.is_cut_off:
             raise NotDoneError("this gateway gets no answer from the cluster: use another, or see redpaxos status")
 
-    async def require_release(self, asker: Asker) -> None:
+    async def require_release(self, caller: Caller) -> None:
         """Return once the cluster supports the gateway. Raises RejectedError if it runs as an older release."""
         if self._kv.release < KEEP_RELEASE:
-            await self._run(self._engine.leaders.require_release, KEEP_RELEASE, "the gateway", asker.seconds_left())
+            await self._run(self._engine.leaders.require_release, KEEP_RELEASE, "the gateway", caller.seconds_left())
 
-    async def execute(self, asker: Asker, command: KeyValueCommand) -> KeyValueResult:
+    async def execute(self, caller: Caller, command: KeyValueCommand) -> KeyValueResult:
         """Have a command executed, and return its result. Raises the error of any other outcome."""
-        await self.require_release(asker)
-        seconds = asker.seconds_left(least=_WRITE_SECONDS)
+        await self.require_release(caller)
+        seconds = caller.seconds_left(least=_WRITE_SECONDS)
         pending = PendingOperation(KEY_VALUE, encode_query(command), decode_answer, timeout=seconds)
         result: asyncio.Future[KeyValueResult] = self._future_of(pending.reply)
         self._session.submit(pending)
         # The command may wait for a leader. If the connection closes meanwhile, it is not sent any more.
         withdraw = partial(self._withdraw, pending)
-        asker.gone.add_done_callback(withdraw)
+        caller.gone.add_done_callback(withdraw)
         try:
             answer = await result
         finally:
-            asker.gone.remove_done_callback(withdraw)
+            caller.gone.remove_done_callback(withdraw)
         self._note_answer()
         return answer
 
-    async def transact(self, asker: Asker, transaction: Transaction) -> Branch:
+    async def transact(self, caller: Caller, transaction: Transaction) -> Branch:
         """Have a transaction executed, as execute() does."""
-        return expect(await self.execute(asker, transaction), Branch)
+        return expect(await self.execute(caller, transaction), Branch)
 
-    async def read(self, asker: Asker, keys: Sequence[str]) -> list[TimeLeft]:
+    async def read(self, caller: Caller, keys: Sequence[str]) -> list[TimeLeft]:
         """Return these keys with their times, all as of one moment."""
         if len(keys) == 1:
-            return [expect(await self._ask(asker, GetTtl(keys[0])), TimeLeft)]
+            return [expect(await self._ask(caller, GetTtl(keys[0])), TimeLeft)]
         try:
-            branch = await self.transact(asker, Transaction((), tuple(map(GetTtl, keys)), ()))
+            branch = await self.transact(caller, Transaction((), tuple(map(GetTtl, keys)), ()))
         except OutcomeUnknownError as error:  # The transaction only reads, so the command has done nothing.
             raise NotDoneError("timed out reading from the cluster") from error
         return [expect(result, TimeLeft) for result in branch.results]
 
-    async def page(self, asker: Asker, question: Range) -> Found:
+    async def page(self, caller: Caller, question: Range) -> Found:
         """Return the first keys of a range."""
-        return expect(await self._ask(asker, question), Found)
+        return expect(await self._ask(caller, question), Found)
 
-    async def may_have_changed(self, asker: Asker, key: str, revision: int) -> bool:
+    async def may_have_changed(self, caller: Caller, key: str, revision: int) -> bool:
         """Return whether a key has changed after this revision, or the store's history can no longer tell."""
         position = Changes(key, revision + 1)
         while True:
-            page = expect(await self._ask(asker, position), Changed)
+            page = expect(await self._ask(caller, position), Changed)
             if page.lost or any(change.key == key for change in page.changes):
                 return True
             if not page.changes:
                 return False
             position = Changes(key, page.next_revision, page.next_skip)  # The changes were those of longer keys.
 
-    async def value_written_at(self, asker: Asker, prefix: str, revision: int) -> bytes | None:
+    async def value_written_at(self, caller: Caller, prefix: str, revision: int) -> bytes | None:
         """Return the first value that this revision wrote under a prefix; None if the store's history has none."""
-        page = expect(await self._ask(asker, Changes(prefix, revision, limit=1)), Changed)
+        page = expect(await self._ask(caller, Changes(prefix, revision, limit=1)), Changed)
         return next((change.value for change in page.changes if change.revision == revision), None)
 
     async def changes(self, position: Changes) -> Changed:
@@ -116,10 +116,10 @@ class LoopStore:
         """Return what the claims to a lock begin with. Raises RejectedError if no lock can have the name."""
         return ClaimQueue(self._kv, lock, holder="port").line.prefix
 
-    async def _ask(self, asker: Asker, question: GetTtl | Range | Changes) -> KeyValueResult:
-        await self.require_release(asker)
+    async def _ask(self, caller: Caller, question: GetTtl | Range | Changes) -> KeyValueResult:
+        await self.require_release(caller)
         ask = self._engine.reads.ask
-        body = await self._run(ask, KEY_VALUE, encode_query(question), "linearizable", "", asker.seconds_left())
+        body = await self._run(ask, KEY_VALUE, encode_query(question), "linearizable", "", caller.seconds_left())
         self._note_answer()
         return decode_answer(body)
 

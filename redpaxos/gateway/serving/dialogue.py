@@ -13,7 +13,7 @@ from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, Re
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
 from redpaxos.gateway.data import listing
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS, WAIT_ENDED
 from redpaxos.gateway.refusals import RefusalError, error_reply, outcome_of
 from redpaxos.gateway.serving import greetings
@@ -25,7 +25,7 @@ from redpaxos.gateway.serving.subscriptions import Topics, Wire
 from redpaxos.gateway.serving.transactions import PreparedCommand, Transactions
 from redpaxos.gateway.users import User
 
-_Handler: TypeAlias = Callable[[Asker, list[bytes]], Awaitable[PreparedCommand | bytes]]
+_Handler: TypeAlias = Callable[[Caller, list[bytes]], Awaitable[PreparedCommand | bytes]]
 _Step: TypeAlias = PreparedCommand | RedpaxosError | bytes
 
 _log = logging.getLogger("redpaxos.gateway")
@@ -99,38 +99,38 @@ class Dialogue:
         """
         greeting = self.greeting
         user = greeting.user or _NOBODY
-        asker = Asker(user, greeting.protocol, greeting.database, self._guard.begin(), self._gone, time.monotonic())
-        if len(requests) > 1 and await self._answer_lock_group(asker, requests):
+        caller = Caller(user, greeting.protocol, greeting.database, self._guard.begin(), self._gone, time.monotonic())
+        if len(requests) > 1 and await self._answer_lock_group(caller, requests):
             return
         is_refusing = self._guard.is_refusing
         first = requests.popleft()
         refusal = self._refusal_of(first) if is_refusing else None
         if refusal is not None:
-            self._send(asker, self._guard.safe_to_retry([refusal], is_new_failure=False))
+            self._send(caller, self._guard.safe_to_retry([refusal], is_new_failure=False))
             return
         is_group = bool(requests) and not is_refusing and self._is_grouped(first)
-        step = await self._begin(asker, first)
+        step = await self._begin(caller, first)
         scripts = self._transactions.group_scripts
         if not is_group:  # The fast path of a lone command.
             scripts.clear()
             if isinstance(step, PreparedCommand):
                 try:
-                    (outcome,) = await self._parts.commits.run(asker, [step.order])
+                    (outcome,) = await self._parts.commits.run(caller, [step.order])
                     step = outcome if isinstance(outcome, RedpaxosError) else step.reply_from(outcome)
                 except Exception as failure:
                     step = _error_from(failure)
             if isinstance(first, list) and first[0] in LOCK_COMMANDS:
-                self._send_lock_results(asker, [first], [step])
+                self._send_lock_results(caller, [first], [step])
             else:
-                self._send(asker, [step] if isinstance(step, bytes) else self._safe_to_retry([step]))
+                self._send(caller, [step] if isinstance(step, bytes) else self._safe_to_retry([step]))
             return
         steps = deque([step])
         while requests and self._is_grouped(requests[0]) and not isinstance(steps[-1], NotDoneError):
             if sum(map(len, filter(None, scripts.values()))) > limits.GROUP_BYTES:
                 break
-            steps.append(await self._begin(asker, requests.popleft()))
+            steps.append(await self._begin(caller, requests.popleft()))
         scripts.clear()
-        await self._finish(asker, steps)
+        await self._finish(caller, steps)
 
     def end(self) -> None:
         """Give up what the connection has at the gateway."""
@@ -141,7 +141,7 @@ class Dialogue:
     def _only_listens(self) -> bool:
         return self.greeting.protocol == 2 and bool(self._topics.subscribed)
 
-    async def _answer_lock_group(self, asker: Asker, requests: deque[ParsedRequest]) -> bool:
+    async def _answer_lock_group(self, caller: Caller, requests: deque[ParsedRequest]) -> bool:
         """Answer the first requests if they are lock commands that can share a commit. Return whether they are."""
         if self.greeting.user is None or self._only_listens or self._transactions.is_queueing:
             return False
@@ -152,29 +152,29 @@ class Dialogue:
             group.append(request)
         if not group or not self._guard.allows_lock_commands:
             return False
-        if len(group) < len(requests) and not asker.ending.done():
+        if len(group) < len(requests) and not caller.ending.done():
             # In a group, a LOCK that loses a race cannot wait, and the work behind it would be refused.
             group = list(takewhile(lambda words: not may_wait(words), group))
         try:
-            results = await self._parts.lock_groups.run(asker, group)
+            results = await self._parts.lock_groups.run(caller, group)
         except Exception as failure:
             results = [_error_from(failure)] * len(group)
         for _ in results:
             requests.popleft()
-        self._send_lock_results(asker, group[: len(results)], results)
+        self._send_lock_results(caller, group[: len(results)], results)
         return bool(results)
 
-    def _send_lock_results(self, asker: Asker, group: list[list[bytes]], results: list[Result]) -> None:
+    def _send_lock_results(self, caller: Caller, group: list[list[bytes]], results: list[Result]) -> None:
         self._guard.note_locks(group, results)
         # The guard has dealt with what follows a LOCK that was asked to wait: a holder's commands must still run.
         pairs = zip(group, results, strict=True)
         is_new_failure = any(isinstance(result, NotDoneError) and not may_wait(words) for words, result in pairs)
         pairs = zip(group, self._safe_to_retry(results, is_new_failure=is_new_failure), strict=True)
-        replies = [self._counted_reply(asker, result, is_timed=words[0] != b"LOCK") for words, result in pairs]
+        replies = [self._counted_reply(caller, result, is_timed=words[0] != b"LOCK") for words, result in pairs]
         self._wire.send(b"".join(replies))
 
-    def _send(self, asker: Asker, results: list[Result]) -> None:
-        self._wire.send(b"".join([self._counted_reply(asker, result, is_timed=True) for result in results]))
+    def _send(self, caller: Caller, results: list[Result]) -> None:
+        self._wire.send(b"".join([self._counted_reply(caller, result, is_timed=True) for result in results]))
 
     def _safe_to_retry(
         self, results: list[Result], *, is_new_failure: bool = True, is_overtaken: bool = False
@@ -200,7 +200,7 @@ class Dialogue:
             return False
         return isinstance(request, RefusalError) or request[0] in _GROUPED
 
-    async def _begin(self, asker: Asker, request: ParsedRequest) -> _Step:
+    async def _begin(self, caller: Caller, request: ParsedRequest) -> _Step:
         """Prepare a computed command, or carry out any other."""
         error: RedpaxosError
         if isinstance(request, RefusalError):
@@ -208,20 +208,20 @@ class Dialogue:
         else:
             self._guard.note_command(request)
             try:
-                return await self._handler_for(request[0])(asker, request)
+                return await self._handler_for(request[0])(caller, request)
             except Exception as failure:
                 error = _error_from(failure)
         self._transactions.has_refused = True
         return error
 
-    async def _finish(self, asker: Asker, steps: deque[_Step]) -> None:
+    async def _finish(self, caller: Caller, steps: deque[_Step]) -> None:
         """Commit the prepared commands in as few transactions as possible, and send each reply as soon as it is due."""
         waiting = [step for step in steps if isinstance(step, PreparedCommand)]
         most_count = len(waiting)
         while steps:
             tried = waiting[:most_count]
             try:
-                results = await self._commit(asker, tried) if tried else []
+                results = await self._commit(caller, tried) if tried else []
             except Exception as failure:
                 results = [_error_from(failure)] * len(tried)
                 if isinstance(failure, RejectedError) and len(tried) > 1:
@@ -236,23 +236,23 @@ class Dialogue:
                 step = steps.popleft()
                 replies.append(results.pop(0) if isinstance(step, PreparedCommand) else step)
             is_overtaken = any(isinstance(result, bytes) for result in from_failure)
-            self._send(asker, self._safe_to_retry(replies, is_overtaken=is_overtaken))
+            self._send(caller, self._safe_to_retry(replies, is_overtaken=is_overtaken))
             if self._ending.done():
                 return
             if replies and steps:
-                asker = asker.anew()
+                caller = caller.anew()
 
-    async def _commit(self, asker: Asker, commands: list[PreparedCommand]) -> list[RedpaxosError | bytes]:
+    async def _commit(self, caller: Caller, commands: list[PreparedCommand]) -> list[RedpaxosError | bytes]:
         """Return the results of the first commands, at least one."""
-        outcomes = await self._parts.commits.run(asker, [command.order for command in commands])
+        outcomes = await self._parts.commits.run(caller, [command.order for command in commands])
         return [
             outcome if isinstance(outcome, RedpaxosError) else command.reply_from(outcome)
             for command, outcome in zip(commands, outcomes, strict=False)
         ]
 
-    def _counted_reply(self, asker: Asker, result: RedpaxosError | bytes, *, is_timed: bool) -> bytes:
+    def _counted_reply(self, caller: Caller, result: RedpaxosError | bytes, *, is_timed: bool) -> bytes:
         if is_timed:
-            self._counts.note_duration(time.monotonic() - asker.began_at)
+            self._counts.note_duration(time.monotonic() - caller.began_at)
         if isinstance(result, bytes):
             self._counts.outcomes["done"] += 1
             return result
@@ -270,21 +270,21 @@ class Dialogue:
             return self._transactions.queue
         return self._handlers.get(command, self._transactions.run)
 
-    async def _lock(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def _lock(self, caller: Caller, words: list[bytes]) -> bytes:
         self._guard.watch(words if may_wait(words) else None)
         try:
-            return await self._parts.locks.lock(asker, words)
+            return await self._parts.locks.lock(caller, words)
         except NotDoneError as error:
-            if words[4:] and asker.ending.done() and self._guard.allows_waits:
+            if words[4:] and caller.ending.done() and self._guard.allows_waits:
                 raise NotDoneError(WAIT_ENDED) from error
             raise
         finally:
             self._guard.watch(None)
 
-    async def _unlock(self, asker: Asker, words: list[bytes]) -> bytes:
-        return await self._parts.locks.unlock(asker.detached(), words)
+    async def _unlock(self, caller: Caller, words: list[bytes]) -> bytes:
+        return await self._parts.locks.unlock(caller.detached(), words)
 
-    async def _ping(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def _ping(self, caller: Caller, words: list[bytes]) -> bytes:
         if len(words) > 2:
             raise wrong_arity(b"PING")
         if self._only_listens:
@@ -292,11 +292,11 @@ class Dialogue:
         self._parts.store.require_contact()
         return resp.bulk(words[1]) if words[1:] else b"+PONG\r\n"
 
-    async def _quit(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def _quit(self, caller: Caller, words: list[bytes]) -> bytes:
         self.has_quit = True
         return resp.OK
 
-    async def _reset(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def _reset(self, caller: Caller, words: list[bytes]) -> bytes:
         self.end()
         self.greeting.reset()
         return b"+RESET\r\n"

@@ -5,7 +5,7 @@ import re
 
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import wrong_arity
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.refusals import RefusalError, shown
 from redpaxos.gateway.serving.shared import GatewayParts
 from redpaxos.gateway.users import ANYONE, DEFAULT_USER, User
@@ -49,13 +49,13 @@ class Greeting:
         self.user = present if is_same else None
         return is_same
 
-    async def hello(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def hello(self, caller: Caller, words: list[bytes]) -> bytes:
         """HELLO [2|3 [AUTH user password] [SETNAME name]]"""
         if words[1:] and resp.integer_in(words[1]) not in (2, 3):
             raise RefusalError("unsupported protocol version", "NOPROTO")
         login, client_name = _hello_options(words[2:])
         if login:
-            await self._log_in(asker, *login)
+            await self._log_in(caller, *login)
         if self.user is None:
             raise RefusalError("Authentication required: send HELLO with AUTH user password", "NOAUTH")
         if client_name is not None:
@@ -73,17 +73,17 @@ class Greeting:
         }
         return resp.mapping(self.protocol, fields)
 
-    async def auth(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def auth(self, caller: Caller, words: list[bytes]) -> bytes:
         """AUTH [user] password"""
         if len(words) > 3:
             raise RefusalError("syntax error")
         if len(words) == 2 and not self._parts.logins.users:
             # Libraries know these words, and go on.
             raise RefusalError("AUTH <password> called without any password configured for the default user")
-        await self._log_in(asker, words[1] if len(words) == 3 else DEFAULT_USER, words[-1])
+        await self._log_in(caller, words[1] if len(words) == 3 else DEFAULT_USER, words[-1])
         return resp.OK
 
-    async def select(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def select(self, caller: Caller, words: list[bytes]) -> bytes:
         """SELECT database"""
         database = resp.integer_in(words[1])
         if not 0 <= database < limits.DATABASE_COUNT:
@@ -91,7 +91,7 @@ class Greeting:
         self.database = database
         return resp.OK
 
-    async def client(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def client(self, caller: Caller, words: list[bytes]) -> bytes:
         """CLIENT SETNAME name, GETNAME, SETINFO attribute value, or ID"""
         match [words[1].upper(), *words[2:]]:
             case [b"SETNAME", name]:
@@ -112,7 +112,7 @@ class Greeting:
                     f"unknown subcommand {shown(words[1])}: the gateway supports SETNAME, GETNAME, SETINFO and ID"
                 )
 
-    async def info(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def info(self, caller: Caller, words: list[bytes]) -> bytes:
         """INFO [section ...]"""
         asked = {word.lower() for word in words[1:]}
         wants_all = not asked or not asked.isdisjoint((b"all", b"default", b"everything"))
@@ -122,14 +122,14 @@ class Greeting:
             # Load balancers look for the master. Clients would remember "slave", and refuse to write after the outage.
             text = text.replace(b"role:master", b"role:disconnected")
         # RESP3 marks it as plain text, so that redis-cli prints its lines.
-        return b"=" + resp.bulk(b"txt:" + text)[1:] if asker.protocol == 3 else resp.bulk(text)
+        return b"=" + resp.bulk(b"txt:" + text)[1:] if caller.protocol == 3 else resp.bulk(text)
 
-    async def _log_in(self, asker: Asker, name: bytes, password: bytes) -> None:
+    async def _log_in(self, caller: Caller, name: bytes, password: bytes) -> None:
         """Become this user. After a wrong password the connection stays what it was."""
         logins = self._parts.logins
         if not logins.users and name == DEFAULT_USER:
             return  # As on a Redis without a password.
-        user = await logins.user_for(name, password, asker.deadline)
+        user = await logins.user_for(name, password, caller.deadline)
         if user is None:
             self._parts.counts.failed_logins += 1
             raise RefusalError("invalid username-password pair or user is disabled.", "WRONGPASS")
@@ -137,7 +137,7 @@ class Greeting:
         self._user_name = name
 
 
-async def wait(asker: Asker, words: list[bytes]) -> bytes:
+async def wait(caller: Caller, words: list[bytes]) -> bytes:
     """WAIT replicas timeout. A quorum has every write that was acknowledged, and no replica of Redis has any."""
     resp.integer_in(words[1])
     if resp.integer_in(words[2]) < 0:

@@ -13,7 +13,7 @@ from typing import Any
 from redpaxos.client import Client, thread_of
 from redpaxos.errors import RedpaxosError
 from redpaxos.gateway import limits
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.serving.connection import CHUNK_BYTES, GatewayConnection
 from redpaxos.gateway.serving.files import ChangingFiles, read_certificate
 from redpaxos.gateway.serving.options import GatewayOptions, address_of, listen_on
@@ -108,7 +108,7 @@ class Gateway:
             return "its embedded Redis is restarting"
         try:
             async with asyncio.timeout(_PROBE_SECONDS):
-                await self.parts.messages.present_revision(Asker.of_gateway())
+                await self.parts.messages.present_revision(Caller.of_gateway())
         except TimeoutError:
             return "the cluster does not answer, or its upgrade is not finalized: see redpaxos status"
         except RedpaxosError as error:
@@ -135,7 +135,7 @@ class Gateway:
     async def _greet_cluster(self) -> None:
         """Find the leader before the first command needs it, and warn if the gateway cannot work yet."""
         try:
-            await self.parts.store.require_release(Asker.of_gateway())
+            await self.parts.store.require_release(Caller.of_gateway())
         except RedpaxosError as error:
             _log.warning("the gateway refuses commands for now: %s", error, extra={"event": "not_ready"})
 
@@ -155,7 +155,7 @@ class Gateway:
 
     async def _probe_cluster(self) -> None:
         with suppress(RedpaxosError):
-            await self.parts.messages.present_revision(Asker.of_gateway())
+            await self.parts.messages.present_revision(Caller.of_gateway())
 
     def _take_users(self, users: dict[bytes, User]) -> None:
         self.parts.logins.users = users

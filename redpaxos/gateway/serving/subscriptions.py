@@ -3,7 +3,7 @@
 from typing import Protocol
 
 from redpaxos.gateway import limits, resp
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.messages import MessageWatch, Topic
 from redpaxos.gateway.refusals import RefusalError
 from redpaxos.gateway.serving.greetings import Greeting
@@ -33,14 +33,14 @@ class Topics:
         for topic in list(self.subscribed):
             self._remove(topic)
 
-    async def subscribe(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def subscribe(self, caller: Caller, words: list[bytes]) -> bytes:
         """SUBSCRIBE channel [channel ...], or PSUBSCRIBE pattern [pattern ...]"""
         topics = _topics_in(words)
         for topic in topics:
-            asker.user.channel(topic.name)
+            caller.user.channel(topic.name)
         _check_limits(self.subscribed.keys() | topics)
-        revision = await self._watch.present_revision(asker)
-        if asker.gone.done():
+        revision = await self._watch.present_revision(caller)
+        if caller.gone.done():
             return b""
         # Nothing waits from here until the reply is sent, so no message comes before its confirmation.
         confirmations = []
@@ -50,7 +50,7 @@ class Topics:
             confirmations.append(self._confirmation(words[0], resp.bulk(topic.name)))
         return b"".join(confirmations)
 
-    async def unsubscribe(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def unsubscribe(self, caller: Caller, words: list[bytes]) -> bytes:
         """UNSUBSCRIBE [channel ...], or PUNSUBSCRIBE [pattern ...]"""
         is_pattern = words[0].startswith(b"P")
         topics = _topics_in(words) or [topic for topic in self.subscribed if topic.is_pattern == is_pattern]
@@ -58,7 +58,7 @@ class Topics:
         for topic in topics:
             self._remove(topic)
             confirmations.append(self._confirmation(words[0], resp.bulk(topic.name)))
-        return b"".join(confirmations) or self._confirmation(words[0], resp.nil(asker.protocol))
+        return b"".join(confirmations) or self._confirmation(words[0], resp.nil(caller.protocol))
 
     def deliver(self, topic: Topic, channel: bytes, message: bytes) -> None:
         """Send a message, if the user may read its channel. Rights may change, and a pattern may match more."""

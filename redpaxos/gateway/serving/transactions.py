@@ -7,7 +7,7 @@ from msgspec import Struct
 
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
-from redpaxos.gateway.data.caller import Asker
+from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.drafts import Order, WatchedKey
 from redpaxos.gateway.data.scripts import sha_of
 from redpaxos.gateway.embedded_redis.computation import Instruction
@@ -51,21 +51,21 @@ class Transactions:
         self._has_failed_watch = False  # Then EXEC does nothing, as if a watched key had changed.
         self._watched: dict[str, WatchedKey] = {}
 
-    async def run(self, asker: Asker, words: list[bytes]) -> PreparedCommand | bytes:
+    async def run(self, caller: Caller, words: list[bytes]) -> PreparedCommand | bytes:
         """Prepare one computed command."""
-        prepared = await self._prepared(asker, words)
+        prepared = await self._prepared(caller, words)
         if isinstance(prepared, bytes):
             return prepared
-        return PreparedCommand(Order.of(asker, [prepared], {}), partial(self._only_reply, words))
+        return PreparedCommand(Order.of(caller, [prepared], {}), partial(self._only_reply, words))
 
-    async def queue(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def queue(self, caller: Caller, words: list[bytes]) -> bytes:
         """Keep a command for EXEC."""
         if words[0] != b"UNWATCH":
             if words[0] not in KEY_FINDERS:
                 raise RefusalError(
                     f"the gateway refuses {words[0].decode()} after MULTI: only data commands can be queued"
                 )
-            _checked_keys(asker, words)
+            _checked_keys(caller, words)
         self._queued_bytes += sum(map(len, words))
         self._queued_word_count += len(words)
         is_large = self._queued_bytes > limits.COMMAND_BYTES or self._queued_word_count > limits.WORD_COUNT
@@ -75,7 +75,7 @@ class Transactions:
         self._queued.append(words)
         return b"+QUEUED\r\n"
 
-    async def multi(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def multi(self, caller: Caller, words: list[bytes]) -> bytes:
         """MULTI"""
         if self.is_queueing:
             return b"-ERR MULTI calls can not be nested\r\n"  # Not raised, because Redis lets the transaction go on.
@@ -83,7 +83,7 @@ class Transactions:
         self.has_refused = False
         return resp.OK
 
-    async def execute(self, asker: Asker, words: list[bytes]) -> PreparedCommand | bytes:
+    async def execute(self, caller: Caller, words: list[bytes]) -> PreparedCommand | bytes:
         """EXEC"""
         if not self.is_queueing:
             raise RefusalError("EXEC without MULTI")
@@ -95,47 +95,47 @@ class Transactions:
         if has_refused:
             raise RefusalError("Transaction discarded because of previous errors.", "EXECABORT")
         if has_failed_watch:
-            return resp.nil_array(asker.protocol)
-        prepared = await self._all_prepared(asker, queued)
-        order = Order.of(asker, [each for each in prepared if isinstance(each, Instruction)], watched)
-        return PreparedCommand(order, partial(self._exec_reply, asker, queued, prepared))
+            return resp.nil_array(caller.protocol)
+        prepared = await self._all_prepared(caller, queued)
+        order = Order.of(caller, [each for each in prepared if isinstance(each, Instruction)], watched)
+        return PreparedCommand(order, partial(self._exec_reply, caller, queued, prepared))
 
-    async def discard(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def discard(self, caller: Caller, words: list[bytes]) -> bytes:
         """DISCARD"""
         if not self.is_queueing:
             raise RefusalError("DISCARD without MULTI")
         self.reset()
         return resp.OK
 
-    async def watch(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def watch(self, caller: Caller, words: list[bytes]) -> bytes:
         """WATCH key [key ...]"""
         if self.is_queueing:
             return b"-ERR WATCH inside MULTI is not allowed\r\n"  # As for MULTI.
         try:
-            self._watched = await self._parts.commits.watch(asker, words[1:], self._watched)
+            self._watched = await self._parts.commits.watch(caller, words[1:], self._watched)
         except Exception:
             self._has_failed_watch = True  # Libraries send EXEC anyway, because in Redis WATCH does not fail.
             raise
         return resp.OK
 
-    async def unwatch(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def unwatch(self, caller: Caller, words: list[bytes]) -> bytes:
         """UNWATCH"""
         self._has_failed_watch = False
         self._watched = {}
         return resp.OK
 
-    async def fence(self, asker: Asker, words: list[bytes]) -> PreparedCommand:
+    async def fence(self, caller: Caller, words: list[bytes]) -> PreparedCommand:
         """FENCE key owner"""
-        return PreparedCommand(Order.of_fence(asker, words[1], owner=words[2]), partial(self._only_reply, words))
+        return PreparedCommand(Order.of_fence(caller, words[1], owner=words[2]), partial(self._only_reply, words))
 
-    async def script(self, asker: Asker, words: list[bytes]) -> bytes:
+    async def script(self, caller: Caller, words: list[bytes]) -> bytes:
         """SCRIPT LOAD script, or SCRIPT EXISTS sha [sha ...]"""
         scripts = self._parts.scripts
         match [words[1].upper(), *words[2:]]:
             case [b"LOAD", script]:
-                return await scripts.load(asker, script)
+                return await scripts.load(caller, script)
             case [b"EXISTS", _, *_]:
-                return resp.array([resp.integer(await scripts.find(asker, sha) is not None) for sha in words[2:]])
+                return resp.array([resp.integer(await scripts.find(caller, sha) is not None) for sha in words[2:]])
             case [b"LOAD" | b"EXISTS" as known, *_]:
                 raise wrong_arity(b"SCRIPT|" + known)
             case _:
@@ -147,25 +147,25 @@ class Transactions:
 
     def _exec_reply(
         self,
-        asker: Asker,
+        caller: Caller,
         requests: list[list[bytes]],
         prepared: list[Instruction | bytes],
         computed: list[bytes] | None,
     ) -> bytes:
         if computed is None:
-            return resp.nil_array(asker.protocol)
+            return resp.nil_array(caller.protocol)
         replies = iter(computed)
         pairs = zip(requests, prepared, strict=True)
         return resp.array(
             [self._finished(words, next(replies)) if isinstance(each, Instruction) else each for words, each in pairs]
         )
 
-    async def _all_prepared(self, asker: Asker, requests: list[list[bytes]]) -> list[Instruction | bytes]:
+    async def _all_prepared(self, caller: Caller, requests: list[list[bytes]]) -> list[Instruction | bytes]:
         """Prepare each request. A short EVALSHA may stand for a long script, so the size is checked again."""
         prepared = []
         size_bytes = 0
         for words in requests:
-            each = await self._prepared(asker, words)
+            each = await self._prepared(caller, words)
             prepared.append(each)
             if isinstance(each, Instruction) and words[0] in _BY_SHA:
                 size_bytes += len(each.words[1])
@@ -173,19 +173,19 @@ class Transactions:
                 raise RefusalError(f"the scripts of one MULTI may have at most {limits.SCRIPT_BYTES} bytes in total")
         return prepared
 
-    async def _prepared(self, asker: Asker, words: list[bytes]) -> Instruction | bytes:
+    async def _prepared(self, caller: Caller, words: list[bytes]) -> Instruction | bytes:
         """Return what the embedded Redis has to compute for a request, or the reply if there is nothing."""
         command = words[0]
         if command == b"UNWATCH":
             return resp.OK
-        keys = _checked_keys(asker, words)
+        keys = _checked_keys(caller, words)
         if command in _WITH_TEXT:
             self.group_scripts[sha_of(words[1])] = words[1]
         if command not in _BY_SHA:
             return Instruction(words, keys)
         sha = words[1].lower()
         if sha not in self.group_scripts:
-            self.group_scripts[sha] = await self._parts.scripts.find(asker, sha)
+            self.group_scripts[sha] = await self._parts.scripts.find(caller, sha)
         script = self.group_scripts[sha]
         return _NO_SCRIPT if script is None else Instruction([_BY_SHA[command], script, *words[2:]], keys)
 
@@ -204,11 +204,11 @@ class Transactions:
         return reply
 
 
-def _checked_keys(asker: Asker, words: list[bytes]) -> list[bytes]:
+def _checked_keys(caller: Caller, words: list[bytes]) -> list[bytes]:
     """Return a request's keys. Raises RefusalError if the user may not use one of them, or the channel."""
     keys = KEY_FINDERS[words[0]](words)
     for key in keys:
-        asker.user.key(key)
+        caller.user.key(key)
     if words[0] == b"PUBLISH":
-        asker.user.channel(words[1])
+        caller.user.channel(words[1])
     return keys

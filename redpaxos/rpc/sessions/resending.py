@@ -31,7 +31,7 @@ class ResendTimer:
         self._loop = loop
         self._settings = settings
         self._on_due = on_due
-        self._patience_seconds = settings.first_patience_seconds
+        self._patience_seconds = settings.first_resend_seconds
 
     def start(self) -> None:
         """Begin a round, unless one is running."""
@@ -59,8 +59,8 @@ class ResendTimer:
         may_be_queued = bool(late) and late[-1].number > self.last_answered
         if may_be_queued or is_leader_silent:
             # Wait longer, because each repetition makes that queue longer: what is sent twice is in the log twice.
-            self._patience_seconds = min(2 * self._patience_seconds, self._settings.last_patience_seconds)
+            self._patience_seconds = min(2 * self._patience_seconds, self._settings.last_resend_seconds)
         else:
             # The leader keeps up, so the rounds get shorter again, by a quarter each time.
-            self._patience_seconds = max(0.75 * self._patience_seconds, self._settings.first_patience_seconds)
+            self._patience_seconds = max(0.75 * self._patience_seconds, self._settings.first_resend_seconds)
         return EndedRound(late, is_leader_silent)

@@ -58,7 +58,7 @@ class Lives:
         # A copy that was behind has met a quorum without a witness.
         self.is_unwitnessed = False
         # The log's disk that last asked for answers at each ballot.
-        self.askers: dict[Hashable, str] = {}
+        self.proposer_disks: dict[Hashable, str] = {}
         self._disks: dict[str, DiskHistory] = {}
         # The acts of all copies of each store together.
         self._act_counts: Counter[str] = Counter()
@@ -118,7 +118,7 @@ class Lives:
         if (history := self._disks.get(key)) is None:
             return
         # The answer involves two disks, the acceptor's and the proposer's. Either may be a copy that is behind.
-        behind = tuple(self._disks[each] for each in (key, self.askers.get(ballot, "")) if self.is_behind(each))
+        behind = tuple(self._disks[each] for each in (key, self.proposer_disks.get(ballot, "")) if self.is_behind(each))
         answers = self._answers.setdefault((ballot, question), {})
         was_sound = history.node in answers and answers[history.node].is_sound
         answers[history.node] = QuorumAnswer(history.recorded, behind, was_sound or not behind)

@@ -403,8 +403,8 @@ class Invariants:
             return
         slot = group.slot(number)
         values = slot.values.setdefault(ballot, set())
-        # `askers` has the disk of each ballot's proposer.
-        if values and self.lives.is_behind(self.lives.askers.get((group.name, ballot), "")):
+        # `proposer_disks` has the disk of each ballot's proposer.
+        if values and self.lives.is_behind(self.lives.proposer_disks.get((group.name, ballot), "")):
             # The proposer was reverted, and cannot know that it has used this ballot for another value. Nor can an
             # acceptor that missed that value. So a second value is no violation by itself; only choosing it would be.
             return
@@ -427,7 +427,7 @@ class Invariants:
         # `store_id` is the key of the sender's disk. Its other copies are behind from now on, and answers at this
         # ballot go to this disk.
         self.lives.act(store_id)
-        self.lives.askers[group, ballot] = store_id
+        self.lives.proposer_disks[group, ballot] = store_id
         if ballot.node != source:
             self.fail("ballots", f"{source} proposes at {render(ballot)}")
         if self._rounds.get((store_id, group), 0) < ballot.round:

@@ -102,19 +102,19 @@ class MessageChecker:
             from_disk = replace(
                 envelope, store_id=self._invariants.lives.key_of(envelope.store_id, envelope.incarnation)
             )
-            for letter in envelope.letters:
-                self._check_message(from_disk, letter.group, letter.message)
-                if isinstance(letter.message, Results):
-                    self._check_results(envelope.source, channel, letter.message)
-                elif isinstance(letter.message, Outcome) and letter.group == LOG:
+            for group_message in envelope.messages:
+                self._check_message(from_disk, group_message.group, group_message.message)
+                if isinstance(group_message.message, Results):
+                    self._check_results(envelope.source, channel, group_message.message)
+                elif isinstance(group_message.message, Outcome) and group_message.group == LOG:
                     self._invariants.requests.appends.check_outcome(
-                        envelope.source, self._receiver(channel), letter.message
+                        envelope.source, self._receiver(channel), group_message.message
                     )
-        for letter in envelope.letters:
-            if isinstance(letter.message, Call):
-                self._invariants.session_leases.note_call(letter.message)
-            elif isinstance(letter.message, SubmitAppend):
-                self._invariants.requests.appends.note_attempt(envelope.source, letter.message)
+        for group_message in envelope.messages:
+            if isinstance(group_message.message, Call):
+                self._invariants.session_leases.note_call(group_message.message)
+            elif isinstance(group_message.message, SubmitAppend):
+                self._invariants.requests.appends.note_attempt(envelope.source, group_message.message)
         return envelope
 
     def corrupt(self, channel: str, payload: bytes, drawn: float) -> bytes:
@@ -140,7 +140,7 @@ class MessageChecker:
 
     def _check_release(self, envelope: Envelope, channel: str) -> None:
         """Check that a node uses only a decided release and cluster id, and that each member has that release."""
-        kinds = {type(letter.message) for letter in envelope.letters}
+        kinds = {type(group_message.message) for group_message in envelope.messages}
         if envelope.cluster_id in self._invariants.former_ids and kinds & {Promise, Accepted}:
             self._invariants.fail(
                 ONE_HISTORY, f"{envelope.source} takes part under the id {envelope.cluster_id} of a former cluster"

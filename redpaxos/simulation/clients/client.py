@@ -82,7 +82,7 @@ class SimulatedClient:
         self._world = world
         self.invariants = invariants
         self._endpoint = network.endpoint(plan.name)
-        settings = CallSettings(first_patience_seconds=plan.patience_seconds)
+        settings = CallSettings(first_resend_seconds=plan.patience_seconds)
         chance = world.stream(f"client {plan.name}")
         name = CLIENT_PREFIX + plan.name  # By the prefix a node knows a client from which it has not heard yet.
         self.engine = Engine(

@@ -118,7 +118,10 @@ def _usual_group(result: Result) -> str:
     """Return the group that labels do not name: the only group in the drawing, or the log."""
     envelopes = [what for _, who, what in result.trace.notes if isinstance(what, Envelope) and " -> " in who]
     groups = {
-        letter.group for what in envelopes for letter in what.letters if type(letter.message).__name__ not in CHATTER
+        group_message.group
+        for what in envelopes
+        for group_message in what.messages
+        if type(group_message.message).__name__ not in CHATTER
     }
     return groups.pop() if len(groups) == 1 else LOG
 
@@ -133,10 +136,10 @@ def _rows(time: float, who: str, what: object, usual_group: str) -> Iterator[Row
         if what != _FIRST_START and "follows " not in str(what):
             yield ActorEvent(who, render(what).removeprefix(f"{who} ")[:_NOTE_CHARACTERS])
     elif isinstance(what, Envelope):
-        for letter in what.letters:
-            if type(letter.message).__name__ not in CHATTER:
-                of_group = "" if letter.group == usual_group else f" of {letter.group}"
-                label = shorten(describe(letter.message) + of_group, _LABEL_CHARACTERS)
+        for group_message in what.messages:
+            if type(group_message.message).__name__ not in CHATTER:
+                of_group = "" if group_message.group == usual_group else f" of {group_message.group}"
+                label = shorten(describe(group_message.message) + of_group, _LABEL_CHARACTERS)
                 yield ActorEvent(source, f"to itself: {label}") if source == target else Arrow(source, (target,), label)
     elif source != target:
         yield Arrow(source, (target,), shorten(render(what), _LABEL_CHARACTERS))

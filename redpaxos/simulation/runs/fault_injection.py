@@ -13,7 +13,7 @@ from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.storage.formats import RELEASE
-from redpaxos.simulation.runs.member_changes import SEAT_CHANGES
+from redpaxos.simulation.runs.member_changes import MEMBER_CHANGES
 from redpaxos.simulation.scenarios.fault_kinds import (
     AFTER,
     BEFORE,
@@ -90,7 +90,7 @@ class Nemesis:
             "clock jump": self._jump,
             "slow disk": self._slow_disk,
             "restart loop": self._restart_again_and_again,
-            "old copy": partial(self._lose_disks, SimulatedNode.restore_old_copies),
+            "old copy": partial(self._lose_disks, SimulatedNode.restore_stale_copies),
             "old log": partial(self._lose_disks, SimulatedNode.roll_back_log, store="log"),
             FLIPPED: self._flip_bit,
             SNAPSHOT_LOST: self._lose_snapshot,
@@ -109,7 +109,7 @@ class Nemesis:
 
     def schedule_faults(self) -> None:
         """Schedule the calm, and all faults but those of member_changes.py."""
-        for fault in (fault for fault in self._plan.faults if fault.kind not in SEAT_CHANGES):
+        for fault in (fault for fault in self._plan.faults if fault.kind not in MEMBER_CHANGES):
             self._world.at(fault.at, partial(self._inject, fault))
         if self._plan.calm_seconds:
             self._world.at(self._plan.chaos_seconds, self.calm)

@@ -10,11 +10,11 @@ from redpaxos.simulation.scenarios.plan import Fault, Plan
 from redpaxos.simulation.world.cluster import SimulatedCluster
 from redpaxos.simulation.world.node import SimulatedNode
 
-SEAT_CHANGES = (REMOVED, RETURNED)
+MEMBER_CHANGES = (REMOVED, RETURNED)
 _LOOK_SECONDS = 0.05
 
 
-class SeatChanges:
+class MemberChanges:
     """Carry out the faults REMOVED and RETURNED of a plan.
 
     They go on in the calm, where they have to come to an end.
@@ -27,7 +27,7 @@ class SeatChanges:
         self._world = cluster.world
         self._nodes = nodes
         self._changer = changer
-        self._waiting = [fault for fault in plan.faults if fault.kind in SEAT_CHANGES]
+        self._waiting = [fault for fault in plan.faults if fault.kind in MEMBER_CHANGES]
         self.is_over = not self._waiting
 
     def start(self) -> None:

@@ -35,7 +35,7 @@ from redpaxos.simulation.clients.membership_change import MembershipChanger
 from redpaxos.simulation.runs.copies import Copies
 from redpaxos.simulation.runs.damage import LatentDamage
 from redpaxos.simulation.runs.fault_injection import Nemesis
-from redpaxos.simulation.runs.member_changes import SeatChanges
+from redpaxos.simulation.runs.member_changes import MemberChanges
 from redpaxos.simulation.runs.rounds import RoundNetwork, draw_rounds
 from redpaxos.simulation.scenarios.fault_kinds import LATENT
 from redpaxos.simulation.scenarios.limits import limits_in_calm, overridden
@@ -130,7 +130,7 @@ class Simulation:
         self.nemesis.leader = lambda: self._observer.leader.node
         changer = MembershipChanger(self.world, self.network, self.cluster.codec, self.invariants, self.nodes)
         self.nemesis.add_member = changer.add_member
-        self._seat_changes = SeatChanges(plan, self.cluster, self.nodes, changer)
+        self._seat_changes = MemberChanges(plan, self.cluster, self.nodes, changer)
         self.clients = [
             SimulatedClient(client, self.world, self.network, self.cluster.codec, self.invariants)
             for client in plan.clients

@@ -61,8 +61,8 @@ COPIES = (REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED, CLONED)
 ON_FAST_PATH = "frame in a lane"
 OWN_VOTE = "own vote in the lane"
 VISIT = "visit"
-TO_PARTNERS = "proposal to partners"
-SILENT_PARTNER = "silent partner"
+THRIFTY_PROPOSAL = "proposal to partners"
+THRIFTY_TIMEOUT = "silent partner"
 
 BURSTS = {
     "storm": {"loss": 1.0},
@@ -199,8 +199,8 @@ CONSEQUENCES = {
     ON_FAST_PATH: "an actor carried out a frame without a cycle",
     OWN_VOTE: "the leader's own acceptor answered a proposal inside the leader's lane",
     VISIT: "an acceptor ran a cycle inside a step of the proposer beside it",
-    TO_PARTNERS: "a lone proposal went to the leader's partners alone",
-    SILENT_PARTNER: "a proposal went to all acceptors, because a partner had not voted in time",
+    THRIFTY_PROPOSAL: "a lone proposal went to the leader's partners alone",
+    THRIFTY_TIMEOUT: "a proposal went to all acceptors, because a partner had not voted in time",
 }
 Pair = tuple[str, str]
 

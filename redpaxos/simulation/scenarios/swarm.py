@@ -19,7 +19,7 @@ from redpaxos.simulation.scenarios.limits import draw_limits
 from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, Fault, LinkPlan, NodePlan, Plan
 from redpaxos.simulation.scenarios.targeted.appends import with_appends
 from redpaxos.simulation.scenarios.targeted.contention import with_contention
-from redpaxos.simulation.scenarios.targeted.copies import after_the_turn, copying, with_copies
+from redpaxos.simulation.scenarios.targeted.copies import after_finalization, copying, with_copies
 from redpaxos.simulation.scenarios.targeted.damage import with_damage
 from redpaxos.simulation.scenarios.targeted.disks import lose_disk_of_voter, roll_back_proposer, with_real_stores
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import (
@@ -31,7 +31,7 @@ from redpaxos.simulation.scenarios.targeted.dueling_proposers import (
 )
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import with_ephemeral_keys, with_expiring_keys
 from redpaxos.simulation.scenarios.targeted.forgetting import with_forgetting, with_truncation
-from redpaxos.simulation.scenarios.targeted.members import with_replacements, with_seat_changes
+from redpaxos.simulation.scenarios.targeted.members import with_member_changes, with_replacements
 from redpaxos.simulation.scenarios.targeted.networks import with_several_servers, with_slow_links
 from redpaxos.simulation.scenarios.targeted.quotas import with_quotas
 from redpaxos.simulation.scenarios.targeted.sequential import (
@@ -71,7 +71,7 @@ _ADDITIONS = (
     with_forgetting,
     with_expiring_keys,
     with_contention,
-    with_seat_changes,
+    with_member_changes,
     with_copies,
     with_quotas,
     with_appends,
@@ -112,7 +112,7 @@ def draw_sequential(seed: int, *, has_copies: bool = False) -> Plan:
     plan = sequential(_draw_for(chance, seed, nodes, members), chance)
     with_copy = copying(plan, chance) if has_copies else plan
     # copying() puts off the requests itself, unless it returns the plan unchanged.
-    return after_the_turn(plan) if with_copy is plan else with_copy
+    return after_finalization(plan) if with_copy is plan else with_copy
 
 
 def _draw_kind(seed: int) -> Plan:

@@ -30,7 +30,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Transaction,
     encode,
 )
-from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import FindLeader
 from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER, ClientPlan, NodePlan, Plan, Request
 
@@ -111,15 +111,15 @@ def _draw_request(chance: Random, verb: str, request_id: str, at: float, decree:
 
 def _draw_garbage(chance: Random) -> tuple[str, str, bytes]:
     """Draw a channel, an empty id, and a payload that is malformed, of another cluster, or from a forged sender."""
-    letters = (Letter(LOG, FindLeader()),)
+    messages = (GroupMessage(LOG, FindLeader()),)
     channel = chance.choice(
         (CHANNELS.outgoing(ACCEPTORS, "evil"), CHANNELS.outgoing(PROPOSERS, "evil"), CHANNELS.json_channel("propose"))
     )
     foreign = Codec("elsewhere").encode(
-        Envelope("elsewhere", "evil", store="", store_id="", incarnation=1, sequence=1, letters=letters)
+        Envelope("elsewhere", "evil", store="", store_id="", incarnation=1, sequence=1, messages=messages)
     )
     forged = Codec(CLUSTER).encode(
-        Envelope(CLUSTER, "n1", store="acceptor", store_id="no-store", incarnation=1, sequence=1, letters=letters)
+        Envelope(CLUSTER, "n1", store="acceptor", store_id="no-store", incarnation=1, sequence=1, messages=messages)
     )
     payload = chance.choice(
         (foreign, forged, forged[:-3], b"rp\x01\x00", b"", chance.randbytes(40), b'{"value": }', b'{"decree": 7}')

@@ -10,13 +10,13 @@ from typing import Any, Protocol
 
 from redpaxos.actors.cycle import Cycle
 from redpaxos.actors.wiring import Wiring
-from redpaxos.paxos.consensus.thrifty_quorum import Partners
+from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
 from redpaxos.paxos.effects import ACCEPTORS, Effects
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import RoleGroup
-from redpaxos.simulation.scenarios.fault_kinds import ON_FAST_PATH, OWN_VOTE, SILENT_PARTNER, TO_PARTNERS, VISIT
+from redpaxos.simulation.scenarios.fault_kinds import ON_FAST_PATH, OWN_VOTE, THRIFTY_PROPOSAL, THRIFTY_TIMEOUT, VISIT
 from redpaxos.simulation.world.cluster import SimulatedCluster
 from redpaxos.simulation.world.jobs import VirtualJobs
 from redpaxos.simulation.world.network import Endpoint, PowerCutError
@@ -30,7 +30,7 @@ def exposing_roles(kind: type[Cycle]) -> type[Cycle]:
         role_group = kind.make_role_group(self, group)
         if group == LOG:
             self.log_replica = next((role for role in role_group.roles if isinstance(role, Replica)), None)
-            self.log_partners = next((role for role in role_group.roles if isinstance(role, Partners)), None)
+            self.log_partners = next((role for role in role_group.roles if isinstance(role, ThriftyQuorum)), None)
         return role_group
 
     return type(
@@ -92,8 +92,8 @@ class Entrances:
             self._count_calls(actor.entrance, "inline_cycle", VISIT, bool)
         # A leader sends a lone proposal only to some acceptors, its partners, and to all if one stays silent.
         if actor.log_partners is not None:
-            self._count_calls(actor.log_partners, "propose", TO_PARTNERS, _sends_to_partners)
-            self._count_calls(actor.log_partners, "handle", SILENT_PARTNER, _sends_to_all)
+            self._count_calls(actor.log_partners, "propose", THRIFTY_PROPOSAL, _sends_to_partners)
+            self._count_calls(actor.log_partners, "handle", THRIFTY_TIMEOUT, _sends_to_all)
         # A real actor releases this lock while its thread waits for a message. No thread waits here.
         simulated_actor.wiring.mailbox.running.release()
 
@@ -185,7 +185,7 @@ class ActorRunner:
         node_events.class_threads = VirtualJobs(wiring, self._cluster)
         self.actors.append(simulated_actor)
         if self._cluster.offers_frames:
-            endpoint.offer_lone_payloads(wiring.mailbox.deliver, partial(self._offer, simulated_actor))
+            endpoint.offer_single_payloads(wiring.mailbox.deliver, partial(self._offer, simulated_actor))
         simulated_actor.actor.start()
         # For the run's statistics: the replica starts without its machines' state, and needs another node's.
         self._world.fired["state lacked"] += int(simulated_actor.lacks_state)

@@ -54,7 +54,7 @@ class Disk:
         # Called with `sync_seconds` after each sync that takes time. A placeholder, until the node opens the disk.
         self.on_slow_sync: Callable[[float], None] = lambda seconds: None
         # The disk has an old copy of its content, and the guard beside it detects that.
-        self.is_old_copy = False
+        self.is_stale = False
         # The disk has an old copy of its content and of the guard, so opening it does not detect that.
         self.is_rolled_back = False
         # A fault since the last opening justifies it if the store reports an error.
@@ -78,7 +78,7 @@ class Disk:
 
     def open(self) -> Storage:
         """Open the store for the next incarnation of its node."""
-        if self.is_old_copy:
+        if self.is_stale:
             raise StoreDamagedError(f"{self.node}/{self.store}: its guard counts more writes than it holds")
         # Earlier write faults are over, and explain no error of this incarnation.
         self.is_bad = False
@@ -160,11 +160,11 @@ class Disk:
         self.lost_rows = list(self.lost_rows)
         self.snapshot_file = copy.deepcopy(self.snapshot_file)
 
-    def restore_old_copy(self) -> None:
+    def restore_stale_copy(self) -> None:
         """Pretend that the content was replaced by an old copy, which the guard detects at the next opening."""
         # A disk that was never written has no older state.
-        self.is_old_copy = bool(self._batches)
-        self.is_bad = self.is_old_copy
+        self.is_stale = bool(self._batches)
+        self.is_bad = self.is_stale
 
     def roll_back(self, chance: Random) -> None:
         """Go back to a random earlier batch without the guard noticing, as with a backup of the whole directory."""

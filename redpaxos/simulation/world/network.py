@@ -403,7 +403,7 @@ class Endpoint:
         for channel, payload in frames:
             self.publish(channel, payload)
 
-    def offer_lone_payloads(self, deliver: Deliver, offer: Deliver) -> None:
+    def offer_single_payloads(self, deliver: Deliver, offer: Deliver) -> None:
         """In later subscriptions of `deliver`, call `offer` in its place; see `Polled`."""
         self._offers[deliver] = offer
 

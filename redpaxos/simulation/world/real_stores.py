@@ -158,7 +158,7 @@ class RealStoreDisk(Disk):
         """
         self.next_fault = ""
         if self._storage is not None:
-            # Keep the guard as it is before the failure: restore_old_copy() needs one that is newer than the backup.
+            # Keep the guard as it is before the failure: restore_stale_copy() needs one that is newer than the backup.
             self._guard = beside(self._path, "-guard").read_bytes()
             self._replace_files(self._file_system.after_failure(self._path.parent, self._chance))
         return 0
@@ -194,7 +194,7 @@ class RealStoreDisk(Disk):
         self._replace_files(files)
         self._undo.callback(self.abandon)
 
-    def restore_old_copy(self) -> None:
+    def restore_stale_copy(self) -> None:
         """Put the backup's files beside the newer guard, which detects that they are old."""
         self.is_bad = True
         self._replace_files(self._backup[0] | {beside(self._path, "-guard").name: self._guard})

@@ -36,10 +36,12 @@ def render(what: object) -> str:
     """Return the text of a recorded object, in the words of the protocol."""
     match what:
         case Envelope():
-            letters = "; ".join(f"{letter.group}: {render(letter.message)}" for letter in what.letters)
+            messages = "; ".join(
+                f"{group_message.group}: {render(group_message.message)}" for group_message in what.messages
+            )
             # A node's incarnation is the count of its starts, followed by random bits, which are not shown.
             speaker = f"{what.store} {what.incarnation >> NONCE_BITS}" if what.store else f"client {what.incarnation}"
-            return f"[{speaker}.{what.sequence}] {letters}"
+            return f"[{speaker}.{what.sequence}] {messages}"
         case Ballot():
             return what.shown
         case bytes():
@@ -62,7 +64,7 @@ def render(what: object) -> str:
 def kind_of(what: object) -> str:
     """Return the kinds of message in an envelope, joined with `+`. For a text `CHANNEL: …`, return the channel."""
     if isinstance(what, Envelope):
-        return "+".join({type(letter.message).__name__: None for letter in what.letters})
+        return "+".join({type(group_message.message).__name__: None for group_message in what.messages})
     return str(what).partition(":")[0]
 
 

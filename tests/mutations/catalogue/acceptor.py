@@ -1,12 +1,12 @@
 """Mistakes of an acceptor: it forgets, or it votes for what it has promised away."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/consensus/test_acceptor.py::"
 SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "an acceptor accepts below its promise",
         "Acceptor.accept",
         "ballot < self.promised",
@@ -15,7 +15,7 @@ MISTAKES = (
         SCRIPT + "a_stale_accept_is_refused]",
         "Accepted at 1.p1 after one at 1.p2",
     ),
-    Mistake(
+    Mutant(
         "an acceptor votes for another ballot of the round that it promised",
         "Acceptor.accept",
         "ballot < self.promised",
@@ -24,7 +24,7 @@ MISTAKES = (
         SCRIPT + "duelling_proposers_end]",
         "Accepted at 1.p1 after one at 1.p2",
     ),
-    Mistake(
+    Mutant(
         "an acceptor refuses only what is known to be chosen",
         "Acceptor.accept",
         "ballot < self.promised",
@@ -33,7 +33,7 @@ MISTAKES = (
         SCRIPT + "two_leaders_at_once]",
         "Accepted at 1.p1 after one at 1.p2",
     ),
-    Mistake(
+    Mutant(
         "an acceptor promises below its promise",
         "Acceptor.prepare",
         "ballot < self.promised",
@@ -41,7 +41,7 @@ MISTAKES = (
         "PMS 2.2, P1a",
         UNIT + "test_p1a_a_prepare_below_the_promise_is_refused_with_the_promise",
     ),
-    Mistake(
+    Mutant(
         "an acceptor promises one round to two proposers",
         "Acceptor.prepare",
         "ballot < self.promised",
@@ -49,7 +49,7 @@ MISTAKES = (
         "PMS 2.2: proposal numbers are totally ordered",
         SCRIPT + "a_prepare_with_an_equal_round_is_refused]",
     ),
-    Mistake(
+    Mutant(
         "an acceptor refuses the ballot that it promised",
         "Acceptor.accept",
         "ballot < self.promised",
@@ -57,7 +57,7 @@ MISTAKES = (
         "PMS 2.2, P1a: only what is below the promise is refused",
         SCRIPT + "an_accept_at_the_promised_ballot_is_taken]",
     ),
-    Mistake(
+    Mutant(
         "an Accept above the promise does not raise it",
         "Acceptor.accept",
         "self._promise(ballot)",
@@ -66,7 +66,7 @@ MISTAKES = (
         SCRIPT + "an_accept_above_the_promise_raises_it]",
         "the promise fell",
     ),
-    Mistake(
+    Mutant(
         "an acceptor keeps its promise in memory only",
         "Acceptor._promise",
         "(Promised(self.group, ballot),)",
@@ -75,7 +75,7 @@ MISTAKES = (
         SCRIPT + "a_promise_outlives_a_crash]",
         "the promise fell",
     ),
-    Mistake(
+    Mutant(
         "an acceptor keeps its votes in memory only",
         "Acceptor.accept",
         "voted = Voted(self.group, slot, ballot, proposal.value)",
@@ -84,7 +84,7 @@ MISTAKES = (
         SCRIPT + "a_vote_outlives_a_crash]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "an acceptor forgets its promise when it restarts",
         "Acceptor.__init__",
         "state.promised",
@@ -92,7 +92,7 @@ MISTAKES = (
         "PMS 2.5",
         UNIT + "test_an_acceptor_rebuilt_from_its_store_remembers_its_promise_and_its_votes",
     ),
-    Mistake(
+    Mutant(
         "an acceptor forgets its votes when it restarts",
         "Votes.__init__",
         "vote.value) for vote in state.votes",
@@ -100,7 +100,7 @@ MISTAKES = (
         "PMS 2.5",
         UNIT + "test_an_acceptor_rebuilt_from_its_store_remembers_its_promise_and_its_votes",
     ),
-    Mistake(
+    Mutant(
         "an acceptor keeps its votes to itself",
         "Acceptor.prepare",
         "end_slot, votes)",
@@ -109,7 +109,7 @@ MISTAKES = (
         SCRIPT + "a_proposer_that_missed_the_choice_repeats_it]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "an acceptor takes null for no vote",
         "Acceptor.prepare",
         "end_slot, votes)",
@@ -118,7 +118,7 @@ MISTAKES = (
         SCRIPT + "null_is_a_value]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "an acceptor takes an empty value for no vote",
         "Acceptor.prepare",
         "end_slot, votes)",
@@ -127,7 +127,7 @@ MISTAKES = (
         SCRIPT + "an_empty_value_is_a_value]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "an acceptor has one ballot for what it promised and for what it voted",
         "Acceptor.prepare",
         "end_slot, votes)",
@@ -136,7 +136,7 @@ MISTAKES = (
         SCRIPT + "a_vote_keeps_its_ballot]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "an acceptor tells its first vote and not its latest",
         "Votes.add",
         "self.latest[slot] = vote",
@@ -144,7 +144,7 @@ MISTAKES = (
         "PMS 2.2, P2c",
         UNIT + "test_a_vote_at_a_higher_ballot_replaces_the_earlier_one",
     ),
-    Mistake(
+    Mutant(
         "an acceptor leaves out the first slot that it is asked for",
         "Votes.page_from",
         "first_slot <= slot",
@@ -152,7 +152,7 @@ MISTAKES = (
         "PMS 2.2, P2c",
         UNIT + "test_p2c_a_promise_tells_the_latest_vote_of_every_slot_from_the_first_one_on",
     ),
-    Mistake(
+    Mutant(
         "an acceptor does not look for old votes on its disk",
         "Votes.page_from",
         "first_slot < self.chosen_through",
@@ -160,7 +160,7 @@ MISTAKES = (
         "PMS 2.2, P2c",
         UNIT + "test_a_vote_that_was_dropped_from_memory_is_still_in_a_promise",
     ),
-    Mistake(
+    Mutant(
         "an acceptor tells the votes on its disk without their ballots",
         "Votes.page_from",
         "vote.ballot",
@@ -168,7 +168,7 @@ MISTAKES = (
         "PMS 2.2, P2c: the vote of the highest ballot counts",
         UNIT + "test_a_vote_that_was_dropped_from_memory_is_still_in_a_promise",
     ),
-    Mistake(
+    Mutant(
         "an acceptor prefers the vote on its disk to the one in memory",
         "Votes.page_from",
         "if first_slot <= slot < end_slot",
@@ -176,7 +176,7 @@ MISTAKES = (
         "PMS 2.2, P2c: the vote of the highest ballot counts",
         UNIT + "test_a_slot_that_was_dropped_from_memory_is_reported_with_its_latest_vote",
     ),
-    Mistake(
+    Mutant(
         "an acceptor calls the first page of its promise the whole",
         "Votes.page_from",
         "(tuple(page), slot)",
@@ -184,7 +184,7 @@ MISTAKES = (
         "PMS 2.2, P2c",
         UNIT + "test_a_promise_too_large_for_a_frame_comes_in_pages",
     ),
-    Mistake(
+    Mutant(
         "an acceptor acknowledges a second value at one ballot",
         "Acceptor._answer_again",
         "self.votes.latest[vote.slot] == vote",
@@ -192,7 +192,7 @@ MISTAKES = (
         "PMS 2.2: one value a proposal number",
         UNIT + "test_a_second_value_at_the_same_ballot_and_slot_is_refused",
     ),
-    Mistake(
+    Mutant(
         "an acceptor confirms a leader that it has promised away",
         "Acceptor._confirm",
         "ballot < self.promised",
@@ -200,7 +200,7 @@ MISTAKES = (
         "Ongaro 6.4: a leader is confirmed by a quorum that knows no other",
         UNIT + "test_a_leader_is_confirmed_only_while_no_higher_ballot_is_promised",
     ),
-    Mistake(
+    Mutant(
         "an acceptor lets an idle leader believe in a ballot that it has promised away",
         "Acceptor._refuse_stale_leader",
         "if is_preempted",
@@ -208,7 +208,7 @@ MISTAKES = (
         "progress: who was preempted gives up",
         UNIT + "test_a_heartbeat_below_the_promise_is_refused",
     ),
-    Mistake(
+    Mutant(
         "an acceptor acknowledges the slots between two votes",
         "_join",
         "first.last_slot + 1 != second.first_slot",

@@ -1,12 +1,12 @@
 """Mistakes about stores that were just made: who takes part too soon may have forgotten what others count on."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 _ADMISSION = "tests/unit/membership/test_admission.py::"
 _FORGOTTEN = "PMS 2.5: a forgotten promise breaks Paxos"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "an acceptor takes part before it is admitted",
         "GuardedRoleGroup.handle",
         "self._admission.is_admitted",
@@ -15,7 +15,7 @@ MISTAKES = (
         "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through[an_empty_disk_is_not_admitted]",
         "agreement: slot 0 has two chosen values",
     ),
-    Mistake(
+    Mutant(
         "a store is admitted by the first who knows it",
         "Quorum.admits",
         "len(answered_by) >= self.admit_count",
@@ -23,7 +23,7 @@ MISTAKES = (
         _FORGOTTEN,
         _ADMISSION + "test_a_member_that_answers_twice_counts_once",
     ),
-    Mistake(
+    Mutant(
         "an acceptor gets acquainted with a second store of a member",
         "Admission._register",
         "known != message.store_id",
@@ -31,7 +31,7 @@ MISTAKES = (
         _FORGOTTEN,
         _ADMISSION + "test_a_second_store_of_a_member_is_never_registered",
     ),
-    Mistake(
+    Mutant(
         "an acquaintance is told before it is on disk",
         "Admission._register",
         "(PeerStore(name, known),)",
@@ -39,7 +39,7 @@ MISTAKES = (
         "PMS 2.5: an acceptor records what it answers before it sends the answer",
         _ADMISSION + "test_a_store_is_registered_on_disk_before_it_is_told_so",
     ),
-    Mistake(
+    Mutant(
         "an acquaintance with a store that was lost counts for the next one",
         "Admission._registered",
         "message.store_id != self._store_id",
@@ -47,7 +47,7 @@ MISTAKES = (
         _FORGOTTEN,
         _ADMISSION + "test_other_registrations_do_not_count",
     ),
-    Mistake(
+    Mutant(
         "an acceptor forgets who knows its store",
         "Admission._registered",
         "Effects(persist=(self._facts.note_registered_by(source),))",
@@ -55,7 +55,7 @@ MISTAKES = (
         "progress: who has answered need not be there again",
         _ADMISSION + "test_answers_from_before_a_restart_still_count",
     ),
-    Mistake(
+    Mutant(
         "an acceptor promises and does not remember whom",
         "should_remember_store",
         "_CAMPAIGNING if receiver == ACCEPTOR_STORE else _LEADING",

@@ -1,11 +1,11 @@
 """Mistakes with conditional, batched and ordered appends. The simulator's checkers find each of them."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 SIMULATED = "tests/simulation/test_appends.py::test_every_kind_of_append_is_executed_and_answered_truly"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "replicas ignore if_last_revision",
         "Appender._refusal_cause",
         "append.if_last_revision != revision - 1",
@@ -14,7 +14,7 @@ MISTAKES = (
         SIMULATED,
         "outcomes: ",
     ),
-    Mistake(
+    Mutant(
         "if_last_revision may be ahead of the log",
         "Appender._refusal_cause",
         "append.if_last_revision != revision - 1",
@@ -23,7 +23,7 @@ MISTAKES = (
         SIMULATED,
         "outcomes: ",
     ),
-    Mistake(
+    Mutant(
         "only the leader checks if_last_revision, and proposes the append without it",
         "CommandHandler._propose_queued",
         "request.is_proposed = True",
@@ -36,7 +36,7 @@ MISTAKES = (
         SIMULATED,
         "validity: ",
     ),
-    Mistake(
+    Mutant(
         "replicas ignore after",
         "Appender._refusal_cause",
         "if append.after:",
@@ -45,7 +45,7 @@ MISTAKES = (
         SIMULATED,
         "outcomes: ",
     ),
-    Mistake(
+    Mutant(
         "a list of values loses its last one",
         "appender:_entries_of",
         "values[1:]",
@@ -54,7 +54,7 @@ MISTAKES = (
         SIMULATED,
         "one log: ",
     ),
-    Mistake(
+    Mutant(
         "the first entry of a list has no count",
         "appender:_entries_of",
         "command.count",
@@ -63,7 +63,7 @@ MISTAKES = (
         SIMULATED,
         "outcomes: ",
     ),
-    Mistake(
+    Mutant(
         "a refusal uses up the id",
         "Appender.append",
         "refused_ids.add(command.id)",
@@ -72,7 +72,7 @@ MISTAKES = (
         SIMULATED,
         "outcomes: ",
     ),
-    Mistake(
+    Mutant(
         "a conflict names the next revision in place of the last",
         "Appender.append",
         "Refusal(command, cause, revision - 1)",
@@ -81,7 +81,7 @@ MISTAKES = (
         SIMULATED,
         "outcomes: ",
     ),
-    Mistake(
+    Mutant(
         "a missing predecessor is refused permanently",
         "Appender._refusal_cause",
         "if predecessor else",
@@ -90,7 +90,7 @@ MISTAKES = (
         SIMULATED,
         "outcomes: ",
     ),
-    Mistake(
+    Mutant(
         "the answer to a reused id is not marked as repeated",
         "channels:repetition",
         "repeated=True",

@@ -1,11 +1,11 @@
 """Mistakes of the decision broadcaster: it tells what was not decided at its ballot, or does not tell what was."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/consensus/test_decision_broadcaster.py::"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a broadcaster tells what was decided at another's ballot",
         "DecisionBroadcaster.note_chosen",
         "chosen.ballot == self._ballot",
@@ -13,7 +13,7 @@ MISTAKES = (
         "PMS 2.3: the distinguished learner tells what it has counted",
         UNIT + "test_decisions_at_another_ballot_are_not_sent",
     ),
-    Mistake(
+    Mutant(
         "a broadcaster tells the slot after the one that was decided",
         "DecisionBroadcaster.note_chosen",
         "chosen.slot",
@@ -21,7 +21,7 @@ MISTAKES = (
         "PMS 2.3: the distinguished learner tells what it has counted",
         UNIT + "test_decisions_within_a_moment_are_sent_together",
     ),
-    Mistake(
+    Mutant(
         "a broadcaster tells what was decided as of the ballot that it leads with now",
         "DecisionBroadcaster._broadcast",
         "map(partial(Send, LEARNERS), self._unsent)",
@@ -29,7 +29,7 @@ MISTAKES = (
         "PMS 2.2: chosen is what a majority accepted at one number",
         UNIT + "test_a_new_term_also_sends_decisions_of_the_term_before",
     ),
-    Mistake(
+    Mutant(
         "a broadcaster forgets in a new term what it has not told yet",
         "DecisionBroadcaster.handle",
         "self._ballot",
@@ -37,7 +37,7 @@ MISTAKES = (
         "progress: the other learners are told",
         UNIT + "test_a_new_term_also_sends_decisions_of_the_term_before",
     ),
-    Mistake(
+    Mutant(
         "a broadcaster tells everything again",
         "DecisionBroadcaster._broadcast",
         "[]",
@@ -45,7 +45,7 @@ MISTAKES = (
         "what was told once is not told for ever",
         UNIT + "test_each_decision_is_sent_once",
     ),
-    Mistake(
+    Mutant(
         "a broadcaster waits for ever",
         "DecisionBroadcaster.flush",
         "Effects(timers=(StartTimer(BROADCAST, pause_seconds),))",
@@ -53,7 +53,7 @@ MISTAKES = (
         "progress: the other learners are told",
         UNIT + "test_decisions_within_a_moment_are_sent_together",
     ),
-    Mistake(
+    Mutant(
         "a broadcaster keeps a decree's outcome back",
         "DecisionBroadcaster.__init__",
         "not is_decree(group)",

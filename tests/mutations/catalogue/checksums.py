@@ -1,13 +1,13 @@
 """Mistakes in the running hash of the log, and in the checksums of keys and classes."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 LOG = "tests/unit/replica/test_log_digest.py::"
 STATE = "tests/unit/replica/test_state_check.py::"
 LOG_DIFFERS = LOG + "test_a_replica_whose_log_differs_stops_and_does_so_again_after_a_restart"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "the log's hash ignores values",
         "Digests.add_slot",
         "chosen_checksum(learned.value, batch)",
@@ -15,7 +15,7 @@ MISTAKES = (
         "a node whose log differs stops",
         LOG_DIFFERS + "[value]",
     ),
-    Mistake(
+    Mutant(
         "the log's hash covers a purged value in place of the chosen one",
         "Digests.add_slot",
         "chosen_checksum(learned.value, batch)",
@@ -23,7 +23,7 @@ MISTAKES = (
         "a node whose log is right does not stop",
         LOG + "test_purged_slots_give_the_same_digest_in_a_replay_and_on_a_replica_that_lags",
     ),
-    Mistake(
+    Mutant(
         "the log's hash ignores the revision at the upgrade",
         "Digests.add_slot",
         'zlib.crc32(b"%d" % learned.first_revision)',
@@ -31,7 +31,7 @@ MISTAKES = (
         "a node whose log differs stops",
         LOG + "test_entries_from_before_the_upgrade_count_by_their_number",
     ),
-    Mistake(
+    Mutant(
         "a log that differs is taken for a state that does",
         "Digests.check",
         "self.is_of_other_log(majority)",
@@ -39,7 +39,7 @@ MISTAKES = (
         "a node whose log differs is not restarted with a new snapshot",
         LOG_DIFFERS + "[revision]",
     ),
-    Mistake(
+    Mutant(
         "a wrong checksum of the keys is ignored",
         "verified_sizes",
         "if checksum:",
@@ -47,7 +47,7 @@ MISTAKES = (
         "damage in memory is found in an idle cluster",
         STATE + "test_an_idle_replica_finds_damage_in_its_next_pass[value]",
     ),
-    Mistake(
+    Mutant(
         "a snapshot goes on after its check has failed",
         "Snapshots.save_more",
         "self._snapshot_writer = None",
@@ -55,7 +55,7 @@ MISTAKES = (
         "a damaged state never replaces a good snapshot",
         STATE + "test_a_damaged_state_completes_no_snapshot[value]",
     ),
-    Mistake(
+    Mutant(
         "a backup does not verify its keys",
         "FrozenKeys.page",
         "self._verify_up_to(position)",

@@ -1,13 +1,13 @@
 """Mistakes in logging what the calls of a replicated class have changed."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 VERSIONS = "tests/unit/machines/test_class_versions.py::"
 QUEUES = "tests/unit/requests/test_classes.py::"
 ON_ITS_STATE = "a change is applied only to the state on which its call ran"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a version is only a counter",
         "next_version",
         "int.from_bytes(hashed.digest(), 'big')",
@@ -15,7 +15,7 @@ MISTAKES = (
         ON_ITS_STATE,
         VERSIONS + "test_a_deposed_leaders_second_change_is_stale_after_its_successors_first",
     ),
-    Mistake(
+    Mutant(
         "a replica applies a stale change",
         "StoredClass.apply",
         "outcome.base != self.version",
@@ -23,7 +23,7 @@ MISTAKES = (
         ON_ITS_STATE,
         QUEUES + "test_a_stale_change_tells_its_client_nothing_and_its_call_runs_again",
     ),
-    Mistake(
+    Mutant(
         "a runner keeps a change that the log never got",
         "StoredClass.job_for",
         "RunnerJob(self._version, self._copy_of_tables(), [], reads, calls)",
@@ -31,7 +31,7 @@ MISTAKES = (
         "a read sees only what is chosen",
         VERSIONS + "test_a_runner_forgets_a_change_that_the_log_never_got",
     ),
-    Mistake(
+    Mutant(
         "a runner overlooks a row that a method got by setdefault",
         "NotingDict.setdefault",
         "self.note(key)",
@@ -39,7 +39,7 @@ MISTAKES = (
         "the log has all that a call has changed",
         "tests/unit/machines/test_runner.py::test_a_change_reaches_every_host",
     ),
-    Mistake(
+    Mutant(
         "a runner overlooks a change inside an item of a set",
         "LiveField._edit_set",
         "self._altered_keys()",

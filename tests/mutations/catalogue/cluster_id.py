@@ -1,11 +1,11 @@
 """Mistakes in the cluster's id, and in founding a cluster."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 _TESTS = "tests/unit/membership/test_cluster_id.py::"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a node carries out a request for another cluster",
         "Peers._check_client",
         "if means_other_cluster",
@@ -13,7 +13,7 @@ MISTAKES = (
         "another history refuses a request unexecuted",
         _TESTS + "test_a_request_for_another_cluster_is_refused_and_the_client_is_told",
     ),
-    Mistake(
+    Mutant(
         "a node listens to a node of another cluster",
         "Peers._check_other_id",
         "if mine.expected",
@@ -21,7 +21,7 @@ MISTAKES = (
         "two histories never mix",
         _TESTS + "test_a_node_of_another_cluster_is_ignored_and_one_without_an_id_is_not",
     ),
-    Mistake(
+    Mutant(
         "a founder takes any id that it hears",
         "IdProof.is_proven",
         "not self._acceptor_store_id or self._is_newcomer()",
@@ -29,7 +29,7 @@ MISTAKES = (
         "an id names one history",
         _TESTS + "test_a_founder_takes_neither_the_id_nor_the_stores_of_a_former_cluster",
     ),
-    Mistake(
+    Mutant(
         "a founder takes the id of a proposer that it remembers",
         "IdProof.is_proven",
         "is_remembered and has_first_hand_id",
@@ -37,7 +37,7 @@ MISTAKES = (
         "an id names one history",
         _TESTS + "test_a_founder_takes_no_id_from_a_proposer_that_it_remembers",
     ),
-    Mistake(
+    Mutant(
         "founders do not listen first",
         "Admission._is_admissible",
         "self._has_listened",
@@ -45,15 +45,15 @@ MISTAKES = (
         "no cluster begins beside a founded one",
         _TESTS + "test_founders_listen_first",
     ),
-    Mistake(
+    Mutant(
         "founders ignore a founded cluster",
         "Admission._is_admissible",
-        "not self.awaits_rival",
+        "not self.awaits_foreign_cluster",
         "True",
         "no cluster begins beside a founded one",
         _TESTS + "test_a_store_that_has_heard_a_founded_cluster_founds_none_however_long_that_is_silent",
     ),
-    Mistake(
+    Mutant(
         "empty disks found a cluster with a former one's id",
         "Admission._is_admissible",
         "not has_id",
@@ -61,7 +61,7 @@ MISTAKES = (
         "an id names one history",
         _TESTS + "test_a_store_with_an_id_founds_no_cluster_and_joins_a_founded_one",
     ),
-    Mistake(
+    Mutant(
         "a founder overlooks an older node",
         "ClusterUpgrade._can_expect_id",
         "self._lowest_offer() < ID_RELEASE",
@@ -69,7 +69,7 @@ MISTAKES = (
         "a cluster turns only when no older node answers",
         _TESTS + "test_four_of_five_members_draw_the_id_unless_an_older_node_answers_in_time",
     ),
-    Mistake(
+    Mutant(
         "the log of a new cluster stays at release 1",
         "LogProposer._next_value",
         "upgrade_for_next_batch(self._context)",

@@ -1,14 +1,14 @@
 """Mistakes in the checks for lost writes and flipped bits. The simulator's checkers find each of them."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 TESTS = "tests/simulation/test_damage.py::"
 ROWS = TESTS + "test_flipped_rows_are_repaired"
 KEYS = TESTS + "test_an_idle_node_finds_a_flipped_key_and_recovers_by_a_restart[n2]"
 LOST = TESTS + "test_a_node_that_has_lost_a_write_stops_and_the_others_continue"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a store serves a damaged row",
         "MemoryStorage._intact",
         "row in self._flipped",
@@ -16,7 +16,7 @@ MISTAKES = (
         "a damaged row is never served",
         ROWS + "[restarted]",
     ),
-    Mistake(
+    Mutant(
         "a store opens without a synced row",
         "MemoryStorage.check_totals",
         "not is_retained",
@@ -24,7 +24,7 @@ MISTAKES = (
         "a store notices a lost write when it opens",
         LOST + "[memory]",
     ),
-    Mistake(
+    Mutant(
         "a database opens with a stale page",
         "Checks.require_sums",
         "stored.get(table) != total",
@@ -33,7 +33,7 @@ MISTAKES = (
         LOST + "[files]",
         "synced is on disk: ",
     ),
-    Mistake(
+    Mutant(
         "the background check reports nothing",
         "Scrubber.step",
         "step.damaged",
@@ -42,7 +42,7 @@ MISTAKES = (
         ROWS + "[running]",
         "has not found",
     ),
-    Mistake(
+    Mutant(
         "the background check ends after one pass",
         "Scrubber.step",
         "pause_seconds = seconds_left",
@@ -51,7 +51,7 @@ MISTAKES = (
         ROWS + "[running]",
         "has not found",
     ),
-    Mistake(
+    Mutant(
         "a repair writes nothing",
         "Repair._replace",
         "self._is_damaged(attempt.damage)",
@@ -60,7 +60,7 @@ MISTAKES = (
         ROWS + "[running]",
         "UnrepairableError",
     ),
-    Mistake(
+    Mutant(
         "a repaired row gets other revisions",
         "Repair._take_learned",
         "row.value, row.first_revision",
@@ -69,7 +69,7 @@ MISTAKES = (
         ROWS + "[running]",
         "damage: ",
     ),
-    Mistake(
+    Mutant(
         "a replica checks its keys only once",
         "StateCheck.handle",
         "self._time.milliseconds >= checked_at + self._pause_milliseconds",
@@ -78,7 +78,7 @@ MISTAKES = (
         KEYS,
         "has not found",
     ),
-    Mistake(
+    Mutant(
         "a snapshot does not verify its keys",
         "snapshot:to_parts",
         'verified_sizes(map(encode, state.items), items_checksum, "keys")',
@@ -87,7 +87,7 @@ MISTAKES = (
         TESTS + "test_a_flipped_key_does_not_get_into_a_snapshot",
         "from a snapshot",
     ),
-    Mistake(
+    Mutant(
         "the log's hash ignores revisions",
         "Digests.add_slot",
         "(learned.first_revision, learned.command_count, checksum)",

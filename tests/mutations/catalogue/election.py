@@ -1,12 +1,12 @@
 """Mistakes of an election: nobody leads, or whoever leads is disturbed."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/election/test_candidate.py::"
 RESPONDER = "tests/unit/election/test_responder.py::"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a candidate is not told what was promised",
         "ElectionResponder._reply",
         "max(self.highest, self._acceptor.promised)",
@@ -14,7 +14,7 @@ MISTAKES = (
         "PMS 2.2: a proposal number is used once",
         RESPONDER + "test_a_candidate_is_told_the_promised_ballot_whichever_leader_is_heard",
     ),
-    Mistake(
+    Mutant(
         "a transferee campaigns before it knows what was promised",
         "Candidate._take_leadership",
         "not self._quorum.prepared(self._acceptors_heard)",
@@ -22,7 +22,7 @@ MISTAKES = (
         "PMS 2.2: a proposal number is used once",
         UNIT + "test_a_transferee_campaigns_only_after_a_quorum_has_answered_this_incarnation",
     ),
-    Mistake(
+    Mutant(
         "what another incarnation was told tells this one what was promised",
         "Candidate._probe_reply",
         "self._context.asked(message.number)",
@@ -30,7 +30,7 @@ MISTAKES = (
         "PMS 2.2: a proposal number is used once",
         UNIT + "test_a_transferee_campaigns_only_after_a_quorum_has_answered_this_incarnation",
     ),
-    Mistake(
+    Mutant(
         "the successor of a leader that resigns waits as long as all others",
         "Candidate._resigned",
         "timers=(early,)",
@@ -38,7 +38,7 @@ MISTAKES = (
         "progress: nobody waits for the silence of who said that it leads no more",
         UNIT + "test_after_a_resignation_the_transferee_begins_before_the_others",
     ),
-    Mistake(
+    Mutant(
         "a leader that no quorum hears goes on",
         "Candidate._send_heartbeat",
         "not self._quorum.accepted(phase.echoed)",
@@ -46,7 +46,7 @@ MISTAKES = (
         "OP 2: a leader without a quorum makes room",
         UNIT + "test_quorum_loss_a_leader_that_no_quorum_echoes_resigns",
     ),
-    Mistake(
+    Mutant(
         "a candidate is content with one acceptor that hears no leader",
         "Candidate._probe_reply",
         "self._quorum.prepared(phase.leaderless)",
@@ -54,7 +54,7 @@ MISTAKES = (
         "OP 2: who is only cut off disturbs nobody",
         UNIT + "test_a_campaign_needs_a_quorum_that_hears_no_leader",
     ),
-    Mistake(
+    Mutant(
         "a candidate takes answers to an earlier probe",
         "Candidate._probe_reply",
         "self._first_probe <= message.number <= self._probe_number",
@@ -62,7 +62,7 @@ MISTAKES = (
         "OP 2: who is only cut off disturbs nobody",
         UNIT + "test_each_failed_attempt_doubles_the_wait_for_answers",
     ),
-    Mistake(
+    Mutant(
         "a candidate disturbs a leader that it does not hear",
         "Candidate._probe_reply",
         "message.hears_leader",
@@ -70,7 +70,7 @@ MISTAKES = (
         "OP 2: who is only cut off disturbs nobody",
         UNIT + "test_chained_a_node_that_is_only_cut_off_from_the_leader_does_not_campaign",
     ),
-    Mistake(
+    Mutant(
         "a follower follows a leader that was overtaken",
         "Candidate._heartbeat",
         "message.ballot < self._highest_leader",
@@ -78,7 +78,7 @@ MISTAKES = (
         "OP 2: the higher ballot leads",
         UNIT + "test_a_leader_of_a_higher_ballot_is_followed_instead_and_one_of_a_lower_ballot_is_not",
     ),
-    Mistake(
+    Mutant(
         "a campaign is below a ballot that was heard of",
         "Candidate._campaign",
         "StartCampaign(self.highest)",
@@ -86,7 +86,7 @@ MISTAKES = (
         "PMS 2.4: progress",
         UNIT + "test_a_campaign_goes_above_every_ballot_heard_of",
     ),
-    Mistake(
+    Mutant(
         "a candidate that is behind stands back for ever",
         "Candidate._skips_election",
         "self._skipped_elections <= _MAX_SKIPPED_ELECTIONS",
@@ -94,7 +94,7 @@ MISTAKES = (
         "progress: somebody leads where a quorum is connected",
         UNIT + "test_constrained_a_candidate_that_is_behind_skips_one_election_only",
     ),
-    Mistake(
+    Mutant(
         "a candidate gives up after one election",
         "Candidate._begin_pre_vote",
         "(self._election_timer(),)",
@@ -102,7 +102,7 @@ MISTAKES = (
         "progress: somebody leads where a quorum is connected",
         UNIT + "test_an_unanswered_campaign_is_given_up_for_another_pre_vote",
     ),
-    Mistake(
+    Mutant(
         "a learner that hears no leader asks nobody",
         "Follower._expired",
         "send=(probe,)",
@@ -110,7 +110,7 @@ MISTAKES = (
         "progress: who can reach somebody that has learned learns",
         "tests/actors/test_cut_off.py::test_it_asks_the_acceptors_what_is_chosen_and_learns_from_the_one_that_answers",
     ),
-    Mistake(
+    Mutant(
         "a leader beats once",
         "Candidate._send_heartbeat",
         "(StartTimer(HEARTBEAT, self._settings.heartbeat_seconds),)",
@@ -118,7 +118,7 @@ MISTAKES = (
         "progress: a live leader is heard",
         UNIT + "test_an_elected_leader_sends_a_heartbeat_at_once",
     ),
-    Mistake(
+    Mutant(
         "a deposed leader never tries again",
         "Candidate._deposed",
         "(CancelTimer(HEARTBEAT), self._election_timer())",
@@ -126,7 +126,7 @@ MISTAKES = (
         "progress: somebody leads where a quorum is connected",
         UNIT + "test_a_refused_candidate_waits_before_it_asks_again",
     ),
-    Mistake(
+    Mutant(
         "a responder echoes a leader once",
         "ElectionResponder._heartbeat",
         "message.ballot < self.highest",
@@ -134,7 +134,7 @@ MISTAKES = (
         "OP 2: a leader that a quorum hears stays",
         RESPONDER + "test_each_heartbeat_of_the_leader_is_echoed",
     ),
-    Mistake(
+    Mutant(
         "a responder never forgets a leader",
         "ElectionResponder._expired",
         "self._hears_leader = False",
@@ -142,7 +142,7 @@ MISTAKES = (
         "progress: a dead leader is replaced",
         RESPONDER + "test_a_silent_leader_is_considered_dead",
     ),
-    Mistake(
+    Mutant(
         "a responder echoes a leader that was overtaken",
         "ElectionResponder._heartbeat",
         "message.ballot < self.highest",
@@ -150,7 +150,7 @@ MISTAKES = (
         "OP 2: a leader without a quorum makes room",
         RESPONDER + "test_a_leader_of_a_lower_ballot_gets_no_echo_but_its_chosen_slots_are_noted",
     ),
-    Mistake(
+    Mutant(
         "half of the members are a majority",
         "majority",
         "len(names) // 2 + 1",
@@ -158,7 +158,7 @@ MISTAKES = (
         "PMS 2.1: any two majorities have an acceptor in common",
         "tests/unit/test_quorum.py::test_a_majority_is_more_than_half",
     ),
-    Mistake(
+    Mutant(
         "one third of the members are a majority",
         "majority",
         "len(names) // 2 + 1",
@@ -166,7 +166,7 @@ MISTAKES = (
         "PMS 2.1: any two majorities have an acceptor in common",
         "tests/unit/test_quorum.py::test_a_majority_is_more_than_half",
     ),
-    Mistake(
+    Mutant(
         "quorums of the two phases may miss each other",
         "flexible",
         "prepare_count + accept_count <= len(names)",
@@ -174,7 +174,7 @@ MISTAKES = (
         "FP: quorums of phase 1 and phase 2 intersect",
         "tests/unit/test_quorum.py::test_quorums_that_need_not_intersect_are_refused",
     ),
-    Mistake(
+    Mutant(
         "a quorum one short is enough for phase 2",
         "Quorum.accepted",
         "self.accept_count",
@@ -182,15 +182,15 @@ MISTAKES = (
         "PMS 2.2: chosen by a majority",
         "tests/unit/consensus/test_learner.py::test_a_learner_never_believes_one_acceptor",
     ),
-    Mistake(
+    Mutant(
         "an attempt to lead never waits longer than the one before",
-        "Patience.double",
+        "Backoff.double",
         "min(2 * self._allowed_timeouts, _MAX_TIMEOUTS)",
         "1",
         "progress: somebody leads however slow the network is",
         UNIT + "test_each_failed_attempt_doubles_the_wait_for_answers",
     ),
-    Mistake(
+    Mutant(
         "who heard no leader once counts as if it still did not",
         "Candidate._probe_reply",
         "phase.leaderless.discard(source)",
@@ -198,15 +198,15 @@ MISTAKES = (
         "OP 2: who is only cut off disturbs nobody",
         UNIT + "test_an_acceptor_that_hears_a_leader_again_does_not_count",
     ),
-    Mistake(
+    Mutant(
         "a leader resigns before anybody can have answered it",
-        "Patience.after_election",
+        "Backoff.after_election",
         "(1 + 2 * campaign_timeouts) * (1 + self.probe_timeouts)",
         "1",
         "progress: somebody leads however slow the network is",
         UNIT + "test_a_leader_waits_for_echoes_as_long_as_promises_took",
     ),
-    Mistake(
+    Mutant(
         "a campaign is given up though it gets on",
         "Candidate._attempt_expired",
         "self._next_slot > phase.next_slot",
@@ -214,7 +214,7 @@ MISTAKES = (
         "progress: who is far behind leads in the end",
         UNIT + "test_a_campaign_goes_on_while_it_makes_progress",
     ),
-    Mistake(
+    Mutant(
         "a transferee lets go of its campaign when the leader that asked for it speaks",
         "Candidate._heartbeat",
         "message.ballot < self.phase.ballot",

@@ -1,9 +1,9 @@
 """Changes that look like mistakes and are none: what each would break cannot happen, and why is said of it."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 EQUIVALENT = (
-    Mistake(
+    Mutant(
         "an acceptor lets go of a vote in the drain that writes it",
         "Votes.add",
         "self._stored_slots.discard(slot)",
@@ -12,7 +12,7 @@ EQUIVALENT = (
         "and nobody asks between the two",
         "",
     ),
-    Mistake(
+    Mutant(
         "an acceptor asks its disk for old votes where there are none",
         "Votes.page_from",
         "first_slot < self.chosen_through",
@@ -20,7 +20,7 @@ EQUIVALENT = (
         "nothing: the range that it asks for is empty",
         "",
     ),
-    Mistake(
+    Mutant(
         "a learner asks where it is stuck and misses nothing",
         "CatchingUpLearner._expired",
         "is_stuck = is_behind",

@@ -1,11 +1,11 @@
 """Mistakes with keys that have a time to live."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 STORE = "tests/unit/kv/test_lifetimes.py::"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "the new command is executed before the slot that the log names",
         "KeyValue.__init__",
         "features_after(FIRST_RELEASE)",
@@ -13,7 +13,7 @@ MISTAKES = (
         "replicas of two releases never differ",
         STORE + "test_new_commands_mean_nothing_before_the_turn",
     ),
-    Mistake(
+    Mutant(
         "a time to live counts from the beginning of the log",
         "Lifetimes.tick",
         "clock + lifetime.milliseconds",
@@ -21,7 +21,7 @@ MISTAKES = (
         "no key ends early",
         STORE + "test_a_time_runs_from_the_tick_that_names_its_write",
     ),
-    Mistake(
+    Mutant(
         "a key that is written again keeps its old end",
         "KeyValue._put",
         "self.lifetimes.by_key",
@@ -29,7 +29,7 @@ MISTAKES = (
         "a write that was acknowledged is not lost",
         STORE + "test_the_last_write_decides_whether_a_key_ends",
     ),
-    Mistake(
+    Mutant(
         "a snapshot loses the times to live",
         "KeyValue.restore",
         "Lifetimes(state.lifetimes, state.write_count)",
@@ -37,7 +37,7 @@ MISTAKES = (
         "a restored replica goes on as the one that was saved",
         STORE + "test_a_snapshot_has_the_times",
     ),
-    Mistake(
+    Mutant(
         "a write that is to keep its key's time starts it again",
         "KeyValue._write_keeping",
         "self.lifetimes.add(kept)",
@@ -45,7 +45,7 @@ MISTAKES = (
         "a key's time left is true",
         STORE + "test_a_write_may_keep_the_time_of_its_key",
     ),
-    Mistake(
+    Mutant(
         "a new key keeps the time of one that was removed by prefix",
         "KeyValue._write_keeping",
         "self._items.find(write.key)",
@@ -53,7 +53,7 @@ MISTAKES = (
         "a write that was acknowledged is not lost",
         STORE + "test_a_key_that_is_missing_or_does_not_end_has_no_time_to_keep",
     ),
-    Mistake(
+    Mutant(
         "an idle leader tells the time left as of its last slot",
         "QueryHandler._present_clock",
         "self._proposer.advance_clock()",

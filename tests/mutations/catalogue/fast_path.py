@@ -1,11 +1,11 @@
 """Mistakes on the fast paths. Only a caller that sends one operation after the other meets them."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 _SEQUENTIAL = "tests/simulation/test_sequential_caller.py::test_one_caller_takes_every_short_path_under_faults"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "one vote is a quorum on the fast path",
         "LeaderFastPath.count",
         "self._quorum.accepted(self._voters)",
@@ -14,7 +14,7 @@ MISTAKES = (
         _SEQUENTIAL,
         "outcomes",
     ),
-    Mistake(
+    Mutant(
         "the fast path tells the roles nothing of its proposal",
         "LeaderFastPath.leave",
         "awaited is not None",
@@ -23,7 +23,7 @@ MISTAKES = (
         _SEQUENTIAL,
         "one value a ballot",
     ),
-    Mistake(
+    Mutant(
         "a vote on the fast path is not synced",
         "Outbox.answer_now",
         "self._write_synced(effects.persist)",

@@ -1,13 +1,13 @@
 """Mistakes with the one ballot that needs no phase 1: it is used twice, by two, or where something is below it."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/consensus/test_first_ballots.py::"
 PROPERTY = "tests/properties/test_decree_fast_path.py::test_the_fast_path_does_what_all_roles_would_do"
 SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "everybody owns first ballots",
         "FirstBallots.of",
         "self._is_owner",
@@ -15,7 +15,7 @@ MISTAKES = (
         "PMS 2.2: below the lowest ballot there is nothing to find, and nowhere else",
         UNIT + "test_only_the_owner_may_use_them_and_only_for_decrees",
     ),
-    Mistake(
+    Mutant(
         "a first ballot is used before a quorum knows the store",
         "FirstBallots.__init__",
         "self._is_known = False",
@@ -23,7 +23,7 @@ MISTAKES = (
         "PMS 2.5: a store that was lost may have used it",
         UNIT + "test_a_node_uses_first_ballots_only_after_it_has_won_a_phase_1",
     ),
-    Mistake(
+    Mutant(
         "quorums that need not meet tell stores apart",
         "FirstBallots.__init__",
         "2 * context.quorum.prepare_count > size",
@@ -31,7 +31,7 @@ MISTAKES = (
         "FP: quorums of one phase need not intersect",
         UNIT + "test_first_ballots_are_not_used_if_quorums_of_one_phase_need_not_intersect",
     ),
-    Mistake(
+    Mutant(
         "a log is begun with a first ballot",
         "FirstBallots.of",
         "is_decree(group)",
@@ -39,7 +39,7 @@ MISTAKES = (
         "PMS 3: a leader asks before it leads",
         UNIT + "test_only_the_owner_may_use_them_and_only_for_decrees",
     ),
-    Mistake(
+    Mutant(
         "a first ballot is used and not written down",
         "DecreeProposer._lead_without_phase_1",
         "persist=(used,)",
@@ -48,7 +48,7 @@ MISTAKES = (
         SCRIPT + "a_first_ballot_is_never_used_twice]",
         "one value a ballot",
     ),
-    Mistake(
+    Mutant(
         "a first ballot is used again",
         "DecreeProposer._campaign_if_idle",
         "self.round_used == 0",
@@ -56,7 +56,7 @@ MISTAKES = (
         "PMS 2.5: no number is used twice",
         UNIT + "test_after_a_restart_the_first_ballot_is_not_used_again",
     ),
-    Mistake(
+    Mutant(
         "a first ballot answers a question that only a quorum can",
         "DecreeProposer._campaign_if_idle",
         "self._is_finding_decision",
@@ -64,7 +64,7 @@ MISTAKES = (
         "PMS 2.2: what may have been chosen is known to a quorum",
         UNIT + "test_the_owner_also_asks_a_quorum_what_was_decided",
     ),
-    Mistake(
+    Mutant(
         "a node goes on that forgot its first ballot",
         "_stored_round",
         "max(ballot.round, FIRST_ROUND + 1)",
@@ -72,15 +72,15 @@ MISTAKES = (
         "PMS 2.5: who forgets breaks Paxos",
         UNIT + "test_a_node_that_has_forgotten_its_first_ballot_stops",
     ),
-    Mistake(
+    Mutant(
         "a node goes on that forgot what it used",
-        "OldCopyGuard.check_remembered",
+        "StaleStoreGuard.check_remembered",
         "ballot.node == self._node",
         "False",
         "PMS 2.5: who forgets breaks Paxos",
         "tests/unit/consensus/test_proposer.py::test_a_node_that_has_forgotten_one_of_its_ballots_stops",
     ),
-    Mistake(
+    Mutant(
         "a vote at a ballot that was not used yet is believed",
         "_is_for_forgotten_proposal",
         "vote.ballot != phase.ballot",
@@ -88,7 +88,7 @@ MISTAKES = (
         "PMS 2.2: a proposal number is used once",
         "tests/unit/consensus/test_proposer.py::test_a_vote_at_a_ballot_that_is_still_in_phase_1_stops_the_node",
     ),
-    Mistake(
+    Mutant(
         "votes for two values at one ballot are taken for one",
         "ignore_conflicting_minority",
         "max(voters_by_value.values(), key=len)",
@@ -96,7 +96,7 @@ MISTAKES = (
         "PMS 2.2: one value a proposal number, or nobody knows what was chosen",
         "tests/unit/consensus/test_proposer_decree.py::test_a_promise_that_contradicts_another_is_not_counted",
     ),
-    Mistake(
+    Mutant(
         "a decree that takes the short way does not write down that it used its first ballot",
         "DecreeFastPath._take",
         "(RoundUsed(self._group, self._ballot.round + 1),)",
@@ -104,7 +104,7 @@ MISTAKES = (
         "PMS 2.5: no number is used twice",
         PROPERTY,
     ),
-    Mistake(
+    Mutant(
         "roles that are made while a first ballot is in use do not know of it",
         "DecreeFastPath._replay",
         "role_group.handle(self._client, message)\nif self._value and role_group.flush().send != (self._accept(),):",
@@ -112,7 +112,7 @@ MISTAKES = (
         "PMS 2.2: a proposer proposes one value with a number",
         PROPERTY,
     ),
-    Mistake(
+    Mutant(
         "roles that hear again of a first ballot find no room for it",
         "DecreeFastPath._replay",
         "self._budget.left_bytes += size",
@@ -120,7 +120,7 @@ MISTAKES = (
         "PMS 2.2: a proposer proposes one value with a number",
         PROPERTY,
     ),
-    Mistake(
+    Mutant(
         "on the short way one acceptor is as good as a quorum",
         "DecreeFastPath._accepted",
         "self._context.quorum.accepted(self._votes)",
@@ -128,7 +128,7 @@ MISTAKES = (
         "PMS 2.1: a value is chosen by a majority",
         PROPERTY,
     ),
-    Mistake(
+    Mutant(
         "on the short way anybody's vote counts",
         "DecreeFastPath._is_for_ours",
         "source not in self._context.quorum.members",
@@ -136,7 +136,7 @@ MISTAKES = (
         "PMS 2.1: only acceptors vote",
         PROPERTY,
     ),
-    Mistake(
+    Mutant(
         "roles do not find in the store what was answered without them",
         "Cycle._open_decree",
         "self._wiring.storage.write(self._fast_path_records.pop(group), sync=False)",
@@ -144,7 +144,7 @@ MISTAKES = (
         "PMS 2.2, P1a: what was promised and voted for counts at once",
         "tests/actors/test_shell.py::test_a_first_vote_makes_no_roles_and_roles_made_in_the_same_cycle_know_it",
     ),
-    Mistake(
+    Mutant(
         "a first vote is given whatever was promised before",
         "first_vote",
         "store_reader.acceptor_state(group) != _EMPTY_STATE",

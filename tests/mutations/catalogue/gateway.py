@@ -1,6 +1,6 @@
 """Mistakes in the gateway that speaks the Redis protocol."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 SEARCHES = "tests/gateway/searches/test_searches.py::"
 COMMANDS = SEARCHES + "test_every_command_is_answered_as_by_a_real_server"
@@ -11,8 +11,8 @@ PROTOCOL = "tests/gateway/test_protocol.py::"
 RUNNING = "tests/gateway/test_running.py::"
 LINEARIZABLE = "the gateway's keys are linearizable"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a pipelined command is computed without the write before it",
         "Drafting.run",
         "not written.isdisjoint(order.keys)",
@@ -20,7 +20,7 @@ MISTAKES = (
         "a connection's commands take effect in order",
         "tests/gateway/test_pipelines.py::test_a_command_sees_the_value_time_and_token_of_those_before_it",
     ),
-    Mistake(
+    Mutant(
         "a gateway commits without its condition",
         "Commits._commit",
         "Transaction(conditions,",
@@ -29,7 +29,7 @@ MISTAKES = (
         HISTORY,
         "not linearizable",
     ),
-    Mistake(
+    Mutant(
         "a gateway's commit has a condition for its first key alone",
         "Commits._commit",
         "Transaction(conditions,",
@@ -37,7 +37,7 @@ MISTAKES = (
         "every key that a command reads or watches is as it was guessed",
         DATA + "test_watch_sees_a_write_of_the_same_value_at_another_gateway",
     ),
-    Mistake(
+    Mutant(
         "a gateway answers from a guess that it has not confirmed",
         "Commits._settle",
         "is_confirmed = not keys",
@@ -45,15 +45,15 @@ MISTAKES = (
         LINEARIZABLE,
         DATA + "test_python_reads_a_string_as_it_is_and_a_client_reads_what_python_wrote",
     ),
-    Mistake(
+    Mutant(
         "a command at the gateway shares a read that began before it",
         "Commits._read",
-        "shared.began_at <= asker.began_at",
+        "shared.began_at <= caller.began_at",
         "False",
         LINEARIZABLE,
         PROTOCOL + "test_a_command_does_not_share_a_read_that_began_before_it",
     ),
-    Mistake(
+    Mutant(
         "WATCH overlooks a key that was made and removed again",
         "LoopStore.may_have_changed",
         "any((change.key == key for change in page.changes))",
@@ -61,7 +61,7 @@ MISTAKES = (
         "EXEC does nothing after a watched key has changed",
         DATA + "test_watch_sees_a_missing_key_that_was_made_and_removed_again",
     ),
-    Mistake(
+    Mutant(
         "the gateway empties a key instead of removing it",
         "drafts:_operation",
         "Delete(key)",
@@ -70,7 +70,7 @@ MISTAKES = (
         COMMANDS,
         "DifferenceError",
     ),
-    Mistake(
+    Mutant(
         "a write at the gateway drops its key's time",
         "drafts:_operation",
         "KeepTtl(put)",
@@ -78,7 +78,7 @@ MISTAKES = (
         "a command leaves a key's time as Redis does",
         DATA + "test_a_write_keeps_sets_or_ends_the_time_as_redis_does",
     ),
-    Mistake(
+    Mutant(
         "the gateway stores a string that looks like a set as it is",
         "contents:to_value",
         "words[0].startswith(_MARK)",
@@ -86,7 +86,7 @@ MISTAKES = (
         "a client reads the bytes that it has written",
         DATA + "test_the_stored_form_of_each_type_never_changes",
     ),
-    Mistake(
+    Mutant(
         "the gateway calls an unknown outcome not done",
         "refusals:_code_of",
         "'UNKNOWN'",
@@ -94,15 +94,15 @@ MISTAKES = (
         "an unknown outcome never makes a client repeat a command",
         RUNNING + "test_without_the_cluster_a_write_is_unknown_a_read_not_done_and_the_connection_stays",
     ),
-    Mistake(
+    Mutant(
         "the gateway writes for a connection that has closed",
-        "Asker.seconds_left",
+        "Caller.seconds_left",
         "self.gone.done()",
         "False",
         "a command that its client sends again does not run twice",
         PROTOCOL + "test_no_step_begins_once_the_connection_has_closed",
     ),
-    Mistake(
+    Mutant(
         "FENCE gives a former holder its successor's token",
         "Drafting._fence",
         "owner in from_value(key.value).names()",
@@ -110,7 +110,7 @@ MISTAKES = (
         "only the owner gets the token",
         DATA + "test_fence_gives_a_token_only_to_the_owner",
     ),
-    Mistake(
+    Mutant(
         "LOCK takes another owner's claim for its own",
         "locks:_claim_of",
         "claim.value == owner",
@@ -118,7 +118,7 @@ MISTAKES = (
         "never two holders",
         "tests/gateway/test_locks.py::test_lock_and_pythons_lock_exclude_each_other_and_share_their_tokens",
     ),
-    Mistake(
+    Mutant(
         "a script at the gateway may use any key",
         "computation:_rule_for",
         "b'~' +",
@@ -126,7 +126,7 @@ MISTAKES = (
         "an undeclared key never looks absent",
         "tests/gateway/test_scripts.py::test_an_undeclared_key_is_an_error_and_never_looks_absent",
     ),
-    Mistake(
+    Mutant(
         "a user of the gateway has every prefix",
         "users:_allowed",
         "not text.startswith(prefixes)",
@@ -134,7 +134,7 @@ MISTAKES = (
         "a user has only the names that begin with its prefixes",
         "tests/gateway/test_rights.py::test_a_user_has_only_its_prefixes",
     ),
-    Mistake(
+    Mutant(
         "a gateway extends a lock from a time that it guessed before an election",
         "Commits._settle",
         "guess.has_old_time",
@@ -142,7 +142,7 @@ MISTAKES = (
         "a key never ends early",
         DATA + "test_a_time_that_stood_still_while_no_node_led_is_neither_told_nor_extended_too_short",
     ),
-    Mistake(
+    Mutant(
         "the gateway's parser takes a word before its end has come",
         "RequestParser._read_words",
         "len(buffer) < end + len(_END)",
@@ -151,7 +151,7 @@ MISTAKES = (
         STREAMS,
         "depends on how it is cut",
     ),
-    Mistake(
+    Mutant(
         "the gateway's parser keeps a line that never ends",
         "RequestParser._read_line",
         "len(self.buffer) >= limits.INLINE_BYTES",

@@ -1,6 +1,6 @@
 """Mistakes of a proposer that is refused, deposed, or asked to take something back."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/consensus/test_proposer.py::"
 DECREE = "tests/unit/consensus/test_proposer_decree.py::"
@@ -8,8 +8,8 @@ WINDOW = "tests/unit/consensus/test_proposer_window.py::"
 CLOCK = "tests/unit/replica/test_log_clock.py::"
 SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a proposer heeds a refusal of an earlier ballot",
         "Proposer._refused",
         "refusal.ballot != self.phase.ballot: return NOTHING "
@@ -19,7 +19,7 @@ MISTAKES = (
         SCRIPT + "an_old_refusal_is_ignored]",
         "no such message is under way",
     ),
-    Mistake(
+    Mutant(
         "a proposer calls not done what it has proposed",
         "DecreeProposer._withdraw",
         "self.queue.withdraw(set(request.commands))",
@@ -28,7 +28,7 @@ MISTAKES = (
         SCRIPT + "a_ghost_is_never_called_not_done]",
         "answered to c1",
     ),
-    Mistake(
+    Mutant(
         "a proposer takes back a command that is in flight as well",
         "DecreeProposals.withdraw",
         "command not in self._proposed",
@@ -36,7 +36,7 @@ MISTAKES = (
         "not done is said only of what was never proposed",
         DECREE + "test_a_proposed_command_is_not_withdrawn_although_it_was_asked_for_twice",
     ),
-    Mistake(
+    Mutant(
         "a deposed leader keeps the work that it is handed",
         "LogProposer._take",
         "isinstance(self.phase, Idle)",
@@ -44,7 +44,7 @@ MISTAKES = (
         "a command is proposed once",
         UNIT + "test_work_for_a_proposer_that_has_just_stepped_down_is_given_back",
     ),
-    Mistake(
+    Mutant(
         "a question is answered by promises older than itself",
         "DecreeProposer._find_decision",
         "isinstance(self.phase, Preparing)",
@@ -52,7 +52,7 @@ MISTAKES = (
         "linearizability: undecided is true when it is said",
         DECREE + "test_a_question_is_never_answered_by_promises_older_than_itself",
     ),
-    Mistake(
+    Mutant(
         "a proposer never sends again",
         "Proposer._resend",
         "match self.phase:",
@@ -60,7 +60,7 @@ MISTAKES = (
         "progress: a lost message is sent again",
         WINDOW + "test_an_accept_that_was_not_chosen_in_time_is_sent_again_unchanged",
     ),
-    Mistake(
+    Mutant(
         "a leader does not heed that it lost",
         "LogProposer._chosen",
         "chosen.ballot > phase.ballot",
@@ -68,7 +68,7 @@ MISTAKES = (
         "PMS 3: a leader that learns of a higher ballot stops",
         UNIT + "test_a_leader_that_learns_of_a_higher_ballot_stops",
     ),
-    Mistake(
+    Mutant(
         "a leader overlooks that another value was chosen where it leads",
         "LogProposer._chosen",
         "if is_other_value",
@@ -76,7 +76,7 @@ MISTAKES = (
         "a broken invariant stops the node",
         UNIT + "test_a_chosen_value_that_this_leader_did_not_propose_stops_the_node",
     ),
-    Mistake(
+    Mutant(
         "a decree's proposer forgets what it proposed when it is refused",
         "DecreeProposals.step_down",
         "self._replace((*again, *self.actions))",
@@ -84,7 +84,7 @@ MISTAKES = (
         "progress: whoever waits is answered",
         DECREE + "test_a_value_refused_in_phase_two_is_proposed_again_after_the_back_off",
     ),
-    Mistake(
+    Mutant(
         "a proposer takes its own clock for the log's",
         "LogProposer.advance_clock",
         "self.clock += max(0, now - self._advanced_at)",
@@ -92,7 +92,7 @@ MISTAKES = (
         "Ongaro 6.3: no node's date ends a session",
         CLOCK + "test_the_clock_advances_by_the_time_that_the_node_has_led",
     ),
-    Mistake(
+    Mutant(
         "a leader stamps with a clock that runs backwards",
         "LogProposer.handle",
         "max(self.clock, message.clock)",
@@ -100,7 +100,7 @@ MISTAKES = (
         "Ongaro 6.3: the log's clock never runs backwards",
         CLOCK + "test_the_clock_continues_from_the_last_executed_timestamp",
     ),
-    Mistake(
+    Mutant(
         "a proposer that is refused tries again at once",
         "DecreeProposer._lost_to",
         "self._is_backing_off = True",

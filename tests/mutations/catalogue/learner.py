@@ -1,13 +1,13 @@
 """Mistakes of a learner: it believes too little evidence, or misses what it should ask for."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/consensus/test_learner.py::"
 CATCH_UP = "tests/unit/consensus/test_learner_catch_up.py::"
 SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a learner counts votes and not acceptors",
         "Learner._note_vote",
         "voters.add(acceptor)",
@@ -16,7 +16,7 @@ MISTAKES = (
         SCRIPT + "a_duplicated_vote_counts_once]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "a learner adds up votes of different ballots",
         "Learner._deliver_chosen",
         "tally.won | tally.decided",
@@ -25,7 +25,7 @@ MISTAKES = (
         SCRIPT + "votes_of_different_ballots_never_add_up]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "a learner counts votes again at the next ballot",
         "Learner._note_vote",
         "set()",
@@ -34,7 +34,7 @@ MISTAKES = (
         SCRIPT + "a_majority_that_has_a_value_has_not_chosen_it]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "a learner believes one acceptor",
         "Learner._deliver_chosen",
         "tally.won",
@@ -43,7 +43,7 @@ MISTAKES = (
         SCRIPT + "one_vote_convinces_nobody]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "a learner counts votes of a decree for another value",
         "Learner._is_for_own_proposal",
         "value_digest(tally.values[vote.ballot]) != vote.value_digest",
@@ -51,7 +51,7 @@ MISTAKES = (
         "a ballot that was used twice, by a copy of a store, is never believed",
         UNIT + "test_a_vote_for_a_decree_value_that_this_node_forgot_stops_the_node",
     ),
-    Mistake(
+    Mutant(
         "a learner believes anybody who says that something was decided",
         "Learner._handle_voting",
         "message.ballot.node == source",
@@ -59,7 +59,7 @@ MISTAKES = (
         "PMS 2.3: the distinguished learner has counted for itself",
         UNIT + "test_only_its_owner_is_believed_about_a_ballot",
     ),
-    Mistake(
+    Mutant(
         "a learner takes what was decided at one ballot for a value of another",
         "Learner._deliver_chosen",
         "tally.won | tally.decided",
@@ -68,7 +68,7 @@ MISTAKES = (
         SCRIPT + "a_leader_learns_what_another_decided]",
         "two values chosen",
     ),
-    Mistake(
+    Mutant(
         "a learner takes what is proposed beside it for chosen",
         "Learner._deliver_chosen",
         "tally.values.keys() & (tally.won | tally.decided)",
@@ -77,7 +77,7 @@ MISTAKES = (
         SCRIPT + "one_vote_convinces_nobody]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "a learner takes what was decided in one slot for the slot that it waits for",
         "Learner._decided",
         "decision.slot, decision.ballot, decision.value)\ntally = self._tallies.get(decision.slot)",
@@ -85,7 +85,7 @@ MISTAKES = (
         "PMS 2.3",
         UNIT + "test_a_decision_out_of_order_is_kept_and_the_missing_slots_are_requested",
     ),
-    Mistake(
+    Mutant(
         "a learner takes the first value that it saw for what was chosen",
         "Learner._deliver_chosen",
         "Chosen(self.next_slot, ballot, tally.values[ballot])",
@@ -93,7 +93,7 @@ MISTAKES = (
         "PMS 2.3",
         UNIT + "test_a_decision_at_one_ballot_says_nothing_about_another",
     ),
-    Mistake(
+    Mutant(
         "a learner counts who is no acceptor",
         "Learner._accepted",
         "acceptor not in self._quorum.members",
@@ -101,7 +101,7 @@ MISTAKES = (
         "PMS 2.3: a majority of acceptors",
         UNIT + "test_a_vote_of_a_node_that_is_no_acceptor_does_not_count",
     ),
-    Mistake(
+    Mutant(
         "a learner skips slots that it is told of later",
         "CatchingUpLearner._learn_from",
         "not self._skips_truncated",
@@ -109,7 +109,7 @@ MISTAKES = (
         "PMMC 2: slots are learned in order",
         CATCH_UP + "test_a_learner_that_misses_truncated_slots_stops_before_them",
     ),
-    Mistake(
+    Mutant(
         "a learner never asks for what it missed",
         "CatchingUpLearner._expired",
         "if is_stuck",
@@ -117,7 +117,7 @@ MISTAKES = (
         "progress: a lost message is asked for again",
         CATCH_UP + "test_a_stuck_learner_asks_the_nodes_ahead_in_turn_and_then_the_acceptors",
     ),
-    Mistake(
+    Mutant(
         "a learner asks the same node for ever",
         "CatchingUpLearner._ask_next",
         "self._asked_count += 1",
@@ -125,7 +125,7 @@ MISTAKES = (
         "progress: one that is gone costs one wait",
         CATCH_UP + "test_a_stuck_learner_asks_the_nodes_ahead_in_turn_and_then_the_acceptors",
     ),
-    Mistake(
+    Mutant(
         "a learner forgets where it stood",
         "Learner.__init__",
         "store_reader.learned_end(group)[0]",

@@ -1,6 +1,6 @@
 """Mistakes in what executes the log: twice, not at all, or not the same on every node."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 REPLICA = "tests/unit/replica/test_replica.py::"
 CONSISTENCY = "tests/unit/replica/test_consistency_check.py::"
@@ -9,8 +9,8 @@ SESSIONS = "tests/unit/replica/test_sessions.py::"
 LEASES = "tests/unit/replica/test_session_leases.py::"
 SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a replica executes an id twice",
         "Appender.append",
         "command.id and self._revision_of(command.id) >= first_id_revision",
@@ -19,7 +19,7 @@ MISTAKES = (
         SCRIPT + "a_command_through_two_leaders_executes_once]",
         "executed by l1",
     ),
-    Mistake(
+    Mutant(
         "a replica forgets what it executed in this drain",
         "Appender._revision_of",
         "self.unwritten.get(command_id)",
@@ -27,7 +27,7 @@ MISTAKES = (
         "a command with an id is executed once",
         REPLICA + "test_a_command_with_an_id_is_executed_once_however_often_it_is_chosen",
     ),
-    Mistake(
+    Mutant(
         "a replica overlooks commands behind an operation",
         "Appender.append",
         "commands_in(batch)",
@@ -35,7 +35,7 @@ MISTAKES = (
         "PMMC 2: what is chosen is executed",
         REPLICA + "test_commands_after_other_actions_are_executed",
     ),
-    Mistake(
+    Mutant(
         "a replica counts repeated commands",
         "Replica._execute_any",
         "max(first_revision + count, self.horizon.first_id_revision)",
@@ -43,7 +43,7 @@ MISTAKES = (
         "revisions are 1, 2, 3 …, the same on every node",
         REPLICA + "test_a_command_with_an_id_is_executed_once_however_often_it_is_chosen",
     ),
-    Mistake(
+    Mutant(
         "a replica takes slots in any order",
         "Replica._execute",
         "message.slot != self.next_slot",
@@ -51,7 +51,7 @@ MISTAKES = (
         "PMMC 2: slots are executed in order",
         REPLICA + "test_a_slot_that_is_reported_out_of_order_stops_the_node",
     ),
-    Mistake(
+    Mutant(
         "a replica starts again with empty machines",
         "Replica.__init__",
         "if machines:",
@@ -59,7 +59,7 @@ MISTAKES = (
         "every replica has the same state at the same slot",
         REPLICA + "test_a_restarted_replica_restores_its_machines_from_the_log",
     ),
-    Mistake(
+    Mutant(
         "a replica executes again what its snapshot has",
         "Snapshots._replay",
         "self.saved_slot",
@@ -67,7 +67,7 @@ MISTAKES = (
         "PMMC 2: a slot is executed once",
         REPLICA + "test_a_restarted_replica_executes_only_the_slots_after_the_snapshot",
     ),
-    Mistake(
+    Mutant(
         "a damaged snapshot is believed",
         "check_snapshot",
         "not digest.release_of(last.digest)",
@@ -75,7 +75,7 @@ MISTAKES = (
         "a snapshot is believed only if its digest holds",
         "tests/unit/storage/test_snapshot.py::test_a_snapshot_with_a_changed_byte_is_not_used",
     ),
-    Mistake(
+    Mutant(
         "a snapshot of what the log has lost is believed",
         "check_snapshot",
         "last.slot > end_slot",
@@ -83,7 +83,7 @@ MISTAKES = (
         "every replica has the same state at the same slot",
         "tests/unit/storage/test_snapshot.py::test_a_snapshot_ahead_of_the_log_is_not_used",
     ),
-    Mistake(
+    Mutant(
         "a replica starts again at slot 0",
         "Replica.__init__",
         "self._end_in(store_reader)",
@@ -91,7 +91,7 @@ MISTAKES = (
         "PMMC 2: a slot is executed once",
         REPLICA + "test_a_restarted_replica_continues_after_the_last_executed_slot",
     ),
-    Mistake(
+    Mutant(
         "an operation is executed each time that it is chosen",
         "Executor._execute_repeated",
         "known is None",
@@ -99,7 +99,7 @@ MISTAKES = (
         "Ongaro 6.3: an operation is executed once",
         EXECUTOR + "test_a_repeated_operation_is_answered_with_its_first_result",
     ),
-    Mistake(
+    Mutant(
         "an operation that was settled is executed again",
         "Executor._execute_repeated",
         "operation.number < session.first_unanswered",
@@ -107,7 +107,7 @@ MISTAKES = (
         "Ongaro 6.3: an operation is executed once",
         EXECUTOR + "test_a_settled_operation_is_not_executed_again",
     ),
-    Mistake(
+    Mutant(
         "a run of operations is executed again because one of them is new",
         "Executor.execute",
         "action.number >= session.end_number",
@@ -115,7 +115,7 @@ MISTAKES = (
         "Ongaro 6.3: an operation is executed once",
         EXECUTOR + "test_only_new_operations_are_executed_and_settled_ones_are_not_answered",
     ),
-    Mistake(
+    Mutant(
         "a small slot is executed before a long one that was put off",
         "Replica.handle",
         "not self.backlog",
@@ -123,7 +123,7 @@ MISTAKES = (
         "PMMC 2: slots are executed in order",
         REPLICA + "test_a_large_slot_is_deferred_and_so_are_the_slots_after_it",
     ),
-    Mistake(
+    Mutant(
         "a key that was made anew passes for the one before",
         "holds",
         "item.revision",
@@ -132,7 +132,7 @@ MISTAKES = (
         SCRIPT + "who_lost_a_lock_writes_nothing]",
         "read by c3: found ['red'], expected ['blue']",
     ),
-    Mistake(
+    Mutant(
         "an executor does not compare digests",
         "Digests.check",
         "mine != most",
@@ -140,7 +140,7 @@ MISTAKES = (
         "a replica that differs stops",
         EXECUTOR + "test_a_replica_stops_if_its_digest_differs_from_the_majoritys",
     ),
-    Mistake(
+    Mutant(
         "an audit leaves out what machines hold",
         "Digests.take",
         "sorted(self._machines.items())",
@@ -148,7 +148,7 @@ MISTAKES = (
         "a replica that differs stops",
         EXECUTOR + "test_the_requested_digest_covers_machine_state_that_no_result_shows",
     ),
-    Mistake(
+    Mutant(
         "a leader takes its own digest for right",
         "ConsistencyCheck._compare_digests",
         "reported.get(self._node, digest) != digest",
@@ -156,7 +156,7 @@ MISTAKES = (
         "a replica that differs stops, be it the leader's",
         CONSISTENCY + "test_a_leader_that_differs_from_the_majority_stops",
     ),
-    Mistake(
+    Mutant(
         "a consistency check takes the few that speak for all",
         "ConsistencyCheck._compare_digests",
         "2 * count <= len(replicas)",
@@ -164,7 +164,7 @@ MISTAKES = (
         "what is in the log was never the word of a minority",
         CONSISTENCY + "test_silence_does_not_make_a_minority_a_majority",
     ),
-    Mistake(
+    Mutant(
         "the log's clock stands still",
         "Executor.execute",
         "self.sessions.advance(batch.timestamp)",
@@ -172,7 +172,7 @@ MISTAKES = (
         "Ongaro 6.3: sessions end by the log's clock",
         EXECUTOR + "test_a_deposed_leader_that_does_not_know_it_ends_no_session",
     ),
-    Mistake(
+    Mutant(
         "the log's clock runs backwards",
         "Sessions.advance",
         "max(self.clock, timestamp)",
@@ -180,7 +180,7 @@ MISTAKES = (
         "Ongaro 6.3: time in the log never runs backwards",
         SESSIONS + "test_the_clock_never_runs_backwards",
     ),
-    Mistake(
+    Mutant(
         "a session ends while it is used",
         "Sessions.enter",
         "max(self.clock + session.expiry_milliseconds, least_end)",
@@ -188,7 +188,7 @@ MISTAKES = (
         "Ongaro 6.3: a session ends when nothing of it is executed",
         SESSIONS + "test_an_operation_keeps_its_session_alive",
     ),
-    Mistake(
+    Mutant(
         "a session lives for ever once something of it was executed",
         "Sessions.enter",
         "max(self.clock + session.expiry_milliseconds, least_end)",
@@ -196,7 +196,7 @@ MISTAKES = (
         "Ongaro 6.3: sessions end by the log's clock",
         SESSIONS + "test_an_operation_keeps_its_session_alive",
     ),
-    Mistake(
+    Mutant(
         "a session never ends",
         "SessionLeases.find_expired",
         "left <= 0",
@@ -204,7 +204,7 @@ MISTAKES = (
         "memory is bounded: sessions end",
         LEASES + "test_a_session_expires_when_neither_the_leader_nor_the_log_has_heard_of_it",
     ),
-    Mistake(
+    Mutant(
         "what a client has not settled is forgotten",
         "Sessions._settle",
         "range(session.first_unanswered, first_unanswered)",
@@ -212,7 +212,7 @@ MISTAKES = (
         "Ongaro 6.3: an operation is executed once",
         SESSIONS + "test_settled_results_are_removed",
     ),
-    Mistake(
+    Mutant(
         "a client that has settled nearly all has settled all",
         "Sessions._settle",
         "first_unanswered >= session.end_number",
@@ -220,7 +220,7 @@ MISTAKES = (
         "Ongaro 6.3: an operation is executed once",
         SESSIONS + "test_settled_results_are_removed",
     ),
-    Mistake(
+    Mutant(
         "a client that settles an earlier operation unsettles later ones",
         "Sessions.enter",
         "operations.first_unanswered > session.first_unanswered",
@@ -228,7 +228,7 @@ MISTAKES = (
         "Ongaro 6.3: an operation is executed once",
         SESSIONS + "test_settled_results_stay_settled",
     ),
-    Mistake(
+    Mutant(
         "a snapshot of other machines is believed",
         "check_snapshot",
         "set(saved.machines).difference(origin.machines, saved.unused_machines or ())",
@@ -236,7 +236,7 @@ MISTAKES = (
         "every replica has the same state at the same slot",
         "tests/unit/storage/test_snapshot.py::test_a_snapshot_with_a_missing_machine_is_not_used",
     ),
-    Mistake(
+    Mutant(
         "a snapshot of another store is believed",
         "check_snapshot",
         "saved.store_id != origin.store_id",
@@ -244,7 +244,7 @@ MISTAKES = (
         "every replica has the same state at the same slot",
         "tests/unit/storage/test_snapshot.py::test_a_snapshot_of_another_store_is_not_used",
     ),
-    Mistake(
+    Mutant(
         "a snapshot by a generator function begins when it is written",
         "take_snapshot",
         "inspect.isgeneratorfunction(machine.snapshot)",

@@ -1,14 +1,14 @@
 """Mistakes about newcomers: who takes part in the place of another has to know what that one was needed for."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 _TRANSFER = "tests/unit/membership/test_state_transfer.py::"
 _MEMBERS = "tests/actors/test_members.py::"
 _CHANGES = "tests/unit/membership/test_changes.py::"
 _KNOWN = "protocol.md#membership-changes: every quorum has somebody who knows what was chosen"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a newcomer does not keep the votes that it is told of",
         "StateTransfer._new_votes",
         "Voted(group, vote.slot, vote.ballot, vote.value, inherited=True)",
@@ -16,7 +16,7 @@ MISTAKES = (
         _KNOWN,
         _TRANSFER + "test_it_keeps_the_highest_promise_and_vote_of_enough_members_and_is_admitted_then",
     ),
-    Mistake(
+    Mutant(
         "a newcomer takes part before it knows enough",
         "Quorum.transfer_count",
         "len(self.members) - min(self.prepare_count, self.accept_count) + 1",
@@ -24,7 +24,7 @@ MISTAKES = (
         _KNOWN,
         "tests/unit/test_membership.py::test_no_quorum_misses_what_was_chosen_however_members_change",
     ),
-    Mistake(
+    Mutant(
         "a newcomer forgets what others have promised",
         "StateTransfer._new_records",
         "promised > known.promised",
@@ -32,7 +32,7 @@ MISTAKES = (
         _KNOWN,
         _TRANSFER + "test_it_keeps_the_highest_promise_and_vote_of_enough_members_and_is_admitted_then",
     ),
-    Mistake(
+    Mutant(
         "a newcomer's hearsay counts as its vote",
         "Votes.cast_between",
         "not vote.inherited",
@@ -40,7 +40,7 @@ MISTAKES = (
         "a learner counts who voted",
         _TRANSFER + "test_an_inherited_vote_is_told_to_proposers_and_never_to_learners",
     ),
-    Mistake(
+    Mutant(
         "a newcomer says that it voted and has only heard of it",
         "Votes.has_cast_at_ballot_of",
         "vote.slot in self._inherited",
@@ -48,23 +48,23 @@ MISTAKES = (
         "PMS 2.5: a vote is on disk before it is told",
         _TRANSFER + "test_an_acceptor_votes_itself_when_an_inherited_value_is_proposed_again",
     ),
-    Mistake(
+    Mutant(
         "a member that was replaced goes on",
-        "objection_to_seat",
+        "objection_to_voting",
         "if node not in latest.members:",
         "if False:",
         "protocol.md#membership-changes: who votes counts the same members",
         _MEMBERS + "test_a_member_that_was_replaced_stops",
     ),
-    Mistake(
+    Mutant(
         "an emptied disk becomes a member's once others have come",
-        "objection_to_seat",
+        "objection_to_voting",
         "not is_members_store",
         "False",
         "PMS 2.5: a forgotten promise breaks Paxos",
         _MEMBERS + "test_after_a_change_only_the_named_store_can_become_a_members",
     ),
-    Mistake(
+    Mutant(
         "whoever counts former members is heard",
         "Quorum.fingerprint",
         "if self.number",
@@ -72,7 +72,7 @@ MISTAKES = (
         "protocol.md#membership-changes: who votes counts the same members",
         "tests/unit/test_membership.py::test_the_same_names_with_another_number_have_another_fingerprint",
     ),
-    Mistake(
+    Mutant(
         "first ballots are used after a member has come",
         "FirstBallots.__init__",
         "context.quorum.number == 0",
@@ -80,7 +80,7 @@ MISTAKES = (
         "PMS 2.2: two proposals never have one number",
         "tests/unit/test_membership.py::test_no_node_uses_first_ballots_after_a_change_of_members",
     ),
-    Mistake(
+    Mutant(
         "the members do not refresh after a removal",
         "Admission.__init__",
         "context.membership.has_shrunk",
@@ -88,7 +88,7 @@ MISTAKES = (
         _KNOWN,
         _MEMBERS + "test_a_member_decides_on_the_next_members_only_when_it_has_refreshed",
     ),
-    Mistake(
+    Mutant(
         "a member decides on the next members before it has refreshed",
         "Admission.keeps_out_of",
         "members_number(group) > self._quorum.number",
@@ -96,7 +96,7 @@ MISTAKES = (
         _KNOWN,
         _MEMBERS + "test_a_member_decides_on_the_next_members_only_when_it_has_refreshed",
     ),
-    Mistake(
+    Mutant(
         "a member refreshes from too few others",
         "Membership.transfer_count",
         "self.has_shrunk",
@@ -104,7 +104,7 @@ MISTAKES = (
         _KNOWN,
         "tests/unit/test_membership.py::test_no_quorum_misses_what_was_chosen_if_members_are_also_removed",
     ),
-    Mistake(
+    Mutant(
         "an acceptor in memory misses what the refresh has written",
         "AcceptorCycle._end_cycle",
         "self._log = self.make_role_group(LOG)",
@@ -112,7 +112,7 @@ MISTAKES = (
         _KNOWN,
         _MEMBERS + "test_an_acceptor_that_votes_acts_on_what_it_has_copied",
     ),
-    Mistake(
+    Mutant(
         "a refresh compares a page with a store that lacks the cycle's votes",
         "Refresh.handle",
         "isinstance(message, StatePage)",
@@ -120,7 +120,7 @@ MISTAKES = (
         "PMS 2.5: a forgotten promise breaks Paxos",
         _MEMBERS + "test_a_copied_vote_never_replaces_a_higher_one_of_the_same_cycle",
     ),
-    Mistake(
+    Mutant(
         "a name that returns uses its rounds again",
         "Membership.used_round",
         "name in self.former",
@@ -128,15 +128,15 @@ MISTAKES = (
         "PMS 2.2: two proposals never have one number",
         _MEMBERS + "test_a_returned_name_campaigns_above_every_round_of_its_old_disk",
     ),
-    Mistake(
+    Mutant(
         "an old disk takes the new seat of its name",
-        "objection_to_seat",
+        "objection_to_voting",
         "is_admitted and has_former_seat",
         "False",
         "PMS 2.5: a forgotten promise breaks Paxos",
         _MEMBERS + "test_a_store_that_has_voted_takes_no_later_seat_of_its_name",
     ),
-    Mistake(
+    Mutant(
         "a node proposes members that skip a change",
         "objection",
         "not is_next_decree",
@@ -144,7 +144,7 @@ MISTAKES = (
         "protocol.md#membership-changes: the memberships form one chain",
         _CHANGES + "test_a_node_proposes_only_the_members_that_come_next",
     ),
-    Mistake(
+    Mutant(
         "first members are corrected after an admission",
         "objection_to_correction",
         "not has_taken_part",

@@ -1,12 +1,12 @@
 """Mistakes that hide each other: two defences guard one thing, and either of them alone is enough."""
 
 from tests.mutations.catalogue import learner, log, proposer, requests, shell
-from tests.mutations.mutant import Mistake, Pair
+from tests.mutations.mutant import Mutant, Pair
 
-_BY_NAME = {mistake.name: mistake for area in (learner, log, proposer, requests, shell) for mistake in area.MISTAKES}
+_BY_NAME = {mutant.name: mutant for area in (learner, log, proposer, requests, shell) for mutant in area.MUTANTS}
 
 
-_WAKES = Mistake(
+_WAKES = Mutant(
     "an old timer wakes its actor",
     "Timers._expire",
     "generation == self._running.get(key)",

@@ -1,13 +1,13 @@
 """Mistakes of a proposer in phase 1 and phase 2: it does not keep what may have been chosen, or uses a ballot twice."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/consensus/test_proposer.py::"
 WINDOW = "tests/unit/consensus/test_proposer_window.py::"
 SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a proposer takes the first vote that it hears of",
         "Preparing.keep",
         "known.ballot < vote.ballot",
@@ -16,7 +16,7 @@ MISTAKES = (
         SCRIPT + "the_highest_vote_is_kept]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "a proposer takes the vote of the lowest ballot",
         "Preparing.keep",
         "known.ballot < vote.ballot",
@@ -24,7 +24,7 @@ MISTAKES = (
         "PMS 2.2, P2c",
         UNIT + "test_p2c_the_value_with_the_highest_ballot_among_the_promises_is_kept",
     ),
-    Mistake(
+    Mutant(
         "a proposer does not listen to votes",
         "Proposer._keep_promise",
         "promise.votes",
@@ -33,7 +33,7 @@ MISTAKES = (
         SCRIPT + "a_value_known_to_a_dead_leader_only]",
         "agreement",
     ),
-    Mistake(
+    Mutant(
         "a proposer fills every slot with a NOOP",
         "Preparing.repropose_next",
         "value is None",
@@ -41,7 +41,7 @@ MISTAKES = (
         "PMS 2.2, P2c",
         SCRIPT + "a_leader_that_missed_a_value_finds_it]",
     ),
-    Mistake(
+    Mutant(
         "a proposer puts its own value where it found another",
         "Preparing.repropose_rest",
         "max(self.votes, default=-1) + 1",
@@ -49,7 +49,7 @@ MISTAKES = (
         "PMS 2.2, P2c",
         UNIT + "test_new_values_go_after_all_values_that_were_found",
     ),
-    Mistake(
+    Mutant(
         "a new leader fills slots that it has learned with NOOPs",
         "Proposer._campaign",
         "Leading(ballot, self.next_slot, {}, 0)",
@@ -57,7 +57,7 @@ MISTAKES = (
         "PMS 2.2, P2c: what was chosen stays chosen",
         UNIT + "test_a_new_leader_proposes_nothing_in_slots_that_it_has_learned",
     ),
-    Mistake(
+    Mutant(
         "a proposer leaves gaps",
         "Preparing.repropose_rest",
         "range(self.leading.next_slot, free_slot)",
@@ -66,7 +66,7 @@ MISTAKES = (
         SCRIPT + "a_gap_is_filled]",
         "no such message is under way",
     ),
-    Mistake(
+    Mutant(
         "what one acceptor has told is proposed again as if a quorum had",
         "Preparing.promised_end",
         "quorum.prepared(reporters)",
@@ -74,7 +74,7 @@ MISTAKES = (
         "PMS 2.2, P2c",
         UNIT + "test_slots_that_a_quorum_has_reported_are_proposed_again_at_once",
     ),
-    Mistake(
+    Mutant(
         "votes for what is learned already are kept for ever",
         "Preparing.keep",
         "vote.slot < self.leading.next_slot",
@@ -82,7 +82,7 @@ MISTAKES = (
         "progress: there is room for what is not known",
         UNIT + "test_votes_for_learned_slots_take_no_room",
     ),
-    Mistake(
+    Mutant(
         "who is far behind waits until all votes are told",
         "LogProposer._repropose",
         "leading.next_slot < promised_end",
@@ -90,7 +90,7 @@ MISTAKES = (
         "progress: a quorum of acceptors and a proposer are enough",
         UNIT + "test_slots_that_a_quorum_has_reported_are_proposed_again_at_once",
     ),
-    Mistake(
+    Mutant(
         "a proposer is content with any promise",
         "Proposer._lead_if_prepared",
         "self._quorum.prepared(phase.complete)",
@@ -98,7 +98,7 @@ MISTAKES = (
         "PMS 2.2: phase 1 needs a majority",
         UNIT + "test_p2c_a_quorum_of_promises_is_enough",
     ),
-    Mistake(
+    Mutant(
         "a proposer counts promises and not acceptors",
         "Proposer._keep_promise",
         "note_votes_known_to(acceptor",
@@ -107,7 +107,7 @@ MISTAKES = (
         SCRIPT + "a_duplicated_promise_counts_once]",
         "sent as",
     ),
-    Mistake(
+    Mutant(
         "a proposer counts promises of other ballots",
         "Proposer._promised",
         "promise.ballot != phase.ballot",
@@ -116,7 +116,7 @@ MISTAKES = (
         SCRIPT + "a_promise_for_an_old_ballot_does_not_count]",
         "sent as",
     ),
-    Mistake(
+    Mutant(
         "a proposer counts acceptors that have told a part of their votes",
         "Preparing.complete",
         "end_slot == END_SLOT",
@@ -124,7 +124,7 @@ MISTAKES = (
         "PMS 2.2, P2c",
         UNIT + "test_an_acceptor_with_missing_pages_does_not_count_for_a_quorum",
     ),
-    Mistake(
+    Mutant(
         "a proposer takes a page before the one that precedes it",
         "Proposer._promised",
         "phase.would_leave_gap(acceptor, promise, self.next_slot)",
@@ -132,7 +132,7 @@ MISTAKES = (
         "PMS 2.2, P2c",
         UNIT + "test_a_page_is_not_taken_before_the_one_that_precedes_it",
     ),
-    Mistake(
+    Mutant(
         "a proposer reconsiders on a late promise",
         "Proposer._promised",
         "phase = self.phase",
@@ -143,7 +143,7 @@ MISTAKES = (
         SCRIPT + "a_late_promise_changes_nothing]",
         "votes for two values",
     ),
-    Mistake(
+    Mutant(
         "a promise with a second value at one ballot of the log counts",
         "Proposer._promised_in_conflict",
         "return NOTHING",
@@ -151,7 +151,7 @@ MISTAKES = (
         "PMS 2.2: one value a proposal number",
         UNIT + "test_a_promise_with_a_second_value_at_one_ballot_of_the_log_does_not_count",
     ),
-    Mistake(
+    Mutant(
         "a proposer starts again at round 0",
         "Proposer.__init__",
         "store_reader.round_used(group)",
@@ -159,7 +159,7 @@ MISTAKES = (
         "PMS 2.5: no number is used twice",
         UNIT + "test_ballots_do_not_restart_at_the_same_number",
     ),
-    Mistake(
+    Mutant(
         "a proposer uses a round that is not on disk",
         "Proposer._campaign",
         "(RoundUsed(self.group, self.round_used),)",
@@ -168,7 +168,7 @@ MISTAKES = (
         SCRIPT + "a_round_is_never_used_twice]",
         "one value a ballot",
     ),
-    Mistake(
+    Mutant(
         "a proposer sends another value at the same ballot",
         "Leading.accepts",
         "self.in_flight[slot]",
@@ -176,7 +176,7 @@ MISTAKES = (
         "PMS 2.2: one value a proposal number",
         WINDOW + "test_an_accept_that_was_not_chosen_in_time_is_sent_again_unchanged",
     ),
-    Mistake(
+    Mutant(
         "a proposer goes up by one",
         "Proposer._campaign",
         "max(self.round_used, self.refused_by.round)",

@@ -1,11 +1,11 @@
 """Mistakes with the quota, and with the compaction after a large removal."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 STORE = "tests/unit/kv/test_quota.py::"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "removed keys count against the quota until they happen to be freed",
         "Quota.has_room",
         "not self.items.leftover_count",
@@ -13,7 +13,7 @@ MISTAKES = (
         "all replicas reject the same writes",
         STORE + "test_a_write_frees_only_the_leftovers_that_it_needs",
     ),
-    Mistake(
+    Mutant(
         "a snapshot loses the quota",
         "KeyValue.restore",
         "state.quota_bytes",
@@ -21,7 +21,7 @@ MISTAKES = (
         "a restored replica goes on as the one that was saved",
         STORE + "test_a_snapshot_has_the_quota",
     ),
-    Mistake(
+    Mutant(
         "puts that are executed together pass the quota",
         "KeyValue._put_all",
         "self._items.used_bytes > self.quota.safe_bytes",
@@ -29,7 +29,7 @@ MISTAKES = (
         "all replicas reject the same writes",
         STORE + "test_puts_that_are_executed_together_stop_at_the_quota",
     ),
-    Mistake(
+    Mutant(
         "a watch leaps from compacted changes over dropped ones",
         "History._start_at",
         "self._compacted = None",

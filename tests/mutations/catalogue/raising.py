@@ -1,12 +1,12 @@
 """Mistakes around a command that raises: replicas differ, a node stops or goes on wrongly, or answers too early."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 RAISING = "tests/unit/replica/test_raising.py::"
 CHECK = "tests/unit/replica/test_check_after_raising.py::"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "replicas compare the text of an exception",
         "Digests.add_results",
         "raised.type_name.encode()",
@@ -14,7 +14,7 @@ MISTAKES = (
         "no healthy node is stopped",
         RAISING + "test_replicas_agree_if_only_the_texts_differ",
     ),
-    Mistake(
+    Mutant(
         "the text of an exception counts for the size of a session",
         "Raised.__len__",
         "return _COUNTED_BYTES",
@@ -22,7 +22,7 @@ MISTAKES = (
         "every replica refuses the same operations",
         RAISING + "test_replicas_agree_if_only_the_texts_differ",
     ),
-    Mistake(
+    Mutant(
         "replicas do not compare the type of an exception",
         "Digests.add_results",
         "(_RAISED_PREFIX, raised.type_name.encode())",
@@ -30,7 +30,7 @@ MISTAKES = (
         "a replica whose results differ stops",
         RAISING + "test_replicas_differ_if_the_types_differ_or_one_has_a_result",
     ),
-    Mistake(
+    Mutant(
         "an exception is a result before the turn",
         "batch_executor",
         "release >= RAISED_RELEASE",
@@ -38,7 +38,7 @@ MISTAKES = (
         "commands change their meaning only at the slot of the turn",
         RAISING + "test_before_the_turn_an_exception_stops_the_node_even_in_the_slot_of_the_turn",
     ),
-    Mistake(
+    Mutant(
         "a lack of memory is the result of a command",
         "_result_or_raised",
         "is_fault_of_node(error)",
@@ -46,7 +46,7 @@ MISTAKES = (
         "a node stops when in doubt",
         RAISING + "test_a_lack_of_memory_or_an_error_of_the_system_stops_the_node",
     ),
-    Mistake(
+    Mutant(
         "a bug in the key-value store is the caller's error",
         "batch_executor",
         "getattr(machine, 'never_raises', False)",
@@ -54,7 +54,7 @@ MISTAKES = (
         "a node stops when in doubt",
         RAISING + "test_an_exception_of_the_key_value_store_stops_the_node",
     ),
-    Mistake(
+    Mutant(
         "the leader tells of an exception before any check",
         "OperationHandler._tell",
         "raised_in(result) is None",
@@ -62,7 +62,7 @@ MISTAKES = (
         "a caller is told no exception that the other replicas deny",
         "tests/unit/requests/test_operations.py::test_an_exception_is_sent_only_after_a_check_also_to_a_client_that_asks_again",
     ),
-    Mistake(
+    Mutant(
         "a check confirms an exception of a later slot",
         "ConsistencyCheck._need_check",
         "self._urgency.uncovered",
@@ -70,7 +70,7 @@ MISTAKES = (
         "a caller is told no exception that the other replicas deny",
         CHECK + "test_a_check_that_began_before_an_exception_does_not_confirm_it",
     ),
-    Mistake(
+    Mutant(
         "lost reports confirm an exception",
         "ConsistencyCheck._end_check",
         "not have_all_others_fallen_silent",
@@ -78,7 +78,7 @@ MISTAKES = (
         "a caller is told no exception that the other replicas deny",
         CHECK + "test_one_check_whose_reports_are_lost_tells_nothing",
     ),
-    Mistake(
+    Mutant(
         "a follower that raised waits for a regular check",
         "Executor._execute_new",
         "self.digests.raised_slot = self.end_slot",

@@ -1,6 +1,6 @@
 """Mistakes in linearizable reads and in operations: a read is stale, or a session is told what is not true."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 READER = "tests/unit/requests/test_queries.py::"
 OPERATIONS = "tests/unit/requests/test_operations.py::"
@@ -9,8 +9,8 @@ WATCHES = "tests/unit/kv/test_watches.py::"
 END = "tests/integration/test_end_of_the_log.py::"
 SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a leader answers before a quorum has confirmed it",
         "QueryHandler._confirmed",
         "self._context.quorum.accepted(current.confirmed)",
@@ -18,7 +18,7 @@ MISTAKES = (
         "Ongaro 6.4: a quorum confirms the leader",
         READER + "test_a_leader_answers_when_a_quorum_has_promised_no_higher_ballot_since_the_query",
     ),
-    Mistake(
+    Mutant(
         "a leader answers a linearizable read with what it has",
         "QueryHandler._read",
         "message.linearizable",
@@ -27,7 +27,7 @@ MISTAKES = (
         SCRIPT + "a_deposed_leader_answers_no_fresh_read]",
         "read by c4: found ['red'], expected []",
     ),
-    Mistake(
+    Mutant(
         "a replica answers a linearizable read without asking the leader",
         "QueryHandler._read",
         "message.linearizable",
@@ -35,7 +35,7 @@ MISTAKES = (
         "Ongaro 6.4: a read waits until its index is applied",
         READER + "test_a_replica_asks_the_leader_which_slots_it_must_execute",
     ),
-    Mistake(
+    Mutant(
         "a question joins a confirmation that began before it",
         "QueryHandler._await_confirmation",
         "self._new_queries",
@@ -43,7 +43,7 @@ MISTAKES = (
         "Ongaro 6.4: the confirmation begins after the question",
         READER + "test_reads_that_arrive_during_a_round_share_the_next_one",
     ),
-    Mistake(
+    Mutant(
         "a leader answers before it has executed what its predecessors answered",
         "QueryHandler._ask_for_next",
         "self._end_slot >= self._ready_slot",
@@ -51,7 +51,7 @@ MISTAKES = (
         "Ongaro 6.4: a leader first commits in its own term",
         READER + "test_a_leader_answers_reads_only_after_it_has_executed_the_slots_of_former_leaders",
     ),
-    Mistake(
+    Mutant(
         "a leader answers with less than another replica has shown",
         "QueryHandler._confirm",
         "self._proposer.proposed_end",
@@ -59,7 +59,7 @@ MISTAKES = (
         "linearizability: no read goes back behind another",
         READER + "test_a_read_waits_for_every_slot_that_the_leader_had_proposed",
     ),
-    Mistake(
+    Mutant(
         "a confirmation of an earlier round counts",
         "QueryHandler._confirmed",
         "message.number != current.number",
@@ -67,7 +67,7 @@ MISTAKES = (
         "Ongaro 6.4: the confirmation begins after the question",
         READER + "test_a_confirmation_of_another_round_or_ballot_does_not_count",
     ),
-    Mistake(
+    Mutant(
         "a confirmation of an earlier ballot counts",
         "QueryHandler._confirmed",
         "message.ballot != self._ballot",
@@ -75,7 +75,7 @@ MISTAKES = (
         "Ongaro 6.4: a quorum confirms the leader",
         READER + "test_a_confirmation_of_another_round_or_ballot_does_not_count",
     ),
-    Mistake(
+    Mutant(
         "a lost confirmation is not asked for again",
         "QueryHandler._expired",
         "self._ask_again() if message.timer == CONFIRM else NOTHING",
@@ -83,7 +83,7 @@ MISTAKES = (
         "progress: a lost message is sent again",
         READER + "test_a_lost_confirmation_is_requested_again",
     ),
-    Mistake(
+    Mutant(
         "a replica answers before it has executed what it must have",
         "QueryHandler._answer_at",
         "end_slot <= self._end_slot",
@@ -91,7 +91,7 @@ MISTAKES = (
         "Ongaro 6.4: a read waits until its index is applied",
         READER + "test_a_replica_asks_the_leader_which_slots_it_must_execute",
     ),
-    Mistake(
+    Mutant(
         "questions are kept however many there are",
         "QueryHandler._make_room",
         "self._pending_bytes <= limit_bytes",
@@ -99,7 +99,7 @@ MISTAKES = (
         "memory is bounded: overload answers not done",
         READER + "test_reads_over_the_limit_are_refused",
     ),
-    Mistake(
+    Mutant(
         "a question whose answer was lost is kept for ever",
         "QueryHandler._sweep",
         "in forwarded if",
@@ -107,7 +107,7 @@ MISTAKES = (
         "memory is bounded: what nobody answers has an end",
         READER + "test_a_read_without_the_leaders_reply_is_refused_in_the_end",
     ),
-    Mistake(
+    Mutant(
         "an answered question takes room for ever",
         "QueryHandler._answer",
         "self._pending_bytes -= _query_bytes(read)\nif read.machine",
@@ -115,7 +115,7 @@ MISTAKES = (
         "progress: room is given back",
         READER + "test_answered_and_refused_reads_release_their_bytes",
     ),
-    Mistake(
+    Mutant(
         "an answer to a former incarnation is taken for a new one",
         "QueryHandler.__init__",
         "context.first_number",
@@ -123,7 +123,7 @@ MISTAKES = (
         "linearizability: a late answer is no fresh one",
         FRESH + "test_a_reply_to_a_former_incarnation_is_ignored",
     ),
-    Mistake(
+    Mutant(
         "a deposed leader answers what it was asked as leader",
         "QueryHandler.handle",
         "self._refuse",
@@ -131,7 +131,7 @@ MISTAKES = (
         "Ongaro 6.4: a quorum confirms the leader",
         READER + "test_a_deposed_leader_refuses_the_reads_that_it_got_as_leader",
     ),
-    Mistake(
+    Mutant(
         "a replica keeps asking a leader that was replaced",
         "QueryHandler.handle",
         "self._refuse_pending() if changed else NOTHING",
@@ -139,7 +139,7 @@ MISTAKES = (
         "progress: who cannot be answered is told so",
         READER + "test_a_change_of_leader_refuses_all_reads_that_wait",
     ),
-    Mistake(
+    Mutant(
         "a deposed leader answers what its successor got chosen",
         "OperationHandler.handle",
         "message.ballot <= self._ballot",
@@ -147,7 +147,7 @@ MISTAKES = (
         "linearizability: what was answered can be read",
         FRESH + "test_a_deposed_leader_does_not_send_the_results_of_its_successor",
     ),
-    Mistake(
+    Mutant(
         "a session that is opened elsewhere is called ended",
         "OperationHandler._take",
         "action.session > sessions.opened_count",
@@ -155,7 +155,7 @@ MISTAKES = (
         "not done is said only of what was never executed",
         OPERATIONS + "test_a_leader_declines_operations_of_a_session_that_it_may_not_know_yet",
     ),
-    Mistake(
+    Mutant(
         "a client ends the session of another",
         "OperationHandler._take",
         "session is not None and session.client == source",
@@ -163,7 +163,7 @@ MISTAKES = (
         "a session is its client's",
         OPERATIONS + "test_a_client_cannot_end_the_session_of_another_client",
     ),
-    Mistake(
+    Mutant(
         "an operation handler takes what was meant for a former incarnation",
         "OperationHandler.handle",
         "message.incarnation == self._context.incarnation",
@@ -171,7 +171,7 @@ MISTAKES = (
         "an answer names the attempt that it is for",
         OPERATIONS + "test_a_call_for_another_incarnation_of_the_node_is_ignored",
     ),
-    Mistake(
+    Mutant(
         "who is to look at a change again goes on behind it",
         "Watch.notify",
         "if self._is_caught_up",
@@ -179,7 +179,7 @@ MISTAKES = (
         "a watch misses nothing",
         WATCHES + "test_a_watch_gets_every_change_once_and_in_order",
     ),
-    Mistake(
+    Mutant(
         "who waits is told that there was nothing before anybody has looked",
         "Watches.so_far",
         "self._revision == self._history.revision",
@@ -187,7 +187,7 @@ MISTAKES = (
         "a watch misses nothing",
         WATCHES + "test_an_answer_without_changes_says_where_to_continue",
     ),
-    Mistake(
+    Mutant(
         "dropped changes count only if their span encloses the prefix",
         "DroppedKeys.may_concern",
         "span.first.startswith(prefix)",
@@ -195,7 +195,7 @@ MISTAKES = (
         "a watch misses nothing, or says so",
         "tests/unit/kv/test_dropped.py::test_a_busy_consumer_goes_on_after_many_writes_to_other_keys",
     ),
-    Mistake(
+    Mutant(
         "nobody hears of changes that are forgotten before anybody has looked",
         "Watches.roused",
         "first < self._history.start",
@@ -203,7 +203,7 @@ MISTAKES = (
         "a watch misses nothing, or says so",
         WATCHES + "test_a_watch_that_may_have_missed_dropped_changes_is_told_so",
     ),
-    Mistake(
+    Mutant(
         "a leader tells the end of the log without a quorum",
         "Reads._page_after_read",
         "linearizable=True",
@@ -211,7 +211,7 @@ MISTAKES = (
         "a read of the log has all that was chosen before it",
         "tests/simulation/test_confirmed_end.py::test_a_deposed_leader_does_not_tell_the_end_of_the_log",
     ),
-    Mistake(
+    Mutant(
         "a confirmation counts for a node that has restarted since",
         "Reads._page_after_read",
         "incarnations[0] != incarnations[-1]",
@@ -219,7 +219,7 @@ MISTAKES = (
         "a read of the log has all that was chosen before it",
         END + "test_a_confirmation_does_not_count_for_a_node_that_has_restarted_since",
     ),
-    Mistake(
+    Mutant(
         "a reader stops at the end of a node that is behind",
         "_End.confirm_if_due",
         "self.position = position",

@@ -1,14 +1,14 @@
 """Mistakes in the lock and in the other recipes. The simulator finds each by an invariant of its recipe."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 TEST = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_while_its_users_are_in_trouble"
-BEFORE_THE_TURN = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_before_the_turn"
+BEFORE_FINALIZATION = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_before_the_turn"
 CLAIMS = "tests/unit/kv/test_claims.py::"
 BROKEN = "(of the recipe)"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a caller whose wait is over takes the lock",
         "ClaimRequests.queue_up",
         "return None",
@@ -17,7 +17,7 @@ MISTAKES = (
         TEST + "[lock]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a holder learns of the loss after its session has ended",
         "Holding.sure_until",
         "SURE_PART * self._ttl",
@@ -26,7 +26,7 @@ MISTAKES = (
         TEST + "[lock]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a guard is true once its claim is gone",
         "guard_for",
         "Condition(claim.key, Subject.REVISION, '=', claim.created)",
@@ -35,7 +35,7 @@ MISTAKES = (
         TEST + "[lock]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "the work of a leader is not told of the loss",
         "Leader._lead",
         "holding.watch",
@@ -44,7 +44,7 @@ MISTAKES = (
         TEST + "[leader]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a semaphore admits one holder too many",
         "_obstacle",
         "count >= allowed",
@@ -53,7 +53,7 @@ MISTAKES = (
         TEST + "[semaphore]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a semaphore believes only its own number of permits",
         "_obstacle",
         "min(allowed, _permits_of(item))",
@@ -62,7 +62,7 @@ MISTAKES = (
         TEST + "[semaphore]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a reader waits for readers instead of writers",
         "_nearest_writer",
         "not _reads(item)",
@@ -71,7 +71,7 @@ MISTAKES = (
         TEST + "[read_write_lock]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a job that must not be repeated starts again after a death",
         "Job._try_to_start",
         "has_died and self._rules.if_died == 'raise'",
@@ -80,7 +80,7 @@ MISTAKES = (
         TEST + "[once]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a worker that has lost its claim says that the item is done",
         "QueueItem._end_claim",
         "[self.guard]",
@@ -89,7 +89,7 @@ MISTAKES = (
         TEST + "[queue]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "an item ends with the client that has put it",
         "Queue.put",
         "checked_value(value)",
@@ -98,16 +98,16 @@ MISTAKES = (
         TEST + "[queue]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "each worker has claims of its own to an item",
         "Queue._line_to",
         "entry.key + CLAIM_MARK",
         "self._store.session.thread.name + entry.key + CLAIM_MARK",
         "no item is claimed twice",
-        BEFORE_THE_TURN + "[queue]",
+        BEFORE_FINALIZATION + "[queue]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "the store claims a key that has a claim",
         "FreeKeys._resume",
         "self._is_free",
@@ -116,7 +116,7 @@ MISTAKES = (
         TEST + "[queue]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a claim outlasts its worker",
         "KeyValue._claim",
         "Put(key, command.holder, ephemeral=True)",
@@ -124,7 +124,7 @@ MISTAKES = (
         "the item of a worker that died comes back",
         CLAIMS + "test_a_claim_counts_in_the_version_and_brings_the_attachment",
     ),
-    Mistake(
+    Mutant(
         "a free key wakes every worker",
         "SparingWatches.roused",
         "islice(reversed(watches), count)",
@@ -132,7 +132,7 @@ MISTAKES = (
         "a worker is woken only when an item is there for it",
         CLAIMS + "test_each_key_that_becomes_free_wakes_one_waiter_the_latest_first",
     ),
-    Mistake(
+    Mutant(
         "the store adds to 0 each time",
         "KeyValue._add",
         "former + command.amount",
@@ -141,16 +141,16 @@ MISTAKES = (
         TEST + "[counter]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a counter takes a failed comparison for an addition",
         "Counter._add_by_comparing",
         "swap.succeeded",
         "True",
         "no addition is lost",
-        BEFORE_THE_TURN + "[counter]",
+        BEFORE_FINALIZATION + "[counter]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "an id is read after the transaction that counts it",
         "Ids.next",
         "expect(counted.results[1], Found).items[0]",
@@ -159,7 +159,7 @@ MISTAKES = (
         TEST + "[ids]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a barrier counts callers that have passed",
         "Barrier._step",
         "[item for item in items if item.revision > passed]",
@@ -168,7 +168,7 @@ MISTAKES = (
         TEST + "[barrier]",
         BROKEN,
     ),
-    Mistake(
+    Mutant(
         "a party leaves out its oldest member",
         "Party.members",
         "self._store.items(self._line.prefix, timeout=timeout)",

@@ -1,14 +1,14 @@
 """Mistakes in turning to a release, and in what release 2 may forget."""
 
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 UPGRADE = "tests/unit/replica/test_upgrade.py::"
 RETENTION = "tests/unit/requests/test_retention.py::"
 SKIPS = RETENTION + "test_a_replica_that_skips_expired_ids_takes_the_revisions_from_the_others"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a node offers a release that it lacks",
         "Peers._check_node",
         "] = envelope.offer",
@@ -16,7 +16,7 @@ MISTAKES = (
         "a cluster turns when every member has the release",
         "tests/actors/test_releases.py::test_an_actor_notes_what_each_node_offers",
     ),
-    Mistake(
+    Mutant(
         "a leader counts offers from long ago",
         "ClusterUpgrade._heartbeat",
         "self._releases.offered.clear()",
@@ -24,7 +24,7 @@ MISTAKES = (
         "a cluster turns when every member has the release",
         UPGRADE + "test_an_offer_from_before_the_question_does_not_count",
     ),
-    Mistake(
+    Mutant(
         "a trimmed entry loses its id at once",
         "Replica._trim",
         "trim.first_revision, trim.first_id_revision",
@@ -32,7 +32,7 @@ MISTAKES = (
         "an id once",
         RETENTION + "test_the_id_of_a_trimmed_entry_is_used_until_it_expires",
     ),
-    Mistake(
+    Mutant(
         "a replica counts revisions in a log of which it has skipped entries",
         "Replica._execute_any",
         "numbering is not None",
@@ -40,7 +40,7 @@ MISTAKES = (
         "one log",
         SKIPS,
     ),
-    Mistake(
+    Mutant(
         "a learner that has skipped ids takes a slot without its revisions",
         "CatchingUpLearner._deliver_chosen",
         "self.next_slot < self._numbered_end",
@@ -48,7 +48,7 @@ MISTAKES = (
         "one log",
         SKIPS,
     ),
-    Mistake(
+    Mutant(
         "an acceptor votes again in a decree that it has forgotten",
         "Acceptor._forget_decree",
         "self._promise(FORGOTTEN)",

@@ -1,11 +1,11 @@
 """Mistakes in the repair of damaged rows."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 TESTS = "tests/unit/scrub/test_repair.py::"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a repaired vote counts as cast",
         "Repair._vote_from_learned",
         "inherited=True",
@@ -13,7 +13,7 @@ MISTAKES = (
         "a learner counts only votes that were cast",
         TESTS + "test_a_vote_becomes_an_inherited_vote_for_the_chosen_value_at_its_ballot",
     ),
-    Mistake(
+    Mutant(
         "a purged value repairs a vote",
         "Repair._vote_from_learned",
         "not _may_be_purged(copy, row)",
@@ -21,7 +21,7 @@ MISTAKES = (
         "one value is chosen for each slot",
         TESTS + "test_a_purged_value_never_becomes_a_vote",
     ),
-    Mistake(
+    Mutant(
         "a vote below the choosing ballot repairs a vote",
         "Repair._take_vote",
         "copy.ballot < attempt.chosen_ballot",
@@ -29,7 +29,7 @@ MISTAKES = (
         "one value is chosen for each slot",
         TESTS + "test_only_a_members_vote_from_the_choosing_ballot_on_is_copied",
     ),
-    Mistake(
+    Mutant(
         "a purged copy repairs a row that is not trimmed",
         "Repair._has_discarded_as_much",
         "own.first_revision >= copy.horizon.first_revision",

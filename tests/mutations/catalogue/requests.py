@@ -1,6 +1,6 @@
 """Mistakes about what became of a request: done, not done and unknown are confused, at a node or in its client."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 COMMANDS = "tests/unit/requests/test_commands.py::"
 AS_JSON = "tests/unit/requests/test_commands_as_json.py::"
@@ -8,8 +8,8 @@ DECREE = "tests/unit/requests/test_decrees.py::"
 ATTEMPTS = "tests/unit/client/test_request.py::"
 CALLS = "tests/unit/client/test_session.py::"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a node calls not done what its proposer has",
         "CommandHandler._sweep",
         "request.is_proposed",
@@ -17,7 +17,7 @@ MISTAKES = (
         "not done is said only of what was never proposed",
         COMMANDS + "test_a_command_that_cannot_be_withdrawn_is_never_called_not_done",
     ),
-    Mistake(
+    Mutant(
         "a leader that lost calls its commands not done",
         "CommandHandler._stop_leading",
         "OutcomeKind.UNKNOWN",
@@ -25,7 +25,7 @@ MISTAKES = (
         "not done is said only of what was never proposed",
         COMMANDS + "test_a_proposed_command_is_unknown_when_the_leader_is_deposed",
     ),
-    Mistake(
+    Mutant(
         "a node forgets that a former term has proposed a command",
         "CommandHandler._stop_leading",
         "request.may_be_chosen or request.is_proposed",
@@ -33,7 +33,7 @@ MISTAKES = (
         "not done is said only of what was never proposed",
         AS_JSON + "test_a_command_that_was_proposed_in_a_former_term_is_never_called_not_done",
     ),
-    Mistake(
+    Mutant(
         "a command handler does not recognise what was executed",
         "CommandHandler._queue_or_answer",
         "self._appender.find(command)",
@@ -41,7 +41,7 @@ MISTAKES = (
         "a command executed before is done",
         COMMANDS + "test_a_command_executed_before_is_done_and_not_proposed_again",
     ),
-    Mistake(
+    Mutant(
         "a leader takes commands before it has executed what it found",
         "CommandHandler._propose_queued",
         "not self._leads or self._next_slot < self._ready_slot",
@@ -49,7 +49,7 @@ MISTAKES = (
         "a command with an id is executed once",
         COMMANDS + "test_a_leader_proposes_nothing_before_it_has_executed_the_slots_of_former_leaders",
     ),
-    Mistake(
+    Mutant(
         "a command handler takes what was meant for a former incarnation",
         "CommandHandler._submit",
         "message.incarnation != self._incarnation",
@@ -57,7 +57,7 @@ MISTAKES = (
         "an answer names the attempt that it is for",
         COMMANDS + "test_a_request_for_another_incarnation_of_the_node_is_not_answered",
     ),
-    Mistake(
+    Mutant(
         "a command handler takes more than its queue holds",
         "CommandHandler._queue_or_answer",
         "return self._outcome(command.id, OutcomeKind.NOT_DONE, OVERLOADED, attempts)",
@@ -65,15 +65,15 @@ MISTAKES = (
         "memory is bounded: overload answers not done",
         COMMANDS + "test_a_command_over_the_limit_of_waiting_bytes_is_not_done",
     ),
-    Mistake(
+    Mutant(
         "who asks again is not answered",
         "WaitingCommands.add_attempt",
-        "request.clients += (asker,)",
+        "request.clients += (caller,)",
         "pass",
         "progress: whoever waits is answered",
         COMMANDS + "test_an_executed_command_is_answered_to_every_client_that_sent_it",
     ),
-    Mistake(
+    Mutant(
         "a follower keeps whatever came on the JSON channel",
         "WaitingCommands.drop",
         "self.unproposed.pop(key, None)",
@@ -81,7 +81,7 @@ MISTAKES = (
         "memory is bounded by what waits",
         AS_JSON + "test_a_follower_releases_the_memory_of_executed_proposals",
     ),
-    Mistake(
+    Mutant(
         "each decree has a waiting room of its own",
         "DecreeHandler._has_room",
         "size <= self._budget.left_bytes",
@@ -89,7 +89,7 @@ MISTAKES = (
         "memory is bounded: overload answers not done",
         DECREE + "test_all_decrees_of_a_node_share_one_budget_and_answered_requests_release_it",
     ),
-    Mistake(
+    Mutant(
         "undecided answers a question that came too late",
         "DecreeHandler._undecided",
         "answered = self._being_answered",
@@ -97,7 +97,7 @@ MISTAKES = (
         "linearizability: undecided is true when it is said",
         DECREE + "test_undecided_answers_only_the_queries_from_before_the_search_began",
     ),
-    Mistake(
+    Mutant(
         "a decree's handler takes what was meant for a former incarnation",
         "DecreeHandler.handle",
         "message.incarnation != self._incarnation",
@@ -105,7 +105,7 @@ MISTAKES = (
         "an answer names the attempt that it is for",
         DECREE + "test_a_request_for_another_incarnation_of_the_node_is_not_answered",
     ),
-    Mistake(
+    Mutant(
         "a decree is not remembered in the drain that decides it",
         "DecreeHandler._winner",
         "self._decided or entry_at(self.group, 1, self._store_reader)",
@@ -113,7 +113,7 @@ MISTAKES = (
         "a decree is decided once",
         DECREE + "test_a_request_in_the_deciding_cycle_is_answered_before_the_store_has_the_decision",
     ),
-    Mistake(
+    Mutant(
         "patience answers every decree request with not done",
         "DecreeHandler._expired",
         "self._end(queries, OutcomeKind.NOT_DONE, NO_QUORUM)",
@@ -121,7 +121,7 @@ MISTAKES = (
         "not done is said only of what was never proposed",
         DECREE + "test_only_a_proposal_that_was_never_sent_is_called_not_done",
     ),
-    Mistake(
+    Mutant(
         "a client takes one refusal for all",
         "_Attempts.hear",
         "self.open -= set(message.attempts)",
@@ -129,7 +129,7 @@ MISTAKES = (
         "not done is said only when no attempt is open",
         ATTEMPTS + "test_not_done_is_said_only_when_no_attempt_is_open",
     ),
-    Mistake(
+    Mutant(
         "a client takes the answer to another attempt for its own",
         "_Attempts.hear",
         "message.kind is not OutcomeKind.DONE and self.open.isdisjoint(message.attempts)",
@@ -137,7 +137,7 @@ MISTAKES = (
         "an answer names the attempt that it is for",
         ATTEMPTS + "test_an_answer_to_none_of_its_attempts_is_ignored",
     ),
-    Mistake(
+    Mutant(
         "a client closes an attempt whose outcome is unknown",
         "_Attempts.hear",
         "message.kind is not OutcomeKind.UNKNOWN",
@@ -145,7 +145,7 @@ MISTAKES = (
         "not done is said only when no attempt is open",
         ATTEMPTS + "test_an_unknown_attempt_stays_open_and_a_redirected_one_does_not",
     ),
-    Mistake(
+    Mutant(
         "a client closes an attempt that nobody has answered",
         "Commands._keep_asking",
         "proposer = None",
@@ -153,7 +153,7 @@ MISTAKES = (
         "not done is said only when no attempt is open",
         ATTEMPTS + "test_not_done_is_said_only_when_no_attempt_is_open",
     ),
-    Mistake(
+    Mutant(
         "a client never asks again",
         "Commands._keep_asking",
         "loop.now + patience",
@@ -161,7 +161,7 @@ MISTAKES = (
         "progress: a lost message is sent again",
         ATTEMPTS + "test_attempt_numbers_are_unique_and_timeouts_grow_to_a_limit",
     ),
-    Mistake(
+    Mutant(
         "a client that is sent back and forth asks without a pause",
         "Commands._keep_asking",
         "min(2 * pause, _LAST_PAUSE_SECONDS) if pause else _FIRST_PAUSE_SECONDS",
@@ -169,7 +169,7 @@ MISTAKES = (
         "progress: messages do not breed messages",
         ATTEMPTS + "test_a_request_that_is_redirected_again_and_again_pauses_longer",
     ),
-    Mistake(
+    Mutant(
         "a session's client gives up what may have been executed as not done",
         "ClientSession._give_up",
         "pending.attempts",
@@ -177,7 +177,7 @@ MISTAKES = (
         "not done is said only when no attempt is open",
         CALLS + "test_an_operation_with_an_open_attempt_ends_as_unknown",
     ),
-    Mistake(
+    Mutant(
         "a session's client repeats in the next session what the ended one may have executed",
         "ClientSession._note_ended",
         "not _is_certainly_not_done(pending, expired)",
@@ -185,7 +185,7 @@ MISTAKES = (
         "Ongaro 6.3: an operation is executed once",
         CALLS + "test_operations_that_an_ended_session_may_have_executed_are_unknown",
     ),
-    Mistake(
+    Mutant(
         "a session's client takes the answer of another session for its own",
         "ClientSession.take_results",
         "result.session != self.number",
@@ -193,7 +193,7 @@ MISTAKES = (
         "an answer names the attempt that it is for",
         CALLS + "test_an_answer_of_another_session_is_ignored",
     ),
-    Mistake(
+    Mutant(
         "a session's client settles what was not answered",
         "ClientSession._send_operations",
         "iter(self._backlog.unanswered)",

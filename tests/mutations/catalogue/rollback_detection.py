@@ -1,6 +1,6 @@
 """Mistakes in the lineage of stores: old copies, clones, and the healthy nodes that must go on."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 _UNIT = "tests/unit/rollback_detection/test_detector.py::"
 _DOUBTS = "tests/unit/rollback_detection/test_suspicions.py::"
@@ -10,8 +10,8 @@ _HEALTHY = "no healthy node is ever stopped"
 _ALONE = "a clone stops alone"
 _QUORUM = "no member that has recorded a later life forms a quorum with an old copy"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a store knows no nonces, only counts",
         "WriteCounter.lacks",
         "history is None or",
@@ -19,7 +19,7 @@ MISTAKES = (
         _COUNTS,
         _UNIT + "test_a_copy_that_lacks_a_start_stops_before_any_member_records_it",
     ),
-    Mistake(
+    Mutant(
         "a store compares its lives, but not their writes",
         "WriteCounter.lacks",
         "contains(history.long_mark, mark) is False",
@@ -27,7 +27,7 @@ MISTAKES = (
         _COUNTS,
         _UNIT + "test_a_snapshot_of_a_running_store_is_behind_however_often_it_restarts",
     ),
-    Mistake(
+    Mutant(
         "writes have no stamps",
         "WriteCounter.next_record",
         "(milliseconds % _STAMP_END).to_bytes",
@@ -35,7 +35,7 @@ MISTAKES = (
         _COUNTS,
         _UNIT + "test_a_machine_that_is_reverted_with_its_memory_is_behind_even_if_it_overtakes",
     ),
-    Mistake(
+    Mutant(
         "a store forgets its former lives",
         "WriteCounter.__init__",
         "(*facts.former_incarnations, *self._stored)",
@@ -43,7 +43,7 @@ MISTAKES = (
         _HEALTHY,
         _UNIT + "test_a_restart_needs_no_third_member_however_many_starts_were_missed",
     ),
-    Mistake(
+    Mutant(
         "a store that has forgotten its stamps takes itself for an old copy",
         "WriteCounter.lacks",
         "is False",
@@ -51,7 +51,7 @@ MISTAKES = (
         _HEALTHY,
         _UNIT + "test_late_and_repeated_frames_stop_no_node",
     ),
-    Mistake(
+    Mutant(
         "a mark is announced before it is synced",
         "Outbox._write_synced",
         "self._wiring.storage.write([*records, marked], sync=True)",
@@ -59,7 +59,7 @@ MISTAKES = (
         _HEALTHY,
         _ACTOR + "test_a_promise_and_its_mark_share_one_sync_and_the_answer_carries_that_mark",
     ),
-    Mistake(
+    Mutant(
         "an actor does not sync a write with a mark",
         "Outbox._write_synced",
         "self._wiring.storage.write([*records, marked], sync=True)",
@@ -67,7 +67,7 @@ MISTAKES = (
         "durable before visible",
         _ACTOR + "test_a_promise_and_its_mark_share_one_sync_and_the_answer_carries_that_mark",
     ),
-    Mistake(
+    Mutant(
         "a frame with an earlier mark passes as a late one",
         "Witness.follow",
         "mark.write_count == known.write_count",
@@ -75,7 +75,7 @@ MISTAKES = (
         _COUNTS,
         _UNIT + "test_a_machine_that_is_reverted_with_its_memory_is_behind_even_if_it_overtakes",
     ),
-    Mistake(
+    Mutant(
         "a frame passes while its store has marks to confirm",
         "Witness.lets_pass",
         "return not self.doubts",
@@ -83,7 +83,7 @@ MISTAKES = (
         _COUNTS,
         _UNIT + "test_a_vote_is_taken_back_before_that_of_a_member_that_knows_better_counts",
     ),
-    Mistake(
+    Mutant(
         "a frame passes before what its sender has recorded",
         "Witness.lets_pass",
         "envelope.record_count == self.record_count",
@@ -91,7 +91,7 @@ MISTAKES = (
         _QUORUM,
         _UNIT + "test_a_vote_is_taken_back_before_that_of_a_member_that_knows_better_counts",
     ),
-    Mistake(
+    Mutant(
         "a copy from before the turn needs no mark",
         "RollbackDetector.receive",
         "not has_known_marks",
@@ -99,7 +99,7 @@ MISTAKES = (
         _COUNTS,
         _UNIT + "test_frames_without_a_mark_pass_until_a_life_of_their_store_is_known",
     ),
-    Mistake(
+    Mutant(
         "a check releases the frames of another life",
         "Witness.confirm",
         "envelope.incarnation == mark.incarnation",
@@ -107,7 +107,7 @@ MISTAKES = (
         _COUNTS,
         _UNIT + "test_late_and_repeated_frames_stop_no_node",
     ),
-    Mistake(
+    Mutant(
         "members keep marks only in memory",
         "RollbackDetector._record",
         "Effects(persist=changed)",
@@ -115,7 +115,7 @@ MISTAKES = (
         _COUNTS,
         _UNIT + "test_members_pass_on_what_they_have_recorded",
     ),
-    Mistake(
+    Mutant(
         "members do not take what others pass on",
         "OtherStores.take_marks",
         "row.store != self._own_name",
@@ -123,7 +123,7 @@ MISTAKES = (
         _QUORUM,
         _UNIT + "test_members_pass_on_what_they_have_recorded",
     ),
-    Mistake(
+    Mutant(
         "a reverted leader is believed before its acceptor is",
         "CheckAnswers.answer",
         "acceptor is None",
@@ -131,7 +131,7 @@ MISTAKES = (
         _COUNTS,
         _UNIT + "test_a_log_store_confirms_nothing_before_the_acceptor_beside_it_has",
     ),
-    Mistake(
+    Mutant(
         "a reverted machine goes on with its ballot",
         "RollbackDriver._restart_if_reverted",
         "heard.sequence > self._outbox.sequence_counter.last(heard.channel)",
@@ -139,7 +139,7 @@ MISTAKES = (
         "a ballot has one value in each slot",
         _ACTOR + "test_a_node_restarts_if_another_has_heard_more_than_it_has_sent",
     ),
-    Mistake(
+    Mutant(
         "open decrees hear of no doubt",
         "RollbackDriver.apply",
         "{LOG, *self._timers.groups()}",
@@ -147,7 +147,7 @@ MISTAKES = (
         _QUORUM,
         _ACTOR + "test_an_open_decree_takes_back_the_promise_of_a_store_of_which_another_member_has_news",
     ),
-    Mistake(
+    Mutant(
         "a learner keeps a doubted vote",
         "Learner._take_back_votes",
         "voters.discard(acceptor)",
@@ -155,7 +155,7 @@ MISTAKES = (
         _QUORUM,
         _DOUBTS + "test_a_learner_takes_back_a_vote",
     ),
-    Mistake(
+    Mutant(
         "a proposer keeps a doubted promise",
         "ask_again",
         "del phase.votes_known_to[acceptor]",
@@ -163,7 +163,7 @@ MISTAKES = (
         _QUORUM,
         _DOUBTS + "test_a_proposer_takes_back_a_promise_and_asks_again",
     ),
-    Mistake(
+    Mutant(
         "a leader keeps a doubted confirmation",
         "QueryHandler._take_back_confirmation",
         "self._round.confirmed.remove(acceptor)",
@@ -171,7 +171,7 @@ MISTAKES = (
         _QUORUM,
         _DOUBTS + "test_a_leader_takes_back_the_confirmation_of_a_read",
     ),
-    Mistake(
+    Mutant(
         "the fast path keeps a doubted vote",
         "DecreeFastPath.handle",
         "self._votes.pop(message.member, None)",
@@ -179,7 +179,7 @@ MISTAKES = (
         _QUORUM,
         _DOUBTS + "test_the_fast_path_of_a_decree_takes_back_a_vote",
     ),
-    Mistake(
+    Mutant(
         "a new member keeps a doubted state",
         "StateTransfer._take",
         "self._take_back_doubted()",
@@ -187,7 +187,7 @@ MISTAKES = (
         _QUORUM,
         _DOUBTS + "test_a_new_member_asks_again_for_the_last_page_of_a_doubted_store_and_ends_though_doubts_go_on",
     ),
-    Mistake(
+    Mutant(
         "a start looks for no twin",
         "RollbackDetector.turn",
         "not self._may_have_clone",
@@ -195,7 +195,7 @@ MISTAKES = (
         _ALONE,
         _UNIT + "test_a_clone_stops_alone_and_is_behind_for_good",
     ),
-    Mistake(
+    Mutant(
         "an original does not outrun its clone",
         "RollbackDetector._receive_own",
         "self._own_store.note_clone(sender)",
@@ -203,7 +203,7 @@ MISTAKES = (
         _ALONE,
         _UNIT + "test_a_clone_stops_alone_and_is_behind_for_good",
     ),
-    Mistake(
+    Mutant(
         "twins that start together both go on",
         "CloneSearch.hear",
         "incarnation > self._incarnation",
@@ -211,7 +211,7 @@ MISTAKES = (
         _ALONE,
         _UNIT + "test_of_two_that_start_together_one_goes_on",
     ),
-    Mistake(
+    Mutant(
         "an original believes its clone's other store",
         "OwnStore.has_reached",
         "reporter.is_in_incarnation(reporter_incarnation)",
@@ -219,7 +219,7 @@ MISTAKES = (
         _ALONE,
         _UNIT + "test_a_clone_that_has_missed_its_twin_does_not_make_it_look_old",
     ),
-    Mistake(
+    Mutant(
         "a clone's roles are heard while it looks",
         "Outbox.write_then_send",
         "detector.search is not None",

@@ -1,13 +1,13 @@
 """Mistakes in sessions, their reads and snapshots: something is executed twice, kept for ever, or wrongly believed."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 EXECUTOR = "tests/unit/replica/test_executor.py::"
 READER = "tests/unit/requests/test_queries.py::"
 SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a closed session lives on",
         "Sessions.close",
         "self._sessions.pop(number, None)",
@@ -16,7 +16,7 @@ MISTAKES = (
         SCRIPT + "a_client_that_left_writes_nothing]",
         "read by c3: found ['green'], expected ['blue']",
     ),
-    Mistake(
+    Mutant(
         "operations are numbered as nobody can decode",
         "OperationHandler._take",
         "action.end_number > END_SLOT",
@@ -24,7 +24,7 @@ MISTAKES = (
         "nothing that a client sends stops a node",
         "tests/unit/requests/test_operations.py::test_too_many_operations_are_declined",
     ),
-    Mistake(
+    Mutant(
         "operations of two sessions are joined",
         "_merged",
         "action.session == row[0].session",
@@ -32,7 +32,7 @@ MISTAKES = (
         "a session is its client's",
         "tests/unit/test_operation_ranges.py::test_operations_that_are_not_consecutive_stay_apart_and_in_order",
     ),
-    Mistake(
+    Mutant(
         "what is left of a run that is too long for a batch is lost",
         "split_operations",
         "[*pieces, operations.part(begin, len(operations.bodies))]",
@@ -40,7 +40,7 @@ MISTAKES = (
         "progress: what was taken is proposed",
         "tests/unit/consensus/test_proposer_window.py::test_operations_too_large_for_a_batch_are_split",
     ),
-    Mistake(
+    Mutant(
         "results that nobody settles are kept without bound",
         "Executor._execute_new",
         "not session.has_room",
@@ -48,7 +48,7 @@ MISTAKES = (
         "no client makes a node grow",
         EXECUTOR + "test_an_operation_is_refused_for_good_if_too_many_bytes_are_unsettled",
     ),
-    Mistake(
+    Mutant(
         "a snapshot leaves the sessions out",
         "Executor._pieces",
         "[('', split_into_parts(sessions, sizes)), *machines]",
@@ -56,7 +56,7 @@ MISTAKES = (
         "a restored replica goes on as the one that was saved",
         EXECUTOR + "test_a_restored_executor_behaves_like_the_saved_one",
     ),
-    Mistake(
+    Mutant(
         "a session read is answered by a replica that is behind",
         "QueryHandler._read",
         "message.from_slot",
@@ -64,7 +64,7 @@ MISTAKES = (
         "a session never reads what is older than what it wrote or read",
         READER + "test_a_session_read_waits_for_what_its_client_has_seen_elsewhere",
     ),
-    Mistake(
+    Mutant(
         "a learner that is behind keeps every value that it hears",
         "Learner._note_value",
         "self._noted_bytes + len(value) <= self._settings.window_bytes",

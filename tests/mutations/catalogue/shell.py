@@ -1,6 +1,6 @@
 """Mistakes between the roles and the world: what is sent is not on disk, or what is heard was not said."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 SHELL = "tests/actors/test_shell.py::"
 PEERS = "tests/actors/test_peers.py::"
@@ -10,8 +10,8 @@ CODEC = "tests/unit/messages/test_codec.py::"
 MAILBOX = "tests/actors/test_mailbox.py::"
 JSON_CHANNELS = "tests/unit/messages/test_json_channels.py::"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "an actor sends before it writes",
         "Outbox.write_then_send",
         "detector.needs_sync or not _LAZY.issuperset(map(type, records))",
@@ -19,7 +19,7 @@ MISTAKES = (
         "durable before visible",
         SHELL + "test_it_writes_before_it_sends",
     ),
-    Mistake(
+    Mutant(
         "an actor does not sync",
         "Outbox._write_synced",
         "self._wiring.storage.write(records, sync=True)",
@@ -27,7 +27,7 @@ MISTAKES = (
         "durable before visible",
         SHELL + "test_promises_and_votes_are_synced_and_what_a_quorum_has_on_disk_is_not",
     ),
-    Mistake(
+    Mutant(
         "a node counts what was answered to the store that it had before",
         "Peers.check_envelope",
         "envelope.addressee not in ('', self._identity.store_id)",
@@ -35,7 +35,7 @@ MISTAKES = (
         "PMS 2.5: a forgotten promise breaks Paxos",
         PEERS + "test_an_acceptors_answer_counts_only_for_the_store_that_asked",
     ),
-    Mistake(
+    Mutant(
         "an empty disk begins with the incarnations of the one before",
         "StoreIdentity.incarnation",
         "(self.boot_count << NONCE_BITS) + self.nonce",
@@ -43,7 +43,7 @@ MISTAKES = (
         "not done is never said of what may be chosen",
         PEERS + "test_no_two_incarnations_of_a_node_are_equal_even_after_a_lost_disk",
     ),
-    Mistake(
+    Mutant(
         "an actor trusts a store that it has never seen under that name",
         "Peers._check_node",
         "known is not None and known != envelope.store_id",
@@ -51,7 +51,7 @@ MISTAKES = (
         "PMS 2.5: a forgotten promise breaks Paxos",
         PEERS + "test_a_node_that_lost_its_disk_is_rejected_and_told",
     ),
-    Mistake(
+    Mutant(
         "an actor hears nodes that count other members",
         "Peers._check_node",
         "envelope.quorum != self._fingerprint",
@@ -59,7 +59,7 @@ MISTAKES = (
         "PMS 2.1: any two majorities have an acceptor in common",
         PEERS + "test_a_node_with_other_members_is_rejected_because_majorities_may_not_intersect",
     ),
-    Mistake(
+    Mutant(
         "an actor hears who speaks in the name of another",
         "Peers.check_envelope",
         "channel.partition(':from:')[2] != envelope.source or ':' in envelope.source",
@@ -67,7 +67,7 @@ MISTAKES = (
         "an envelope comes from whom its channel says",
         SHELL + "test_a_rejected_message_is_counted_logged_once_and_harmless",
     ),
-    Mistake(
+    Mutant(
         "an actor forgets which stores it knew",
         "Peers._register_store",
         "(PeerStore(store, envelope.store_id),)",
@@ -75,7 +75,7 @@ MISTAKES = (
         "PMS 2.5: a forgotten promise breaks Paxos",
         PEERS + "test_a_store_is_remembered_over_restarts",
     ),
-    Mistake(
+    Mutant(
         "an old timer rings",
         "Timers.expires",
         "self._running.get(key) != expiry.generation",
@@ -83,7 +83,7 @@ MISTAKES = (
         "a cancelled timer is never seen",
         TIMERS + "test_a_timer_that_is_restarted_while_its_expiry_waits_is_not_seen_before_it_expires_again",
     ),
-    Mistake(
+    Mutant(
         "a full drain makes no write",
         "Cycle._collect",
         "outbox.records += effects.persist",
@@ -91,7 +91,7 @@ MISTAKES = (
         "durable before visible",
         SHELL + "test_one_cycle_makes_one_write_for_any_number_of_messages",
     ),
-    Mistake(
+    Mutant(
         "role groups that are in use are dropped",
         "ActiveGroups.evict_idle",
         "timers.groups()",
@@ -99,7 +99,7 @@ MISTAKES = (
         "a group without roles has its whole state in storage",
         SHELL + "test_a_group_that_waits_for_something_is_not_evicted",
     ),
-    Mistake(
+    Mutant(
         "a repeated frame is heard twice",
         "DuplicateFilter.is_fresh",
         "seen.may_have_come(number)",
@@ -107,7 +107,7 @@ MISTAKES = (
         "a repeated frame is a duplicate",
         SEQUENCES + "test_each_number_is_fresh_once",
     ),
-    Mistake(
+    Mutant(
         "a frame that comes late is taken for a duplicate",
         "DuplicateFilter.is_fresh",
         "seen.may_have_come(number)",
@@ -115,7 +115,7 @@ MISTAKES = (
         "progress: reordering loses nothing",
         SEQUENCES + "test_frames_out_of_order_are_fresh_and_close_their_gap",
     ),
-    Mistake(
+    Mutant(
         "a full mailbox drops timers",
         "Mailbox.put_local",
         "self._items",
@@ -123,7 +123,7 @@ MISTAKES = (
         "progress: a timer is never lost",
         MAILBOX + "test_local_items_are_never_dropped",
     ),
-    Mistake(
+    Mutant(
         "an actor is not woken for what is left over",
         "Mailbox.take",
         "self._wake()",
@@ -131,7 +131,7 @@ MISTAKES = (
         "progress: what waits is taken",
         MAILBOX + "test_the_actor_is_woken_again_for_what_is_over_the_limit",
     ),
-    Mistake(
+    Mutant(
         "the tag of a frame is not looked at",
         "Codec._verified",
         "hmac.compare_digest(tag, _tag(self._secret, channel, body))",
@@ -139,7 +139,7 @@ MISTAKES = (
         "a signed cluster hears its own only",
         CODEC + "test_a_frame_signed_with_another_secret_is_refused",
     ),
-    Mistake(
+    Mutant(
         "the tag covers a part of the frame",
         "_tag",
         "(channel.encode(), body)",
@@ -147,7 +147,7 @@ MISTAKES = (
         "a signed cluster hears its own only",
         CODEC + "test_a_signed_frame_with_any_changed_bit_is_refused",
     ),
-    Mistake(
+    Mutant(
         "a signed frame may be repeated on another channel",
         "_tag",
         "channel.encode()",
@@ -155,7 +155,7 @@ MISTAKES = (
         "a signed cluster hears its own only",
         CODEC + "test_a_signed_frame_is_accepted_on_its_own_channel_only",
     ),
-    Mistake(
+    Mutant(
         "an unsigned frame is taken where frames are signed",
         "Codec.decode",
         "frame[:_HEADER_BYTES]",
@@ -163,15 +163,15 @@ MISTAKES = (
         "a signed cluster hears its own only",
         CODEC + "test_signed_nodes_refuse_unsigned_frames_and_unsigned_nodes_signed_ones",
     ),
-    Mistake(
+    Mutant(
         "what only nodes may say is taken from a client",
         "Peers._check_client",
-        "type(letter.message) not in CLIENT_MESSAGES",
+        "type(group_message.message) not in CLIENT_MESSAGES",
         "False",
         "only acceptors promise and vote, and only proposers ask them to",
         "tests/actors/test_peers.py::test_messages_that_only_nodes_may_send_are_rejected_from_clients",
     ),
-    Mistake(
+    Mutant(
         "another cluster is heard",
         "Codec.decode",
         "envelope.cluster != self._cluster",
@@ -179,7 +179,7 @@ MISTAKES = (
         "clusters share nothing",
         CODEC + "test_another_cluster_is_refused",
     ),
-    Mistake(
+    Mutant(
         "another wire version is guessed at",
         "Codec._rejection",
         "not WIRE_VERSION <= frame[2] <= LATEST_WIRE_VERSION",
@@ -187,7 +187,7 @@ MISTAKES = (
         "what does not decode is never half-believed",
         CODEC + "test_another_wire_version_is_refused",
     ),
-    Mistake(
+    Mutant(
         "a frame of any size is decoded",
         "Codec._rejection",
         "len(frame) > FRAME_BYTES",
@@ -195,7 +195,7 @@ MISTAKES = (
         "memory is bounded",
         CODEC + "test_a_frame_that_is_too_large_is_refused_undecoded",
     ),
-    Mistake(
+    Mutant(
         "JSON of any depth is taken",
         "_check_json",
         "_depth(text) > _DEPTH",
@@ -203,7 +203,7 @@ MISTAKES = (
         "a value comes back to every reader",
         JSON_CHANNELS + "test_invalid_json_is_refused",
     ),
-    Mistake(
+    Mutant(
         "a store is remembered for what an empty one says too",
         "Peers._register_store",
         "envelope.source != self._node and (not should_remember_store(envelope.store, messages, self._store))",
@@ -211,7 +211,7 @@ MISTAKES = (
         "progress: an empty disk that was shown by mistake shuts nobody out",
         PEERS + "test_an_empty_disk_that_was_started_by_mistake_does_not_shut_out_the_original",
     ),
-    Mistake(
+    Mutant(
         "a channel that was forgotten is numbered anew",
         "SequenceCounter.next",
         "self._last.get(channel, self._forgotten_end)",
@@ -219,7 +219,7 @@ MISTAKES = (
         "a fresh frame is no duplicate",
         SEQUENCES + "test_no_number_is_given_twice_on_a_channel_that_was_forgotten_meanwhile",
     ),
-    Mistake(
+    Mutant(
         "the name of a channel takes no room",
         "Mailbox.deliver",
         "len(channel) + len(payload)",

@@ -1,13 +1,13 @@
 """Mistakes on the short way of the steady state: something is put off for too long, or taken for checked."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 _ACTORS = "tests/actors/test_steady_state.py::"
 _ROLES = "tests/unit/test_steady_state.py::"
 _CATCHES_UP = "roles and stores catch up before any other message"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a role reads a store that lacks the last slots",
         "Cycle._dispatch",
         "self._outbox.put_off",
@@ -15,7 +15,7 @@ MISTAKES = (
         _CATCHES_UP,
         _ACTORS + "test_slots_are_written_before_a_role_may_read_them",
     ),
-    Mistake(
+    Mutant(
         "the ids of commands wait for their write",
         "Replica.flush",
         "self._store_reader.learned_end(self.group)[0]",
@@ -23,7 +23,7 @@ MISTAKES = (
         "each id is executed once",
         _ACTORS + "test_an_id_is_executed_once_both_before_and_after_its_slot_is_written",
     ),
-    Mistake(
+    Mutant(
         "observers never hear of the slots that they missed",
         "RoleGroup.with_local_messages",
         "self.missed[kind] = message",
@@ -31,7 +31,7 @@ MISTAKES = (
         _CATCHES_UP,
         _ROLES + "test_an_idle_observer_gets_only_the_last_slot_before_a_timer",
     ),
-    Mistake(
+    Mutant(
         "a watch waits for the next heartbeat",
         "WatchTrigger.flush",
         "self.watchers.find_affected()",
@@ -39,7 +39,7 @@ MISTAKES = (
         "progress: a watch is answered with its slot",
         _ROLES + "test_what_waits_is_answered_in_the_cycle_of_its_slot[watch]",
     ),
-    Mistake(
+    Mutant(
         "an acceptor goes on after an inline call has failed",
         "Cycle._handle",
         "raise item.error",
@@ -47,7 +47,7 @@ MISTAKES = (
         "a node stops when in doubt",
         _ACTORS + "test_an_actor_fails_with_what_its_inline_call_has_raised_and_sends_nothing",
     ),
-    Mistake(
+    Mutant(
         "a channel that has passed the checks once passes them for ever",
         "KnownSenders.lets_pass",
         "sender is None or _header_of(envelope) != sender.header",

@@ -1,6 +1,6 @@
 """Mistakes of a store: it believes what is damaged, or forgets what it has acknowledged."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 DAMAGE = "tests/storage/test_damage.py::"
 OPENING = "tests/storage/test_opening.py::"
@@ -10,8 +10,8 @@ MOVES = "tests/storage/test_write_behind.py::"
 CHECKS = "tests/storage/test_checks.py::"
 STORES = "tests/simulation/test_real_stores.py::"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a store whose tables disagree opens",
         "Checks.require_sums",
         "stored.get(table) != total",
@@ -19,7 +19,7 @@ MISTAKES = (
         "what is damaged is refused",
         CHECKS + "test_a_lost_recent_row_is_refused_at_opening",
     ),
-    Mistake(
+    Mutant(
         "the background check ignores a table's sum",
         "Checks._end_table",
         "not self._totals.end_pass(table)",
@@ -27,7 +27,7 @@ MISTAKES = (
         "what is damaged is refused",
         CHECKS + "test_a_lost_place_of_a_retained_slot_is_found_when_it_is_needed",
     ),
-    Mistake(
+    Mutant(
         "a read skips a lost slot of the retained log",
         "Checks.require_next",
         "slot > first_slot and first_revision != revision",
@@ -35,7 +35,7 @@ MISTAKES = (
         "what is damaged is refused",
         CHECKS + "test_a_lost_row_of_the_retained_log_is_found_when_it_is_needed",
     ),
-    Mistake(
+    Mutant(
         "a read trusts a stale table of revisions",
         "Checks.require_last_before",
         "row[4] <= revision",
@@ -43,7 +43,7 @@ MISTAKES = (
         "what is damaged is refused",
         CHECKS + "test_a_lost_place_of_a_retained_slot_is_found_when_it_is_needed",
     ),
-    Mistake(
+    Mutant(
         "a damaged vote in an open slot passes for a chosen one",
         "Checks.damage_in",
         "slot < max(chosen_through, known[1] if known else 0)",
@@ -51,7 +51,7 @@ MISTAKES = (
         "what is damaged is refused",
         CHECKS + "test_a_damaged_vote_in_an_open_slot_is_refused",
     ),
-    Mistake(
+    Mutant(
         "a repair replaces an intact slot",
         "Database._repair",
         "not schema.is_intact('learned', row)",
@@ -59,7 +59,7 @@ MISTAKES = (
         "what is damaged is refused",
         CHECKS + "test_a_repair_changes_no_intact_or_missing_slot",
     ),
-    Mistake(
+    Mutant(
         "a store that lost synced writes is believed",
         "_check_guard",
         "record.write_count > owner.write_count",
@@ -67,7 +67,7 @@ MISTAKES = (
         "PMS 2.5: what was promised outlives a failure",
         DAMAGE + "test_an_older_copy_of_the_database_is_found",
     ),
-    Mistake(
+    Mutant(
         "the guard of another store is believed",
         "_check_guard",
         "record.store_id != owner.store_id",
@@ -75,7 +75,7 @@ MISTAKES = (
         "PMS 2.5: a forgotten promise breaks Paxos",
         DAMAGE + "test_the_guard_of_another_store_is_found",
     ),
-    Mistake(
+    Mutant(
         "a store without its guard is believed",
         "_check_guard",
         "elif record is None",
@@ -83,7 +83,7 @@ MISTAKES = (
         "PMS 2.5: a forgotten promise breaks Paxos",
         DAMAGE + "test_a_file_that_is_gone_is_found",
     ),
-    Mistake(
+    Mutant(
         "the store of another node is taken",
         "_check_owner",
         "found != expected",
@@ -91,7 +91,7 @@ MISTAKES = (
         "PMS 2.5: a promise belongs to its acceptor",
         OPENING + "test_the_store_of_another_owner_is_refused_and_left_alone",
     ),
-    Mistake(
+    Mutant(
         "a mark of the guard is not checked",
         "Guard.read",
         'zlib.crc32(found["text"]) == int(found["checksum"], 16)',
@@ -99,7 +99,7 @@ MISTAKES = (
         "what is damaged is refused",
         DAMAGE + "test_every_flip_in_the_guard_is_found",
     ),
-    Mistake(
+    Mutant(
         "a store goes on writing to files that have lost their names",
         "JournalStorage._append",
         "self._files.check()",
@@ -107,7 +107,7 @@ MISTAKES = (
         "PMS 2.5: what was promised outlives a failure",
         "tests/storage/test_displaced_files.py::test_no_synced_write_succeeds_once_a_file_has_lost_its_name",
     ),
-    Mistake(
+    Mutant(
         "a frame of the journal is not checked",
         "_frame_at",
         "checksum == zlib.crc32(payload, zlib.crc32(header))",
@@ -115,7 +115,7 @@ MISTAKES = (
         "what is damaged is refused",
         JOURNAL + "test_a_frame_with_a_changed_byte_is_not_believed",
     ),
-    Mistake(
+    Mutant(
         "the journal forgets what the database does not have",
         "open_database",
         "for frame in frames for",
@@ -123,7 +123,7 @@ MISTAKES = (
         "PMS 2.5: what was promised outlives a failure",
         OPENING + "test_everything_survives_the_death_of_the_process",
     ),
-    Mistake(
+    Mutant(
         "a frame of a former incarnation is believed",
         "_frames",
         "content.startswith(nonce, offset)",
@@ -131,7 +131,7 @@ MISTAKES = (
         "an old frame is never believed",
         JOURNAL + "test_a_frame_of_an_earlier_incarnation_is_not_believed",
     ),
-    Mistake(
+    Mutant(
         "frames of a journal need not follow on each other",
         "read_journal",
         "_following_frames(frames, applied)",
@@ -139,7 +139,7 @@ MISTAKES = (
         "an old frame is never believed",
         JOURNAL + "test_a_missing_number_among_unsynced_frames_ends_them",
     ),
-    Mistake(
+    Mutant(
         "a journal that lost synced frames is believed",
         "read_journal",
         "_synced_through(frames) > last",
@@ -147,7 +147,7 @@ MISTAKES = (
         "PMS 2.5: what was promised outlives a failure",
         JOURNAL + "test_a_missing_synced_frame_is_damage_if_a_later_one_shows_it",
     ),
-    Mistake(
+    Mutant(
         "a journal does not sync what it is told to",
         "Journal.sync",
         "sync_content(self._descriptor)",
@@ -155,7 +155,7 @@ MISTAKES = (
         "PMS 2.5: what was promised outlives a failure",
         STORES + "test_a_store_remembers_what_was_synced_and_a_first_part_of_the_rest",
     ),
-    Mistake(
+    Mutant(
         "the journal writes over what the database may lose",
         "WriteBehind.begin",
         "number if sync else 0",
@@ -163,7 +163,7 @@ MISTAKES = (
         "PMS 2.5: what was promised outlives a failure",
         MOVES + "test_only_what_was_synced_is_called_durable",
     ),
-    Mistake(
+    Mutant(
         "a transaction that SQLite does not sync is taken for synced",
         "Database.commit",
         "sync and owner == self.owner",
@@ -171,7 +171,7 @@ MISTAKES = (
         "PMS 2.5: what was promised outlives a failure",
         MOVES + "test_a_transaction_without_changes_is_synced_because_earlier_ones_may_not_be",
     ),
-    Mistake(
+    Mutant(
         "a store answers without what waits for the database",
         "JournalStorage._add_waiting",
         "self._waiting_groups.add(record.group)",
@@ -179,7 +179,7 @@ MISTAKES = (
         "durable before visible",
         CONTRACT + "test_records_are_read_back_whether_or_not_they_are_synced",
     ),
-    Mistake(
+    Mutant(
         "a store takes another value for a slot that was learned",
         "SqliteStorage._without_known",
         "known is not None and known != value",
@@ -187,7 +187,7 @@ MISTAKES = (
         "PMS 2.3: one value is chosen",
         CONTRACT + "test_a_contradiction_is_refused_and_nothing_of_its_batch_is_applied",
     ),
-    Mistake(
+    Mutant(
         "an opening numbers its own write as one that was lost",
         "open_database",
         "max(last, owner.write_count)",

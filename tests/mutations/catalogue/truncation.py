@@ -1,6 +1,6 @@
 """Mistakes about what a log need not have any more, and who is given the state that it cannot make."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 _TRUNCATION = "tests/unit/replica/test_truncation.py::"
 _TRANSFER = "tests/unit/replica/test_snapshot_transfer.py::"
@@ -10,8 +10,8 @@ _PURGE = "tests/unit/replica/test_purge.py::"
 _BEHIND = _PURGE + "test_a_replica_that_is_behind_does_not_execute_what_is_left_and_gets_the_same_revisions"
 _KNOWN = "truncation: what is gone was chosen, and somebody has what it did"
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "an acceptor promises though it has dropped votes that the proposer needs",
         "Acceptor.prepare",
         "request.first_slot < self.votes.truncated_end",
@@ -19,7 +19,7 @@ MISTAKES = (
         "PMS 2.2: P2c needs every vote that may have been chosen",
         _ACCEPTOR + "test_a_proposer_that_has_not_learned_truncated_slots_gets_no_promise",
     ),
-    Mistake(
+    Mutant(
         "an acceptor drops its votes when another node has truncated its log",
         "Acceptor.handle",
         "source == self._node",
@@ -27,7 +27,7 @@ MISTAKES = (
         _KNOWN,
         _ACCEPTOR + "test_votes_are_dropped_once_this_nodes_replica_has_truncated_the_log",
     ),
-    Mistake(
+    Mutant(
         "a log is truncated above its snapshot",
         "Truncation._truncate",
         "min(self._snapshots.durable_slot, shared)",
@@ -35,7 +35,7 @@ MISTAKES = (
         _KNOWN,
         _TRUNCATION + "test_slots_in_snapshots_on_this_node_and_another_are_truncated",
     ),
-    Mistake(
+    Mutant(
         "a log is truncated though nobody else has a snapshot",
         "Truncation._truncate",
         "min(self._snapshots.durable_slot, shared)",
@@ -43,15 +43,15 @@ MISTAKES = (
         _KNOWN,
         _TRUNCATION + "test_only_slots_in_another_nodes_snapshot_are_truncated",
     ),
-    Mistake(
+    Mutant(
         "an acceptor without a replica drops its votes on any node's word",
-        "LoneAcceptor.handle",
+        "StandaloneAcceptor.handle",
         "source != self._acceptor.promised.node",
         "False",
         _KNOWN,
         _LONE + "test_votes_stay_on_a_learners_word_before_the_upgrade_and_beside_a_replica",
     ),
-    Mistake(
+    Mutant(
         "a member relies on a visiting learner though another member has a replica",
         "Truncation._counts_all",
         "replica_count <= self._needed_snapshots",
@@ -59,7 +59,7 @@ MISTAKES = (
         _KNOWN,
         _TRUNCATION + "test_a_member_relies_on_other_nodes_only_while_too_few_members_have_a_replica",
     ),
-    Mistake(
+    Mutant(
         "a node relies on the snapshot of a learner that has gone",
         "Truncation._shared_slot",
         "self._forget_old_reports()",
@@ -67,7 +67,7 @@ MISTAKES = (
         _KNOWN,
         _TRUNCATION + "test_the_snapshot_of_a_learner_that_has_gone_does_not_count",
     ),
-    Mistake(
+    Mutant(
         "the only member truncates on a snapshot that it has not read back",
         "LearnerCycle._can_restore",
         "not all(verify_in_steps(parts))",
@@ -75,7 +75,7 @@ MISTAKES = (
         _KNOWN,
         "tests/actors/test_snapshot_damage.py::test_a_draft_that_is_damaged_on_disk_does_not_become_the_snapshot",
     ),
-    Mistake(
+    Mutant(
         "a replica executes a compacted slot",
         "CatchingUpLearner._learn_from",
         "is_compacted(ballot_and_value[1])",
@@ -83,7 +83,7 @@ MISTAKES = (
         _KNOWN,
         _BEHIND,
     ),
-    Mistake(
+    Mutant(
         "a replica counts revisions itself behind removed slots",
         "_numbered_through",
         "slot + 1",
@@ -91,7 +91,7 @@ MISTAKES = (
         "a revision is given once",
         _BEHIND,
     ),
-    Mistake(
+    Mutant(
         "the last slot with entries is removed",
         "Purge._compact_slots",
         "min(horizon.first_revision, last_revision)",
@@ -99,7 +99,7 @@ MISTAKES = (
         "a revision is given once",
         _PURGE + "test_trimmed_slots_without_ids_are_removed_except_the_last_which_has_the_next_revision",
     ),
-    Mistake(
+    Mutant(
         "proposed values are truncated",
         "MemoryStorage._truncate",
         "learned.command_count > 0",
@@ -107,7 +107,7 @@ MISTAKES = (
         "what was proposed stays",
         "tests/storage/test_contract.py::test_truncation_removes_votes_and_slots_without_entries",
     ),
-    Mistake(
+    Mutant(
         "the log is cut behind a snapshot that proves to be none",
         "DiskSnapshotFile._install_draft",
         "not can_restore(_PartsOnDisk(self._draft))",
@@ -115,7 +115,7 @@ MISTAKES = (
         _KNOWN,
         "tests/storage/test_snapshot_file.py::test_a_draft_that_cannot_be_restored_does_not_replace_the_snapshot",
     ),
-    Mistake(
+    Mutant(
         "a snapshot is ahead of its log",
         "LearnerCycle.save",
         "self._wiring.storage.write((), sync=True)",
@@ -123,7 +123,7 @@ MISTAKES = (
         _KNOWN,
         "tests/actors/test_saving.py::test_the_log_is_synced_before_a_snapshot_is_complete",
     ),
-    Mistake(
+    Mutant(
         "the last states are given up because they differ",
         "Cycle._discard_wrong_snapshot",
         "not may_be_only_copy",
@@ -131,7 +131,7 @@ MISTAKES = (
         _KNOWN,
         "tests/actors/test_saving.py::test_without_a_majority_digest_a_snapshot_stays_if_no_log_can_replace_it",
     ),
-    Mistake(
+    Mutant(
         "a newcomer does not know which votes were dropped",
         "StateTransfer._new_records",
         "Truncated(group, state.truncated_end)",
@@ -139,7 +139,7 @@ MISTAKES = (
         _KNOWN,
         "tests/unit/membership/test_state_transfer.py::test_slots_that_a_member_truncates_during_the_transfer_are_known_as_truncated",
     ),
-    Mistake(
+    Mutant(
         "a replica executes without the state that it executes on",
         "Replica._execute_any",
         "replies = () if self.is_without_state",
@@ -147,7 +147,7 @@ MISTAKES = (
         "every replica has the same state at the same slot",
         _TRANSFER + "test_a_replica_without_state_asks_all_others_and_does_not_answer_reads",
     ),
-    Mistake(
+    Mutant(
         "a replica without state leads",
         "assemble_proposer",
         "replace(context, priority=0)",
@@ -155,7 +155,7 @@ MISTAKES = (
         "who leads knows the sessions",
         _TRANSFER + "test_a_node_without_state_never_leads",
     ),
-    Mistake(
+    Mutant(
         "a copy of a damaged snapshot is believed",
         "SnapshotCopier.take",
         "self._theirs.release_of(part.digest)",
@@ -163,7 +163,7 @@ MISTAKES = (
         "every replica has the same state at the same slot",
         "tests/unit/storage/test_snapshot.py::test_a_damaged_snapshot_is_not_copied",
     ),
-    Mistake(
+    Mutant(
         "a snapshot is copied that is older than the log",
         "SnapshotTransfer._may_take",
         "page.slot < self._from_slot",
@@ -171,7 +171,7 @@ MISTAKES = (
         "progress: a node that comes back follows again",
         _TRANSFER + "test_a_snapshot_that_became_too_old_is_given_up",
     ),
-    Mistake(
+    Mutant(
         "a newcomer is admitted whose replica lacks the state",
         "StateTransfer._advance",
         "self._has_replica and self._saved_slot < self._truncated_slot",
@@ -179,7 +179,7 @@ MISTAKES = (
         _KNOWN,
         "tests/unit/membership/test_state_transfer.py::test_a_new_member_votes_only_after_its_replica_has_the_truncated_slots",
     ),
-    Mistake(
+    Mutant(
         "a newcomer is not told that a member abstains",
         "StateTransfer._new_records",
         "state.abstains",
@@ -187,7 +187,7 @@ MISTAKES = (
         "PMS 2.2, P2c: a quorum knows what may be chosen",
         "tests/unit/membership/test_state_transfer.py::test_it_abstains_if_a_member_that_it_asks_abstains",
     ),
-    Mistake(
+    Mutant(
         "a state that was copied is a voice of its own",
         "ConsistencyCheck._record",
         "if is_unconfirmed",
@@ -195,7 +195,7 @@ MISTAKES = (
         "a wrong state does not outvote the right one",
         "tests/unit/replica/test_consistency_check.py::test_the_digest_of_a_restored_replica_does_not_count",
     ),
-    Mistake(
+    Mutant(
         "a truncation leaves the votes that are written with it",
         "Database._put_all",
         "self._put_rows('voted', rows.pop('voted', []))\nself._truncate(group, slot)",

@@ -1,6 +1,6 @@
 """Mistakes by which a node that waits does harm, or never stops waiting."""
 
-from tests.mutations.mutant import Mistake
+from tests.mutations.mutant import Mutant
 
 _IDS = "tests/unit/membership/test_cluster_id.py::"
 _RIVALS = "tests/actors/test_foreign_clusters.py::"
@@ -11,24 +11,24 @@ _AFTER_RESTART = (
     "test_after_a_restart_such_a_store_neither_founds_nor_helps_others_to_but_follows_an_invitation[fedcba9876543210]"
 )
 
-MISTAKES = (
-    Mistake(
+MUTANTS = (
+    Mutant(
         "a new store forgets a founded cluster at its restart",
         "Admission.__init__",
-        "self._facts.has_heard_cluster",
+        "self._facts.has_seen_cluster",
         "False",
         _FOUNDS_NONE,
         _IDS + _AFTER_RESTART,
     ),
-    Mistake(
+    Mutant(
         "a store that has heard a founded cluster helps others to found one",
         "Admission._register",
-        "self.awaits_rival",
+        "self.awaits_foreign_cluster",
         "False",
         _FOUNDS_NONE,
         _IDS + _AFTER_RESTART,
     ),
-    Mistake(
+    Mutant(
         "a refused store stops before it has written down the founded cluster",
         "AcceptorCycle.fail",
         "isinstance(error, PeerStoreMismatchError)",
@@ -36,15 +36,15 @@ MISTAKES = (
         _FOUNDS_NONE,
         _RIVALS + "test_a_new_acceptor_that_is_refused_at_once_writes_that_down_before_it_stops[0123456789abcdef]",
     ),
-    Mistake(
+    Mutant(
         "a spare does not write down the founded cluster",
-        "SeatFinder._ask",
+        "Joiner._ask",
         "self._remember_cluster(cluster_id)",
         "self._has_heard_cluster = True",
         _FOUNDS_NONE,
         _SEAT + "test_a_spare_founds_no_cluster_when_the_one_that_it_heard_falls_silent[0123456789abcdef]",
     ),
-    Mistake(
+    Mutant(
         "a member stops at the word of a cluster that is being founded",
         "Peers._check_other_id",
         "_refuses_store(envelope)",
@@ -52,7 +52,7 @@ MISTAKES = (
         "a true member is never stopped by a younger cluster",
         _IDS + "test_a_member_is_not_stopped_by_the_refusals_of_another_cluster[being founded]",
     ),
-    Mistake(
+    Mutant(
         "a namesake takes the seat of a member that restarts",
         "Namesake.note_silence",
         "asked_at - self._first_heard_at <= _MOMENT_SECONDS",
@@ -60,26 +60,26 @@ MISTAKES = (
         _TAKES_NO_SEAT,
         _SEAT + "test_a_namesake_leaves_the_seat_of_a_silent_member_alone[heard for long]",
     ),
-    Mistake(
+    Mutant(
         "a namesake forgets the member at its own restart",
-        "SeatFinder.find",
+        "Joiner.find",
         "facts.has_heard_duplicate_name",
         "False",
         _TAKES_NO_SEAT,
         _SEAT + "test_a_namesake_remembers_the_member_after_a_restart_and_takes_the_seat_when_it_is_asked",
     ),
-    Mistake(
+    Mutant(
         "a clone forgets its original by setting its stores aside",
-        "SeatFinder.is_behind",
+        "Joiner.is_behind",
         "facts.has_heard_duplicate_name",
         "False",
         _TAKES_NO_SEAT,
         _SEAT + "test_a_copy_that_has_met_the_running_member_is_not_set_aside[n1 n2 n3-False-refusal0]",
     ),
-    Mistake(
+    Mutant(
         "a node takes its former process for a running member",
         "Namesake.note_silence",
-        "self.has_seat = False",
+        "self.has_member_id = False",
         "pass",
         "a node that has lost its disk returns by itself",
         _SEAT

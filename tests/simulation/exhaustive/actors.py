@@ -15,7 +15,7 @@ from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.proposer import Proposer
 from redpaxos.paxos.consensus.proposer_phases import Leading
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
-from redpaxos.paxos.errors import InvariantViolation, OldCopyError
+from redpaxos.paxos.errors import InvariantViolation, StaleStoreError
 from redpaxos.paxos.messages.local import Chosen, Expired, Message, Propose, StartCampaign
 from redpaxos.paxos.messages.wire import Accept, Nack, Prepare
 from redpaxos.paxos.replica.replica import Replica
@@ -217,7 +217,7 @@ class _History:
         try:
             effects = self._driver.hear(event.source, message)
         except InvariantViolation as violation:
-            self._has_stopped = self._has_forgotten and isinstance(violation, OldCopyError)
+            self._has_stopped = self._has_forgotten and isinstance(violation, StaleStoreError)
             self._violation = "" if self._has_stopped else f"the code stops itself: {violation}"
             return
         self._checker.observe(message, effects)

@@ -51,7 +51,7 @@ class Violation(Exception):  # noqa: N818
     """A rule of Paxos is broken, or an expectation of the script is wrong. The text ends with the ladder."""
 
 
-class Letter(Struct, eq=False):
+class GroupMessage(Struct, eq=False):
     """A message on its way to one actor."""
 
     source: str
@@ -61,7 +61,7 @@ class Letter(Struct, eq=False):
     is_lost: bool = False
 
 
-Fits = Callable[[Letter], bool]
+Fits = Callable[[GroupMessage], bool]
 
 
 class ScriptedCluster:
@@ -96,7 +96,7 @@ class ScriptedCluster:
         }
         self._drivers = {name: self._driver(name) for name in self.actors}
         self._checkers = {name: ActorChecker() for name in self.actors}
-        self._letters: list[Letter] = []
+        self._letters: list[GroupMessage] = []
         self._rows: list[Row] = []
         self._answers: list[tuple[str, Outcome]] = []
         # The answers to each client's reads; None if the node could not answer.
@@ -185,19 +185,19 @@ class ScriptedCluster:
 
     def deliver_again(self, what: str) -> None:
         """Deliver messages again that were delivered before."""
-        self._deliver(self._named(what, lambda letter: letter.delivered_count > 0, "was delivered"))
+        self._deliver(self._named(what, lambda group_message: group_message.delivered_count > 0, "was delivered"))
 
     def deliver_if_sent(self, what: str) -> None:
         """Deliver messages that only a faulty actor sends."""
         found = self._found(what, _waits)
-        self._deliver([letter for letter in found if letter is not None])
+        self._deliver([group_message for group_message in found if group_message is not None])
 
     def lose(self, what: str) -> None:
         """Lose messages that are on their way."""
-        letters = self._named(what, _waits, "is under way")
-        for letter in letters:
-            letter.is_lost = True
-        self._draw(letters, is_lost=True)
+        messages = self._named(what, _waits, "is under way")
+        for group_message in messages:
+            group_message.is_lost = True
+        self._draw(messages, is_lost=True)
 
     def remark(self, text: str) -> None:
         """Add a line of text to the ladder."""
@@ -237,12 +237,12 @@ class ScriptedCluster:
     def expect_under_way(self, what: str) -> None:
         """Expect that this message was sent, and neither delivered nor lost."""
         found = self._found(what, _waits)
-        self._expect([letter is not None for letter in found], [True] * len(found), f"sent as {what!r}")
+        self._expect([group_message is not None for group_message in found], [True] * len(found), f"sent as {what!r}")
 
     def expect_not_sent(self, what: str) -> None:
         """Expect that this message was never sent."""
-        found = self._found(what, lambda letter: True)
-        self._expect([letter is not None for letter in found], [False] * len(found), f"sent as {what!r}")
+        found = self._found(what, lambda group_message: True)
+        self._expect([group_message is not None for group_message in found], [False] * len(found), f"sent as {what!r}")
 
     # ---- actors ------------------------------------------------------------------------------------------------------
 
@@ -280,15 +280,17 @@ class ScriptedCluster:
         self._record_effects(actor, effects)
         self._judge(actor)
         own = [
-            letter for letter in self._letters if letter.source == letter.target == actor and not letter.delivered_count
+            group_message
+            for group_message in self._letters
+            if group_message.source == group_message.target == actor and not group_message.delivered_count
         ]
-        for letter in own:
-            letter.delivered_count += 1
-            self._hear(actor, actor, letter.message)
+        for group_message in own:
+            group_message.delivered_count += 1
+            self._hear(actor, actor, group_message.message)
 
     def _record_effects(self, actor: str, effects: Effects) -> None:
         for send in effects.send:
-            self._letters += (Letter(actor, target, send.message) for target in self._targets(send))
+            self._letters += (GroupMessage(actor, target, send.message) for target in self._targets(send))
             if isinstance(send.message, Outcome):
                 self._answers.append((send.target, send.message))
             if isinstance(send.message, Answer):
@@ -312,15 +314,15 @@ class ScriptedCluster:
 
     # ---- messages ----------------------------------------------------------------------------------------------------
 
-    def _named(self, what: str, fits: Fits, wanted: str) -> list[Letter]:
-        letters = self._found(what, fits)
-        if None in letters:
+    def _named(self, what: str, fits: Fits, wanted: str) -> list[GroupMessage]:
+        messages = self._found(what, fits)
+        if None in messages:
             raise Violation(
                 f"no such message {wanted}: {what}\nunder way are:\n{self._pending_text()}\n{self.ladder()}"
             )
-        return [letter for letter in letters if letter is not None]
+        return [group_message for group_message in messages if group_message is not None]
 
-    def _found(self, what: str, fits: Fits) -> list[Letter | None]:
+    def _found(self, what: str, fits: Fits) -> list[GroupMessage | None]:
         """Return the oldest letter that fits for each sender and receiver, or None."""
         sources, arrow, rest = what.partition(" -> ")
         targets, colon, words = rest.partition(": ")
@@ -328,30 +330,42 @@ class ScriptedCluster:
         if not arrow or not colon or not all(name in self._drivers for name in names):
             raise ScriptError(f"not of the form 'p1 -> a1 a2: Prepare 1.p1': {what}")
         candidates = [
-            letter for letter in self._letters if fits(letter) and _words(words) <= _words(describe(letter.message))
+            group_message
+            for group_message in self._letters
+            if fits(group_message) and _words(words) <= _words(describe(group_message.message))
         ]
         return [
-            next((letter for letter in candidates if letter.source == source and letter.target == target), None)
+            next(
+                (
+                    group_message
+                    for group_message in candidates
+                    if group_message.source == source and group_message.target == target
+                ),
+                None,
+            )
             for source in sources.split()
             for target in targets.split()
         ]
 
-    def _deliver(self, letters: Sequence[Letter]) -> None:
-        self._draw(letters, is_lost=False)
-        for letter in letters:
-            letter.delivered_count += 1
-            self._hear(letter.target, letter.source, letter.message)
+    def _deliver(self, messages: Sequence[GroupMessage]) -> None:
+        self._draw(messages, is_lost=False)
+        for group_message in messages:
+            group_message.delivered_count += 1
+            self._hear(group_message.target, group_message.source, group_message.message)
 
-    def _draw(self, letters: Iterable[Letter], *, is_lost: bool) -> None:
+    def _draw(self, messages: Iterable[GroupMessage], *, is_lost: bool) -> None:
         """Draw one arrow for equal messages of one sender to several receivers."""
         grouped: dict[tuple[str, str], list[str]] = {}
-        for letter in letters:
-            grouped.setdefault((letter.source, describe(letter.message)), []).append(letter.target)
+        for group_message in messages:
+            grouped.setdefault((group_message.source, describe(group_message.message)), []).append(group_message.target)
         self._rows += (Arrow(source, tuple(targets), label, is_lost) for (source, label), targets in grouped.items())
 
     def _pending_text(self) -> str:
-        waiting = (letter for letter in self._letters if _waits(letter))
-        return "".join(f"  {letter.source} -> {letter.target}: {describe(letter.message)}\n" for letter in waiting)
+        waiting = (group_message for group_message in self._letters if _waits(group_message))
+        return "".join(
+            f"  {group_message.source} -> {group_message.target}: {describe(group_message.message)}\n"
+            for group_message in waiting
+        )
 
     # ---- checks ------------------------------------------------------------------------------------------------------
 
@@ -382,8 +396,8 @@ def _value_read(answer: Answer) -> str | None:
     return "".join(item.value.decode() for item in found.items) if isinstance(found, Found) else None
 
 
-def _waits(letter: Letter) -> bool:
-    return not letter.delivered_count and not letter.is_lost
+def _waits(group_message: GroupMessage) -> bool:
+    return not group_message.delivered_count and not group_message.is_lost
 
 
 def _words(text: str) -> set[str]:

@@ -59,7 +59,7 @@ def _create_in_place(path: Path, store_id: str, size: int) -> None:
 
 Patch = tuple[Any, str, Callable[..., Any]]
 
-MISTAKES: dict[str, Patch] = {
+MUTANTS: dict[str, Patch] = {
     "the sync is left out": (journal, "sync_content", _do_not_sync),
     "the sync comes before the write": (JournalStorage, "_append", _sync_then_append),
     "the guard is marked before the sync": (JournalStorage, "_append", _mark_then_sync),
@@ -72,11 +72,11 @@ MISTAKES: dict[str, Patch] = {
 
 
 @contextmanager
-def made(mistake: str) -> Iterator[None]:
+def made(mutant: str) -> Iterator[None]:
     """Make the mistake of this name, if it is not empty, while the block runs."""
-    if not mistake:
+    if not mutant:
         yield
         return
-    module, name, wrong = MISTAKES[mistake]
+    module, name, wrong = MUTANTS[mutant]
     with patch.object(module, name, wrong):
         yield

@@ -7,7 +7,7 @@ from random import Random
 from redpaxos.channels.names import LEARNER_SUFFIX, Channels
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo
 from redpaxos.paxos.settings import CALL_SETTINGS
 from redpaxos.paxos.storage.formats import RELEASE
@@ -34,9 +34,9 @@ class Rig:
     def publish(self, channel, payload):
         if self.failure is not None:
             raise self.failure
-        (letter,) = CODEC.decode(payload, channel).letters
+        (group_message,) = CODEC.decode(payload, channel).messages
         target = channel.partition(":from:")[0].removeprefix(Channels("test").outgoing("", "").partition(":from:")[0])
-        self._sent.append((target.removesuffix(LEARNER_SUFFIX), letter.message))
+        self._sent.append((target.removesuffix(LEARNER_SUFFIX), group_message.message))
 
     def sent(self):
         """Return the targets and messages since the last call."""
@@ -55,7 +55,9 @@ class Rig:
     def hear(self, node, message, group=LOG):
         """Deliver a node's message."""
         channel = Channels("test").outgoing("client-1", node)
-        envelope = Envelope("test", node, "", "", 1, next(self._numbers), (Letter(group, message),), offer=RELEASE)
+        envelope = Envelope(
+            "test", node, "", "", 1, next(self._numbers), (GroupMessage(group, message),), offer=RELEASE
+        )
         self.run_pass(lambda: self.engine.connection.hear(channel, CODEC.encode(envelope, channel)))
 
     def names(self, node, leader, incarnation=1, members=()):

@@ -25,7 +25,7 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.storage.records import KnownChosen, Promised, Voted
 from redpaxos.paxos.values import value_digest
-from tests.unit.node_context import FIRST, RIVAL, empty_store, end_cycle, keep
+from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store, end_cycle, keep
 
 SECOND = Ballot(2, "p1")
 VALUES = [b"", b"null", b"0", b"false", b'""', b"\xff\x00", b"x" * 1_000_000]
@@ -60,7 +60,7 @@ def test_a_promise_is_persisted_in_the_effects_that_send_it() -> None:
 
 def test_p1a_a_prepare_below_the_promise_is_refused_with_the_promise() -> None:
     acceptor = promised_acceptor(SECOND)
-    assert acceptor.handle("p2", Prepare(RIVAL, 0)) == sending("p2", Nack(RIVAL, SECOND))
+    assert acceptor.handle("p2", Prepare(COMPETING_BALLOT, 0)) == sending("p2", Nack(COMPETING_BALLOT, SECOND))
     assert acceptor.promised == SECOND
 
 
@@ -81,9 +81,9 @@ def test_p2c_a_promise_tells_the_latest_vote_of_every_slot_from_the_first_one_on
     acceptor.handle("p1", Accept(FIRST, 0, b"old", 0))
     acceptor.handle("p1", Accept(FIRST, 1, b"one", 0))
     acceptor.handle("p1", Accept(FIRST, 3, b"three", 0))
-    acceptor.handle("p2", Accept(RIVAL, 1, b"rival", 0))
+    acceptor.handle("p2", Accept(COMPETING_BALLOT, 1, b"rival", 0))
     (send,) = acceptor.handle("p1", Prepare(SECOND, 1)).send
-    assert send.message == Promise(SECOND, 1, END_SLOT, (Vote(1, RIVAL, b"rival"), Vote(3, FIRST, b"three")))
+    assert send.message == Promise(SECOND, 1, END_SLOT, (Vote(1, COMPETING_BALLOT, b"rival"), Vote(3, FIRST, b"three")))
 
 
 # ---- phase 2 ---------------------------------------------------------------------------------------------------------
@@ -127,7 +127,9 @@ def test_first_vote_leaves_every_other_case_to_the_role(source: str, accept: Acc
     assert first_vote(decree_group("colour"), source, accept, empty_store()) is None
 
 
-@pytest.mark.parametrize("heard", [Prepare(RIVAL, 0), Accept(RIVAL, 0, b"blue", 0)], ids=["a promise", "a vote"])
+@pytest.mark.parametrize(
+    "heard", [Prepare(COMPETING_BALLOT, 0), Accept(COMPETING_BALLOT, 0, b"blue", 0)], ids=["a promise", "a vote"]
+)
 def test_an_acceptor_that_has_promised_or_voted_gives_no_first_vote(heard: Prepare | Accept) -> None:
     group, store_reader = decree_group("colour"), empty_store()
     keep(store_reader, Acceptor(group, store_reader).handle("p2", heard))
@@ -139,12 +141,12 @@ def test_an_accept_above_the_promise_raises_the_promise() -> None:
     effects = acceptor.handle("p1", Accept(SECOND, 0, b"v", 0))
     assert effects.persist == (Promised(LOG, SECOND), Voted(LOG, 0, SECOND, b"v"))
     assert acceptor.promised == SECOND
-    assert acceptor.handle("p2", Prepare(RIVAL, 0)) == sending("p2", Nack(RIVAL, SECOND))
+    assert acceptor.handle("p2", Prepare(COMPETING_BALLOT, 0)) == sending("p2", Nack(COMPETING_BALLOT, SECOND))
 
 
 def test_p1a_an_accept_below_the_promise_is_refused_and_not_voted_for() -> None:
     acceptor = promised_acceptor(SECOND)
-    assert acceptor.handle("p2", Accept(RIVAL, 0, b"v", 0)) == sending("p2", Nack(RIVAL, SECOND))
+    assert acceptor.handle("p2", Accept(COMPETING_BALLOT, 0, b"v", 0)) == sending("p2", Nack(COMPETING_BALLOT, SECOND))
     assert not acceptor.votes.latest
 
 
@@ -184,7 +186,7 @@ def test_an_acceptor_rebuilt_from_its_store_remembers_its_promise_and_its_votes(
     end_cycle(store_reader, before, before.handle("p1", Prepare(SECOND, 0)))
     after = Acceptor(LOG, store_reader)
     assert after.promised == SECOND
-    assert after.handle("p2", Prepare(RIVAL, 0)) == sending("p2", Nack(RIVAL, SECOND))
+    assert after.handle("p2", Prepare(COMPETING_BALLOT, 0)) == sending("p2", Nack(COMPETING_BALLOT, SECOND))
     assert after.handle("p1", Prepare(SECOND, 0)) == sending(
         "p1", Promise(SECOND, 0, END_SLOT, (Vote(0, FIRST, b"v"),))
     )
@@ -306,9 +308,9 @@ def test_a_leader_is_confirmed_only_while_no_higher_ballot_is_promised() -> None
 
 def test_a_heartbeat_below_the_promise_is_refused() -> None:
     acceptor = Acceptor(LOG, empty_store("a1"))
-    acceptor.handle("p2", Prepare(RIVAL, 0))
-    assert acceptor.handle("p1", Heartbeat(FIRST, 0)).send == (Send("p1", Nack(FIRST, RIVAL)),)
-    assert acceptor.handle("p2", Heartbeat(RIVAL, 0)) is NOTHING
+    acceptor.handle("p2", Prepare(COMPETING_BALLOT, 0))
+    assert acceptor.handle("p1", Heartbeat(FIRST, 0)).send == (Send("p1", Nack(FIRST, COMPETING_BALLOT)),)
+    assert acceptor.handle("p2", Heartbeat(COMPETING_BALLOT, 0)) is NOTHING
     assert acceptor.handle("p3", Heartbeat(FIRST, 0)) is NOTHING
 
 

@@ -10,7 +10,7 @@ from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Executed, Expired, SlotsAwaited
 from redpaxos.paxos.messages.wire import Decided
 from redpaxos.paxos.values import SLOW_VALUE_BYTES, Command, Entry
-from tests.unit.node_context import BLUE, FIRST, RIVAL, SETTINGS, batch, context
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, SETTINGS, batch, context
 
 SECOND = Ballot(2, "p1")
 WAIT = Effects(timers=(StartTimer(BROADCAST, SETTINGS.commit_linger_seconds),))
@@ -56,7 +56,7 @@ def test_without_decisions_nothing_is_sent(stage: Stage) -> None:
 def test_a_node_that_never_led_sends_nothing() -> None:
     broadcaster = DecisionBroadcaster(LOG, context("p1"))
     assert broadcaster.flush() == NOTHING
-    broadcaster.handle("p1", Chosen(0, RIVAL, batch(BLUE)))
+    broadcaster.handle("p1", Chosen(0, COMPETING_BALLOT, batch(BLUE)))
     assert broadcaster.flush() == NOTHING
 
 
@@ -93,7 +93,7 @@ def test_each_decision_is_sent_once(stage: Stage) -> None:
 
 
 def test_decisions_at_another_ballot_are_not_sent(stage: Stage) -> None:
-    stage.choose(0, 1, ballot=RIVAL)
+    stage.choose(0, 1, ballot=COMPETING_BALLOT)
     assert stage.broadcaster.flush() == NOTHING
     stage.choose(2)
     assert stage.broadcaster.flush() == WAIT
@@ -110,10 +110,12 @@ def test_a_new_term_also_sends_decisions_of_the_term_before(stage: Stage) -> Non
 
 
 def test_a_deposed_leader_still_sends_its_decisions(stage: Stage) -> None:
-    assert stage.broadcaster.handle("p1", Deposed(RIVAL)) == NOTHING
+    assert stage.broadcaster.handle("p1", Deposed(COMPETING_BALLOT)) == NOTHING
     stage.choose(0)
     stage.broadcaster.flush()
-    assert stage.broadcaster.handle("p1", Deposed(RIVAL)) == Effects(send=decided(0), timers=(CancelTimer(BROADCAST),))
+    assert stage.broadcaster.handle("p1", Deposed(COMPETING_BALLOT)) == Effects(
+        send=decided(0), timers=(CancelTimer(BROADCAST),)
+    )
 
 
 def test_the_outcome_of_a_decree_is_sent_at_once() -> None:

@@ -9,7 +9,7 @@ from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Idle, Preparing
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, Effects, Send, StartTimer
-from redpaxos.paxos.errors import OldCopyError
+from redpaxos.paxos.errors import StaleStoreError
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.local import Chosen, Elected, Expired, FindDecision, Propose, Proposed, StartCampaign
 from redpaxos.paxos.messages.wire import Accept, Nack, Prepare, Promise
@@ -100,7 +100,7 @@ def test_after_a_restart_the_first_ballot_is_not_used_again(round_used: int) -> 
 
 
 def test_a_node_that_has_forgotten_its_first_ballot_stops() -> None:
-    with pytest.raises(OldCopyError, match=r"this node used 0\.n1 and does not remember it"):
+    with pytest.raises(StaleStoreError, match=r"this node used 0\.n1 and does not remember it"):
         new_proposer().handle("n1", Chosen(0, Ballot(FIRST_ROUND, "n1"), batch(BLUE)))
     new_proposer(round_used=1).handle("n1", Chosen(0, Ballot(FIRST_ROUND, "n1"), batch(BLUE)))
 

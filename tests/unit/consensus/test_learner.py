@@ -8,13 +8,13 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending, sending_local
-from redpaxos.paxos.errors import InvariantViolation, OldCopyError
+from redpaxos.paxos.errors import InvariantViolation, StaleStoreError
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.local import Chosen, Expired, Proposed
 from redpaxos.paxos.messages.wire import Accepted, AskChosen, ChosenPage, Decided, Vote, VotesPage
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import value_digest
-from tests.unit.node_context import BLUE, FIRST, RIVAL, batch, context, empty_store
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, context, empty_store
 
 VALUE = batch(BLUE)
 OTHER = batch()
@@ -72,8 +72,11 @@ def test_one_acceptor_is_not_counted_twice() -> None:
 
 def test_votes_of_different_ballots_never_add_up() -> None:
     learner = new_learner()
-    assert sent(learner, proposed(), proposed(0, RIVAL, OTHER), vote("a1"), vote("a2", 0, RIVAL)) == ()
-    assert sent(learner, vote("a3", 0, RIVAL)) == (Chosen(0, RIVAL, OTHER),)
+    assert (
+        sent(learner, proposed(), proposed(0, COMPETING_BALLOT, OTHER), vote("a1"), vote("a2", 0, COMPETING_BALLOT))
+        == ()
+    )
+    assert sent(learner, vote("a3", 0, COMPETING_BALLOT)) == (Chosen(0, COMPETING_BALLOT, OTHER),)
 
 
 def test_votes_of_different_slots_never_add_up() -> None:
@@ -84,7 +87,7 @@ def test_a_vote_for_a_decree_value_that_this_node_forgot_stops_the_node() -> Non
     learner = CatchingUpLearner(DECREE, context("n9"), empty_store("n9"))
     own = Ballot(0, "n9")
     assert sent(learner, proposed(0, own), ("a1", Accepted(own, 0, 0, value_digest(VALUE)))) == ()
-    with pytest.raises(OldCopyError, match=r"votes for two values in slot 0 at 0\.n9"):
+    with pytest.raises(StaleStoreError, match=r"votes for two values in slot 0 at 0\.n9"):
         learner.handle("a2", Accepted(own, 0, 0, value_digest(OTHER)))
 
 
@@ -93,7 +96,7 @@ def test_a_node_that_proposes_two_values_at_one_ballot_stops() -> None:
     own = Ballot(3, "n9")
     learner.handle("a1", VotesPage((Vote(0, own, VALUE),)))
     assert sent(learner, proposed(0, own)) == ()
-    with pytest.raises(OldCopyError, match=r"votes for two values in slot 0 at 3\.n9"):
+    with pytest.raises(StaleStoreError, match=r"votes for two values in slot 0 at 3\.n9"):
         learner.handle(*proposed(0, own, OTHER))
 
 
@@ -194,8 +197,8 @@ def test_a_vote_for_another_value_than_its_ballot_had_is_not_counted() -> None:
 
 def test_two_values_chosen_for_one_slot_stop_the_node() -> None:
     learner = new_learner()
-    sent(learner, vote("a1"), vote("a2"), vote("a1", 0, RIVAL), vote("a2", 0, RIVAL))
-    page = VotesPage((Vote(0, FIRST, VALUE), Vote(0, RIVAL, OTHER)))
+    sent(learner, vote("a1"), vote("a2"), vote("a1", 0, COMPETING_BALLOT), vote("a2", 0, COMPETING_BALLOT))
+    page = VotesPage((Vote(0, FIRST, VALUE), Vote(0, COMPETING_BALLOT, OTHER)))
     with pytest.raises(InvariantViolation, match="two values chosen for slot 0"):
         learner.handle("a3", page)
 
@@ -284,15 +287,15 @@ def test_the_owner_of_a_ballot_is_believed_about_it() -> None:
 
 def test_only_its_owner_is_believed_about_a_ballot() -> None:
     learner = new_learner()
-    assert sent(learner, (RIVAL.node, Decided(FIRST, 0, VALUE))) == ()
+    assert sent(learner, (COMPETING_BALLOT.node, Decided(FIRST, 0, VALUE))) == ()
     assert learner.next_slot == 0
 
 
 def test_a_decision_at_one_ballot_says_nothing_about_another() -> None:
     learner = new_learner()
-    assert sent(learner, proposed(1, value=OTHER), decided(1, RIVAL), decided(0)) == (
+    assert sent(learner, proposed(1, value=OTHER), decided(1, COMPETING_BALLOT), decided(0)) == (
         Chosen(0, FIRST, VALUE),
-        Chosen(1, RIVAL, VALUE),
+        Chosen(1, COMPETING_BALLOT, VALUE),
     )
 
 

@@ -11,7 +11,7 @@ from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
-from redpaxos.paxos.errors import InvariantViolation, OldCopyError
+from redpaxos.paxos.errors import InvariantViolation, StaleStoreError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import (
     Chosen,
@@ -30,7 +30,18 @@ from redpaxos.paxos.messages.wire import Accept, Nack, Prepare, Promise, Vote
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, RoundUsed
 from redpaxos.paxos.values import Command
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, RIVAL, SETTINGS, batch, context, empty_store, keep
+from tests.unit.node_context import (
+    BLUE,
+    COMPETING_BALLOT,
+    FIRST,
+    GREEN,
+    RED,
+    SETTINGS,
+    batch,
+    context,
+    empty_store,
+    keep,
+)
 
 RETRYING = StartTimer(RETRY, SETTINGS.retry_seconds)
 HIGH = Ballot(7, "p2")
@@ -250,7 +261,7 @@ def test_a_vote_at_this_ballot_for_any_other_value_stops_the_node() -> None:
         proposer.handle(acceptor, promise(Vote(0, OLD, b"zero"), end_slot=1))
     proposer.flush()
     for other in (Vote(0, FIRST, b"other"), Vote(1, FIRST, b"one")):
-        with pytest.raises(OldCopyError):
+        with pytest.raises(StaleStoreError):
             proposer.handle("a3", promise(other, end_slot=2))
 
 
@@ -368,8 +379,8 @@ def test_a_page_is_not_taken_before_the_one_that_precedes_it() -> None:
 
 def test_votes_for_learned_slots_are_not_requested() -> None:
     proposer = campaigning()
-    proposer.handle("p1", Chosen(0, RIVAL, batch(RED)))
-    proposer.handle("p1", Chosen(1, RIVAL, batch(BLUE)))
+    proposer.handle("p1", Chosen(0, COMPETING_BALLOT, batch(RED)))
+    proposer.handle("p1", Chosen(1, COMPETING_BALLOT, batch(BLUE)))
     proposer.handle("a1", promise(Vote(0, OLD, b"zero"), end_slot=1))
     assert proposer.flush() == Effects(send=(Send("a1", Prepare(FIRST, 2)),))
     proposer.handle("a1", promise(first_slot=2))
@@ -409,7 +420,7 @@ def test_work_for_a_proposer_that_has_just_stepped_down_is_given_back() -> None:
 @pytest.mark.parametrize(
     ("source", "nack"),
     [
-        ("a1", Nack(RIVAL, HIGH)),
+        ("a1", Nack(COMPETING_BALLOT, HIGH)),
         ("a1", Nack(FIRST, FIRST)),
         ("a1", Nack(FIRST, ZERO)),
         ("a9", Nack(FIRST, HIGH)),
@@ -453,7 +464,7 @@ def test_a_chosen_value_that_this_leader_did_not_propose_stops_the_node() -> Non
     proposer = leading()
     proposer.handle("p1", Propose((BLUE,)))
     proposer.flush()
-    with pytest.raises(OldCopyError, match="slot 0 chosen with another value"):
+    with pytest.raises(StaleStoreError, match="slot 0 chosen with another value"):
         proposer.handle("p1", Chosen(0, FIRST, batch(RED)))
 
 
@@ -482,7 +493,7 @@ def test_a_node_that_has_taken_the_seat_of_the_reverted_leader_goes_on() -> None
 )
 def test_a_node_that_has_forgotten_one_of_its_ballots_stops(message: StartCampaign | Chosen | Nack) -> None:
     """Its log store is an old copy, and its acceptor's store may be one as well."""
-    with pytest.raises(OldCopyError, match=r"this node used 2\.p1 and does not remember it"):
+    with pytest.raises(StaleStoreError, match=r"this node used 2\.p1 and does not remember it"):
         campaigning().handle("a1", message)
 
 
@@ -500,7 +511,7 @@ def test_a_vote_at_a_ballot_that_is_still_in_phase_1_stops_the_node() -> None:
     Here an earlier incarnation used it, and the store has forgotten that.
     """
     proposer = campaigning()
-    with pytest.raises(OldCopyError, match=r"this node used 1\.p1 for slot 3 and does not remember it"):
+    with pytest.raises(StaleStoreError, match=r"this node used 1\.p1 for slot 3 and does not remember it"):
         proposer.handle("a1", promise(Vote(2, Ballot(0, "p1"), batch(RED)), Vote(3, FIRST, batch(RED))))
 
 
@@ -518,9 +529,9 @@ def test_the_same_value_chosen_at_a_lower_ballot_is_expected() -> None:
 
 def test_a_new_leader_proposes_nothing_in_slots_that_it_has_learned() -> None:
     proposer = new_proposer()
-    proposer.handle("p1", Chosen(0, RIVAL, batch(RED)))
+    proposer.handle("p1", Chosen(0, COMPETING_BALLOT, batch(RED)))
     proposer.handle("p1", StartCampaign(ZERO))
-    found = Vote(2, RIVAL, batch(BLUE))
+    found = Vote(2, COMPETING_BALLOT, batch(BLUE))
     effects = [proposer.handle(acceptor, promise(found, first_slot=1)) for acceptor in ("a1", "a2")]
     assert [accept.slot for accept in accepts(effects[1])] == [1, 2]
 

@@ -9,7 +9,7 @@ from redpaxos.paxos.consensus.decree_proposer import BACK_OFF, DecreeProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
-from redpaxos.paxos.errors import OldCopyError
+from redpaxos.paxos.errors import StaleStoreError
 from redpaxos.paxos.groups import FOUNDING, decree_group, members_group
 from redpaxos.paxos.messages.local import (
     Chosen,
@@ -319,12 +319,12 @@ def test_a_node_that_used_a_ballot_twice_stops() -> None:
     proposer = proposing()
     own = Ballot(0, "p1")
     proposer.handle("a1", voted(RED, own))
-    with pytest.raises(OldCopyError, match=r"votes for two values in slot 0 at 0\.p1"):
+    with pytest.raises(StaleStoreError, match=r"votes for two values in slot 0 at 0\.p1"):
         proposer.handle("a2", voted(BLUE, own))
 
 
 def test_a_vote_at_a_decree_ballot_that_is_still_in_phase_1_stops_the_node() -> None:
-    with pytest.raises(OldCopyError, match=r"this node used 1\.p1 for slot 0 and does not remember it"):
+    with pytest.raises(StaleStoreError, match=r"this node used 1\.p1 for slot 0 and does not remember it"):
         proposing().handle("a1", voted(RED, FIRST))
 
 

@@ -9,7 +9,7 @@ from redpaxos.paxos.assembly import assemble_acceptor, assemble_proposer
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import Send
 from redpaxos.paxos.election.candidate import ELECTION
-from redpaxos.paxos.errors import OldCopyError
+from redpaxos.paxos.errors import StaleStoreError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.leadership import AskReady, Ready, TakeOver
 from redpaxos.paxos.messages.local import Expired
@@ -55,7 +55,7 @@ def test_a_candidate_does_not_lead_with_a_ballot_that_its_store_has_forgotten() 
     cluster = Cluster()
     assert cluster.campaign(cluster.proposer(1)) == Ballot(1, "p1")
     # The acceptors have heard no heartbeat at this ballot, and the frozen one may still vote at it.
-    with pytest.raises(OldCopyError, match=r"this node used 1\.p1 and does not remember it"):
+    with pytest.raises(StaleStoreError, match=r"this node used 1\.p1 and does not remember it"):
         cluster.campaign(cluster.proposer(2))
 
 
@@ -78,7 +78,7 @@ def test_a_transferee_does_not_lead_with_a_ballot_that_its_store_has_forgotten()
     assert transferee.handle("p2", TakeOver(leader)).send == (), "it does not know yet what was promised"
     (ready,) = cluster.carry(transferee.handle("p2", AskReady(leader, 0)).send, transferee)
     assert isinstance(ready.message, Ready)
-    with pytest.raises(OldCopyError, match=r"this node used 2\.p1"):
+    with pytest.raises(StaleStoreError, match=r"this node used 2\.p1"):
         transferee.handle("p2", TakeOver(leader))
 
 

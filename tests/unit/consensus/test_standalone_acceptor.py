@@ -9,7 +9,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
 from redpaxos.paxos.messages.wire import Accept, AskChosen, Prepare
-from tests.unit.node_context import BLUE, FIRST, RIVAL, batch, context, empty_store, end_cycle
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, context, empty_store, end_cycle
 
 
 def acceptor_after_report(source: str, release: int = 7, *, has_replica: bool = False):
@@ -34,7 +34,7 @@ def test_votes_stay_on_a_learners_word_before_the_upgrade_and_beside_a_replica(s
 
 def test_a_proposer_that_is_refused_for_dropped_votes_asks_all_learners():
     roles, _ = acceptor_after_report("p1")
-    (referral,) = roles.handle("p2", Prepare(RIVAL, 0)).send
+    (referral,) = roles.handle("p2", Prepare(COMPETING_BALLOT, 0)).send
     learner = CatchingUpLearner(LOG, context("p2"), empty_store("p2"))
     learner.handle("a1", referral.message)
     asked = [send for _ in range(2) for send in learner.handle("p2", Expired(CATCH_UP)).send]

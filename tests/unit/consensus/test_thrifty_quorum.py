@@ -3,9 +3,9 @@
 import pytest
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.consensus.thrifty_quorum import ALL_EVERY_SLOTS, SILENT_PARTNER, Partners
+from redpaxos.paxos.consensus.thrifty_quorum import ALL_EVERY_SLOTS, THRIFTY_TIMEOUT, ThriftyQuorum
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, sending
-from redpaxos.paxos.messages.local import Deposed, Doubted, Expired
+from redpaxos.paxos.messages.local import Deposed, Expired, Suspected
 from redpaxos.paxos.messages.wire import Accept, Accepted
 from redpaxos.paxos.settings import Settings
 from tests.unit.node_context import MEMBERS, SETTINGS, context, started
@@ -13,7 +13,7 @@ from tests.unit.node_context import MEMBERS, SETTINGS, context, started
 BALLOT = Ballot(1, "a1")
 FIVE = ("a1", "a2", "a3", "a4", "a5")
 TO_ALL = [ACCEPTORS]
-CANCELLED = Effects(timers=(CancelTimer(SILENT_PARTNER),))
+CANCELLED = Effects(timers=(CancelTimer(THRIFTY_TIMEOUT),))
 
 
 class Leader:
@@ -22,7 +22,7 @@ class Leader:
     def __init__(self, *voters, node="a1", members=MEMBERS, settings=SETTINGS, release=5):
         self.context = context(node, members, settings)
         self.context.releases.cluster = release
-        self.partners = Partners(self.context)
+        self.partners = ThriftyQuorum(self.context)
         self.slot = 0
         assert self.propose() == TO_ALL
         self.vote(*voters)
@@ -39,7 +39,7 @@ class Leader:
         return [self.partners.handle(voter, Accepted(BALLOT, self.slot, self.slot)) for voter in voters]
 
     def lose_patience(self):
-        return self.partners.handle("a1", Expired(SILENT_PARTNER))
+        return self.partners.handle("a1", Expired(THRIFTY_TIMEOUT))
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_a_vote_for_another_proposal_does_not_end_the_wait(vote):
 def test_the_timer_is_short_and_runs_until_a_quorum_has_voted():
     leader = Leader("a1", "a2")
     leader.propose()
-    assert started(leader.effects)[SILENT_PARTNER].after_seconds == 0.01
+    assert started(leader.effects)[THRIFTY_TIMEOUT].after_seconds == 0.01
     assert leader.partners.handle("a1", Expired("another timer")) is NOTHING
     assert leader.vote("a1", "a2") == [NOTHING, CANCELLED]
     assert leader.lose_patience() is NOTHING
@@ -135,5 +135,5 @@ def test_the_vote_of_a_doubted_partner_counts_only_when_it_comes_again():
     leader = Leader("a1", "a2")
     leader.propose()
     leader.vote("a2")
-    leader.partners.handle("a1", Doubted("a2"))
+    leader.partners.handle("a1", Suspected("a2"))
     assert leader.vote("a1", "a2") == [NOTHING, CANCELLED]

@@ -3,13 +3,13 @@
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.election.candidate import ELECTION
-from redpaxos.paxos.election.leader_timeout import LEADER_HEARD, Follower
+from redpaxos.paxos.election.leader_timeout import LEADER_TIMEOUT, Follower
 from redpaxos.paxos.messages.local import Begin, Expired, Following
 from redpaxos.paxos.messages.wire import Heartbeat, Probe
 from tests.unit.node_context import FIRST, SETTINGS, context
 
 LEADER = Ballot(3, "p2")
-TIMEOUT = StartTimer(LEADER_HEARD, SETTINGS.election_timeout_seconds)
+TIMEOUT = StartTimer(LEADER_TIMEOUT, SETTINGS.election_timeout_seconds)
 
 
 def following() -> Follower:
@@ -29,7 +29,7 @@ def test_a_new_leader_is_reported_once() -> None:
 def test_after_the_time_out_a_leader_of_any_ballot_is_followed() -> None:
     follower = following()
     assert follower.handle("n9", Expired(ELECTION)) == NOTHING
-    assert follower.handle("n9", Expired(LEADER_HEARD)).send_local == (Following(""),)
+    assert follower.handle("n9", Expired(LEADER_TIMEOUT)).send_local == (Following(""),)
     assert follower.handle("p1", Heartbeat(FIRST, 0)).send_local == (Following("p1"),)
 
 
@@ -37,7 +37,7 @@ def test_without_a_leader_the_acceptors_are_asked_again_and_again() -> None:
     follower = Follower(context("l1"))
     assert follower.handle("l1", Begin()) == Effects(timers=(TIMEOUT,))
     asked = Effects(send=(Send(ACCEPTORS, Probe(0)),), timers=(TIMEOUT,))
-    assert follower.handle("l1", Expired(LEADER_HEARD)) == follower.handle("l1", Expired(LEADER_HEARD)) == asked
+    assert follower.handle("l1", Expired(LEADER_TIMEOUT)) == follower.handle("l1", Expired(LEADER_TIMEOUT)) == asked
 
 
 def test_a_leader_of_a_lower_ballot_and_one_that_does_not_own_its_ballot_are_not_followed() -> None:

@@ -45,7 +45,7 @@ from redpaxos.paxos.messages.local import (
 )
 from redpaxos.paxos.messages.wire import LeadershipTransferred, OutcomeKind, Promise, TransferLeadership
 from redpaxos.paxos.settings import Settings
-from tests.unit.node_context import FIRST, RIVAL, context, empty_store
+from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store
 
 SETTINGS = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, request_timeout_seconds=0.3)
 TICK = StartTimer(LEADERSHIP_TRANSFER, 0.05)
@@ -127,7 +127,7 @@ def let_time_pass(transfer: LeadershipTransfer, ticks: int) -> Effects:
 
 def test_leadership_passes_when_the_transferee_is_ready_and_nothing_is_in_flight() -> None:
     transfer = awaiting_takeover()
-    assert transfer.handle("p1", Deposed(RIVAL)) == NOTHING
+    assert transfer.handle("p1", Deposed(COMPETING_BALLOT)) == NOTHING
     assert transfer.handle("p1", Following("")) == NOTHING
     effects = transfer.handle("p1", Following("p2"))
     assert effects.send == (Send("client", LeadershipTransferred(7, OutcomeKind.DONE, "", "p2")),)
@@ -199,7 +199,7 @@ def test_if_the_transferee_is_not_heard_as_leader_the_outcome_is_unknown() -> No
 
 def test_an_open_request_is_answered_even_without_a_leader() -> None:
     transfer = awaiting_takeover()
-    transfer.handle("p1", Deposed(RIVAL))
+    transfer.handle("p1", Deposed(COMPETING_BALLOT))
     assert transfer.handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(timers=(TICK,))
     assert answered(let_time_pass(transfer, TAKE_OVER_TICKS - 1)) is OutcomeKind.UNKNOWN
 
@@ -209,7 +209,7 @@ def test_an_open_request_is_answered_even_without_a_leader() -> None:
 )
 def test_a_request_fails_if_another_node_takes_over(make: Callable[[], LeadershipTransfer], kind: OutcomeKind) -> None:
     transfer = make()
-    transfer.handle("p1", Deposed(RIVAL))
+    transfer.handle("p1", Deposed(COMPETING_BALLOT))
     effects = transfer.handle("p1", Following("p3"))
     assert transferred(effects) == LeadershipTransferred(7, kind, "p3 leads", "p3")
     assert effects.send_local == ()
@@ -217,7 +217,7 @@ def test_a_request_fails_if_another_node_takes_over(make: Callable[[], Leadershi
 
 def test_the_former_leader_may_be_elected_again() -> None:
     transfer = awaiting_takeover()
-    transfer.handle("p1", Deposed(RIVAL))
+    transfer.handle("p1", Deposed(COMPETING_BALLOT))
     effects = transfer.handle("p1", Elected(Ballot(2, "p1"), 0))
     assert transferred(effects) == LeadershipTransferred(
         7, OutcomeKind.UNKNOWN, "the former leader was elected again", "p1"
@@ -306,7 +306,7 @@ def test_the_number_of_open_requests_is_bounded() -> None:
 def test_only_the_transferee_that_was_asked_at_this_ballot_is_believed() -> None:
     transfer = awaiting_ready()
     assert transfer.handle("p3", Ready(FIRST)) == NOTHING
-    assert transfer.handle("p2", Ready(RIVAL)) == NOTHING
+    assert transfer.handle("p2", Ready(COMPETING_BALLOT)) == NOTHING
     assert isinstance(transfer.phase, AwaitingReady)
 
 
@@ -337,7 +337,7 @@ def test_a_stopping_leader_transfers_to_the_first_node_that_is_ready() -> None:
     transfer.handle("p3", Ready(FIRST))
     assert transfer.phase == ProposingPaused("p3", TAKE_OVER_TICKS)
     transfer.handle("p1", NothingInFlight())
-    transfer.handle("p1", Deposed(RIVAL))
+    transfer.handle("p1", Deposed(COMPETING_BALLOT))
     assert transfer.handle("p1", Following("p3")) == Effects(
         timers=(CancelTimer(LEADERSHIP_TRANSFER),), send_local=(ReadyToStop(),)
     )
@@ -356,7 +356,7 @@ def test_a_stopping_leader_without_a_transferee_resigns() -> None:
 def test_a_stopping_leader_completes_a_transfer_that_is_under_way() -> None:
     transfer = awaiting_takeover()
     assert transfer.handle("p1", PrepareToStop()) == NOTHING
-    transfer.handle("p1", Deposed(RIVAL))
+    transfer.handle("p1", Deposed(COMPETING_BALLOT))
     effects = transfer.handle("p1", Following("p2"))
     assert answered(effects) is OutcomeKind.DONE
     assert effects.send_local == (ReadyToStop(),)
@@ -368,7 +368,7 @@ def test_a_request_for_another_node_than_the_new_leader_is_not_done() -> None:
     other = transferred(transfer.handle("client", TransferLeadership("p2", 8, 1)), 8)
     assert other == LeadershipTransferred(8, OutcomeKind.NOT_DONE, "leadership is passing to another node", "p1")
     transfer.handle("p3", Ready(FIRST))
-    transfer.handle("p1", Deposed(RIVAL))
+    transfer.handle("p1", Deposed(COMPETING_BALLOT))
     assert answered(transfer.handle("p1", Following("p3"))) is OutcomeKind.NOT_DONE
 
 
@@ -385,7 +385,7 @@ def test_a_stopping_node_that_is_elected_resigns_at_once() -> None:
 def test_a_node_that_offers_to_lead_may_do_so_if_its_priority_is_higher() -> None:
     transfer = leading()
     assert transfer.handle("p2", Ready(FIRST, 1)) == NOTHING
-    assert transfer.handle("p2", Ready(RIVAL, 2)) == NOTHING
+    assert transfer.handle("p2", Ready(COMPETING_BALLOT, 2)) == NOTHING
     assert transfer.handle("p2", Ready(FIRST, 2)) == TELL + Effects(timers=(TICK,), send_local=(PauseProposing("p2"),))
 
 

@@ -8,7 +8,7 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import NOTHING, Send, sending
-from redpaxos.paxos.election.leader_timeout import LEADER_HEARD
+from redpaxos.paxos.election.leader_timeout import LEADER_TIMEOUT
 from redpaxos.paxos.election.responder import ElectionResponder
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.leadership import Resigned
@@ -49,7 +49,7 @@ def test_a_restarted_responder_reports_the_chosen_slots_of_its_store() -> None:
 def test_a_heartbeat_is_echoed_and_remembered_for_less_than_an_election_timeout() -> None:
     effects = new_responder().handle("p2", Heartbeat(LEADER, 5))
     assert effects.send == (Send("p2", Echo(LEADER)),)
-    assert started(effects)[LEADER_HEARD].after_seconds < SETTINGS.election_timeout_seconds
+    assert started(effects)[LEADER_TIMEOUT].after_seconds < SETTINGS.election_timeout_seconds
 
 
 def test_an_echo_returns_the_bit_of_its_heartbeat() -> None:
@@ -60,7 +60,7 @@ def test_a_heartbeat_that_wants_no_echo_gets_none_and_counts_all_the_same() -> N
     responder = new_responder()
     effects = responder.handle("p2", Heartbeat(LEADER, 5, wants_echo=False))
     assert effects.send == ()
-    assert LEADER_HEARD in started(effects)
+    assert LEADER_TIMEOUT in started(effects)
     assert responder.handle("p1", Probe(4)) == sending("p1", ProbeReply(4, True, LEADER, 5))
 
 
@@ -70,7 +70,7 @@ def test_a_candidate_is_told_of_the_leader(responder: ElectionResponder) -> None
 
 def test_a_silent_leader_is_considered_dead(responder: ElectionResponder) -> None:
     assert responder.handle("a1", Expired("retry")) == NOTHING
-    assert responder.handle("a1", Expired(LEADER_HEARD)) == NOTHING
+    assert responder.handle("a1", Expired(LEADER_TIMEOUT)) == NOTHING
     assert responder.handle("p1", Probe(4)) == sending("p1", ProbeReply(4, False, LEADER, 5))
 
 
@@ -86,16 +86,16 @@ def test_a_heartbeat_that_the_owner_of_its_ballot_did_not_send_gets_no_echo(resp
 
 def test_a_leaders_proposals_count_as_heartbeats(responder: ElectionResponder) -> None:
     assert responder.handle("p2", Accept(LEADER, 0, b"", 0)) == NOTHING
-    assert LEADER_HEARD in started(responder.handle("a1", Expired(LEADER_HEARD)))
+    assert LEADER_TIMEOUT in started(responder.handle("a1", Expired(LEADER_TIMEOUT)))
     assert responder.handle("p1", Probe(1)) == sending("p1", ProbeReply(1, True, LEADER, 5))
-    assert responder.handle("a1", Expired(LEADER_HEARD)) == NOTHING
+    assert responder.handle("a1", Expired(LEADER_TIMEOUT)) == NOTHING
     assert responder.handle("p1", Probe(2)) == sending("p1", ProbeReply(2, False, LEADER, 5))
 
 
 def test_proposals_of_other_nodes_do_not_count_for_the_leader(responder: ElectionResponder) -> None:
     responder.handle("p1", Accept(FIRST, 0, b"", 0))
     responder.handle("p1", Accept(LEADER, 0, b"", 0))
-    assert responder.handle("a1", Expired(LEADER_HEARD)) == NOTHING
+    assert responder.handle("a1", Expired(LEADER_TIMEOUT)) == NOTHING
 
 
 def test_late_heartbeats_of_a_leader_that_resigned_are_ignored(responder: ElectionResponder) -> None:
@@ -115,7 +115,7 @@ def test_only_the_leader_itself_can_resign(responder: ElectionResponder, source:
 def test_each_heartbeat_of_the_leader_is_echoed(responder: ElectionResponder) -> None:
     effects = responder.handle("p2", Heartbeat(LEADER, 5))
     assert effects.send == (Send("p2", Echo(LEADER)),)
-    assert LEADER_HEARD in started(effects)
+    assert LEADER_TIMEOUT in started(effects)
 
 
 def test_a_timer_of_another_role_is_ignored(responder: ElectionResponder) -> None:
@@ -127,7 +127,7 @@ def test_proposals_before_the_first_heartbeat_do_not_count() -> None:
     responder = new_responder()
     responder.handle("p2", Accept(LEADER, 0, b"", 0))
     responder.handle("p2", Heartbeat(LEADER, 5))
-    assert responder.handle("a1", Expired(LEADER_HEARD)) == NOTHING
+    assert responder.handle("a1", Expired(LEADER_TIMEOUT)) == NOTHING
     assert responder.handle("p1", Probe(1)) == sending("p1", ProbeReply(1, False, LEADER, 5))
 
 
@@ -141,8 +141,8 @@ def test_a_leader_is_considered_dead_one_time_out_after_its_last_proposal() -> N
     responder.handle("p2", Heartbeat(LEADER, 0))
     time.milliseconds = 1060
     responder.handle("p2", Accept(LEADER, 0, b"", 0))
-    assert started(responder.handle("a1", Expired(LEADER_HEARD)))[LEADER_HEARD].after_seconds == 0.06
-    assert responder.handle("a1", Expired(LEADER_HEARD)) == NOTHING
+    assert started(responder.handle("a1", Expired(LEADER_TIMEOUT)))[LEADER_TIMEOUT].after_seconds == 0.06
+    assert responder.handle("a1", Expired(LEADER_TIMEOUT)) == NOTHING
 
 
 def test_a_candidate_is_told_the_promised_ballot_whichever_leader_is_heard() -> None:

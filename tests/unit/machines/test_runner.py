@@ -90,7 +90,7 @@ class Fickle:
 
 
 @dataclass
-class Letter:
+class GroupMessage:
     def __post_init__(self):
         if Fickle.fails:
             raise SystemExit
@@ -113,7 +113,7 @@ class Shop:
     def do(self, code: str) -> None:
         exec(code, globals() | NAMES | {"self": self})
 
-    def post(self, letter: Letter) -> None: ...
+    def post(self, group_message: GroupMessage) -> None: ...
 
     def wrong(self) -> int:
         self.rate = 1.0
@@ -348,7 +348,7 @@ def test_a_read_may_fill_a_cache_and_may_raise():
 def test_a_call_that_does_not_fit_is_rejected_and_a_command_as_a_question_does_not_run(monkeypatch):
     host = Host(Shop)
     command = methods_of(Shop)["do"].encode("self.rate = 5.0")
-    post = methods_of(Shop)["post"].encode(Letter())
+    post = methods_of(Shop)["post"].encode(GroupMessage())
     monkeypatch.setattr(Fickle, "fails", True)
     answers, outcomes = host.runner.run(host.machine.job_for(host.runner.version, [command, b"?"], [b"?", post]))
     assert [decode(answer, type=Answer) for answer in answers] == [b"", NO_SUCH_METHOD]

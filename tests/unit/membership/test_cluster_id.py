@@ -17,7 +17,7 @@ from redpaxos.paxos.membership.admission import LISTEN, REGISTER_STORE, Admissio
 from redpaxos.paxos.membership.changes import objection
 from redpaxos.paxos.membership.facts import ADMITTED, StoreFacts
 from redpaxos.paxos.membership.peers import EnvelopeRejectedError, Peers
-from redpaxos.paxos.messages.codec import Letter
+from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.local import Deposed, Expired, IdDrawn, Propose, StartCampaign, Upgraded
 from redpaxos.paxos.messages.membership import Members, OtherCluster, RegisterStore, StoreRegistered
 from redpaxos.paxos.messages.rollback_detection import Marks
@@ -242,7 +242,7 @@ def test_a_founder_takes_neither_the_id_nor_the_stores_of_a_former_cluster(recor
     )
     assert answer(peers, "a2", message, store=store, cluster_id=THEIRS, release=4) is None
     assert check(peers, "a2", Marks(()), cluster_id=THEIRS, release=4) == ()
-    assert (node.cluster_id.known, node.releases.cluster, node.rivals, f"a2/{store}" in peers.known) == (
+    assert (node.cluster_id.known, node.releases.cluster, node.foreign_nodes, f"a2/{store}" in peers.known) == (
         "",
         1,
         {"a2": THEIRS},
@@ -279,7 +279,7 @@ def test_an_actor_takes_a_proven_id_for_good(setting, message, store):
     peers, node = peers_with(**setting)
     records = check(peers, "a2", message, store=store, cluster_id=OURS, release=4, quorum=node.quorum.fingerprint)
     assert recorded_cluster_id({record.store: record.store_id for record in records}) == OURS
-    assert (node.releases.cluster, node.rivals, node.cluster_id.adopt(THEIRS)) == (4, {}, ())
+    assert (node.releases.cluster, node.foreign_nodes, node.cluster_id.adopt(THEIRS)) == (4, {}, ())
     assert f"a2/{store}" in peers.known
 
 
@@ -288,7 +288,7 @@ def test_a_log_store_takes_the_id_from_a_leader_that_it_remembers_when_that_anno
     decision = {
         "store": "log",
         "cluster_id": OURS,
-        "letters": (Letter(FOUNDING, Decided(FIRST, 0, batch(Command(OURS, b"null")))),),
+        "messages": (GroupMessage(FOUNDING, Decided(FIRST, 0, batch(Command(OURS, b"null")))),),
     }
     answer(peers, "a2", **decision)
     check(peers, "a2", LEADS, store="log")
@@ -307,7 +307,7 @@ def test_a_log_store_takes_the_id_from_the_acceptor_beside_it():
 def test_a_node_of_another_cluster_is_ignored_and_one_without_an_id_is_not():
     peers, node = peers_with(known=OURS)
     assert answer(peers, "a2", VOTE, cluster_id=THEIRS, release=4) is None
-    assert ("a2/acceptor" in peers.known, node.rivals) == (False, {"a2": THEIRS})
+    assert ("a2/acceptor" in peers.known, node.foreign_nodes) == (False, {"a2": THEIRS})
     assert check(peers, "a3", VOTE)
 
 
@@ -353,14 +353,14 @@ def test_a_request_for_another_cluster_is_refused_and_the_client_is_told(known):
 def test_the_leader_of_an_earlier_release_shows_a_founded_cluster():
     peers, node = peers_with()
     answer(peers, "m1", Heartbeat(FIRST, 0, 0), quorum="other")
-    assert node.rivals == {"m1": ""}
+    assert node.foreign_nodes == {"m1": ""}
 
 
 def test_the_number_of_rivals_is_bounded():
     cluster_id = ClusterId()
     for number in range(1000):
-        cluster_id.note_rival(f"m{number}", THEIRS, 0)
-    assert 0 < len(cluster_id.rivals(0)) <= 100
+        cluster_id.note_foreign_cluster(f"m{number}", THEIRS, 0)
+    assert 0 < len(cluster_id.foreign_nodes(0)) <= 100
 
 
 # ---- founders --------------------------------------------------------------------------------------------------------
@@ -385,10 +385,10 @@ def test_a_store_that_has_heard_a_founded_cluster_founds_none_however_long_that_
     time = CycleTime()
     node = context("a1", time=time)
     admission = registered(node)
-    assert admission.remember_rival() == ()
-    node.cluster_id.note_rival("m1", THEIRS, 0)
+    assert admission.remember_foreign_cluster() == ()
+    node.cluster_id.note_foreign_cluster("m1", THEIRS, 0)
     admission.handle("a1", Expired(LISTEN))
-    assert (len(admission.remember_rival()), admission.remember_rival()) == (1, ())
+    assert (len(admission.remember_foreign_cluster()), admission.remember_foreign_cluster()) == (1, ())
     time.milliseconds = 10**9
     admission.handle("a1", Expired(REGISTER_STORE))
     assert not admission.is_admitted
@@ -397,8 +397,8 @@ def test_a_store_that_has_heard_a_founded_cluster_founds_none_however_long_that_
 def store_that_has_heard(cluster_id):
     node, store = context("a1"), MemoryStorage("demo", "a1", "store-1")
     store.write([StoreFacts(store).note_first_members(first_members(("a1", "typo")))], sync=True)
-    node.cluster_id.note_rival("m1", cluster_id, 0)
-    store.write(Admission(node, store, "store-1").remember_rival(), sync=True)
+    node.cluster_id.note_foreign_cluster("m1", cluster_id, 0)
+    store.write(Admission(node, store, "store-1").remember_foreign_cluster(), sync=True)
     return store
 
 
@@ -426,9 +426,9 @@ def test_corrected_members_let_a_store_forget_only_a_cluster_that_could_not_invi
 def test_a_store_forgets_the_namesake_that_it_waited_for_once_it_is_admitted():
     store = MemoryStorage("demo", "a1", "store-of-a1")
     store.write([StoreFacts(store).note_duplicate_name()], sync=True)
-    assert StoreFacts(store).has_heard_duplicate_name
+    assert StoreFacts(store).has_seen_duplicate_name
     store.write([ADMISSION], sync=True)
-    assert not StoreFacts(store).has_heard_duplicate_name
+    assert not StoreFacts(store).has_seen_duplicate_name
 
 
 @pytest.mark.parametrize("how", ["known", "given"])

@@ -18,7 +18,7 @@ from redpaxos.paxos.membership.peers import (
     PeerStoreMismatchError,
     StoreBehindError,
 )
-from redpaxos.paxos.messages.codec import Envelope, Letter
+from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import Members, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.rollback_detection import Marks
 from redpaxos.paxos.messages.wire import Accepted, AskReport, Prepare
@@ -41,9 +41,9 @@ def peers_of_a1(*, is_admitted=True, **more):
 
 
 def check(peers, source, *messages, **fields):
-    letters = tuple(Letter(LOG, message) for message in messages)
+    group_messages = tuple(GroupMessage(LOG, message) for message in messages)
     envelope = Envelope(
-        "demo", source, "acceptor", f"store-of-{source}", (2 << 32) + 7, 1, letters, FOUNDERS.quorum.fingerprint
+        "demo", source, "acceptor", f"store-of-{source}", (2 << 32) + 7, 1, group_messages, FOUNDERS.quorum.fingerprint
     )
     return peers.check_envelope(f"demo:a1:from:{source}", replace(envelope, **fields))
 

@@ -5,7 +5,7 @@ import pytest
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import encode_members, first_members
-from redpaxos.paxos.membership.eligibility import objection_to_correction, objection_to_seat, objection_to_stores
+from redpaxos.paxos.membership.eligibility import objection_to_correction, objection_to_stores, objection_to_voting
 from redpaxos.paxos.membership.facts import ADMITTED, StoreFacts
 from redpaxos.paxos.storage.records import PeerStore, Promised
 from tests.unit.node_context import FIRST, MEMBERS
@@ -26,7 +26,7 @@ def test_facts_keep_the_names_and_values_that_released_stores_have():
     new = StoreFacts(store_with())
     notes = [new.note_admitted(), new.note_registered_by("a2"), new.note_abstention(LOG), new.note_refreshed(RETURNED)]
     notes += [
-        new.note_seat("a1+1"),
+        new.record_member_id("a1+1"),
         new.note_copied(),
         new.note_first_members(FOUNDERS),
         new.note_later_members(RETURNED),
@@ -47,7 +47,7 @@ def test_facts_keep_the_names_and_values_that_released_stores_have():
             facts.is_copied,
             facts.is_registered_by("a2"),
             facts.is_refreshed(RETURNED),
-            facts.has_seat("a1+1"),
+            facts.has_member_id("a1+1"),
         )
     )
 
@@ -93,5 +93,5 @@ def test_first_members_may_be_corrected_until_the_node_has_taken_part():
     ],
 )
 def test_an_acceptor_starts_only_in_its_own_seat(members, records, words):
-    objection = objection_to_seat("a1", StoreFacts(store_with(*records)), members)
+    objection = objection_to_voting("a1", StoreFacts(store_with(*records)), members)
     assert words in objection if words else not objection

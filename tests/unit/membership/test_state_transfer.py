@@ -356,6 +356,6 @@ def test_a_new_member_has_no_refresh_and_remembers_no_rival() -> None:
     store = empty_store()
     gate = admission_of(context("a4", membership=MEMBERS), store, "store-1")
     gate.reload(store)
-    assert gate.remember_rival(is_refused=True) == ()
-    assert (gate.is_admitted, gate.refresh, gate.awaits_rival) == (False, None, False)
+    assert gate.remember_foreign_cluster(is_refused=True) == ()
+    assert (gate.is_admitted, gate.refresh, gate.awaits_foreign_cluster) == (False, None, False)
     assert not gate.keeps_out_of(LOG), "its pages arrive in the log's group"

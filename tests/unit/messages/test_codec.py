@@ -8,12 +8,12 @@ import pytest
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, Letter
+from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import Accept, AskChosen, AskReport, Prepare
 from tests.unit.node_context import FIRST
 
 SECRET = b"open sesame"
-LETTERS = (Letter(LOG, Prepare(FIRST, 0)), Letter(decree_group("colour"), AskReport()))
+LETTERS = (GroupMessage(LOG, Prepare(FIRST, 0)), GroupMessage(decree_group("colour"), AskReport()))
 HEADER = b"rp" + bytes((WIRE_VERSION, 0))
 ENVELOPE = Envelope("demo", "p1", "log", "store-1", 3, 14, LETTERS)
 
@@ -38,9 +38,9 @@ def test_an_envelope_is_unchanged_after_encoding_and_decoding(secret: bytes) -> 
 
 @pytest.mark.parametrize("value", [b"", b"null", b"0", b"\x00", b"x" * 1_000_000])
 def test_any_bytes_may_be_a_value(value: bytes) -> None:
-    letter = Letter(LOG, Accept(FIRST, 0, value, 0))
-    envelope = Envelope("demo", "p1", "log", "store-1", 1, 1, (letter,))
-    assert Codec("demo").decode(Codec("demo").encode(envelope)).letters == (letter,)
+    group_message = GroupMessage(LOG, Accept(FIRST, 0, value, 0))
+    envelope = Envelope("demo", "p1", "log", "store-1", 1, 1, (group_message,))
+    assert Codec("demo").decode(Codec("demo").encode(envelope)).messages == (group_message,)
 
 
 @pytest.mark.parametrize("frame", [b"", b"r", b"rp", b"rp\x09", b"PING", b"{}", b"\x00" * 100])
@@ -81,19 +81,19 @@ def test_a_frame_that_claims_billions_of_letters_is_refused_at_once() -> None:
 
 
 @pytest.mark.parametrize(
-    "letter",
+    "group_message",
     [
-        Letter(LOG, AskChosen(-1)),
-        Letter(LOG, AskChosen(2**62)),
-        Letter(LOG, Prepare(Ballot(2**62, "p1"), 0)),
-        Letter(LOG, Prepare(Ballot(-1, "p1"), 0)),
-        Letter(LOG, Prepare(Ballot(1, "x" * 65), 0)),
-        Letter("", AskChosen(0)),
-        Letter("x" * 257, AskChosen(0)),
+        GroupMessage(LOG, AskChosen(-1)),
+        GroupMessage(LOG, AskChosen(2**62)),
+        GroupMessage(LOG, Prepare(Ballot(2**62, "p1"), 0)),
+        GroupMessage(LOG, Prepare(Ballot(-1, "p1"), 0)),
+        GroupMessage(LOG, Prepare(Ballot(1, "x" * 65), 0)),
+        GroupMessage("", AskChosen(0)),
+        GroupMessage("x" * 257, AskChosen(0)),
     ],
 )
-def test_numbers_and_names_out_of_bounds_are_refused(letter: Letter) -> None:
-    frame = Codec("demo").encode(Envelope("demo", "p1", "log", "store-1", 1, 1, (letter,)))
+def test_numbers_and_names_out_of_bounds_are_refused(group_message: GroupMessage) -> None:
+    frame = Codec("demo").encode(Envelope("demo", "p1", "log", "store-1", 1, 1, (group_message,)))
     assert kind_of(Codec("demo"), frame) == "undecodable"
 
 

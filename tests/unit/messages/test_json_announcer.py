@@ -6,7 +6,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Elected, Executed
 from redpaxos.paxos.published.channels import JsonAnnouncer, chosen
 from redpaxos.paxos.values import Entry
-from tests.unit.node_context import BLUE, FIRST, RIVAL
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST
 
 ENTRIES = (Entry(1, 0, FIRST, BLUE.id, BLUE.value), Entry(2, 0, FIRST, "", b"null"))
 
@@ -22,9 +22,9 @@ def test_the_node_announces_values_chosen_at_its_ballot() -> None:
 
 def test_values_chosen_at_another_nodes_ballot_are_not_announced() -> None:
     announcer = JsonAnnouncer(LOG)
-    assert announcer.handle("p1", Executed(0, RIVAL, ENTRIES)) == NOTHING
+    assert announcer.handle("p1", Executed(0, COMPETING_BALLOT, ENTRIES)) == NOTHING
     announcer.handle("p1", Elected(FIRST, 0))
-    assert announcer.handle("p1", Executed(0, RIVAL, ENTRIES)) == NOTHING
+    assert announcer.handle("p1", Executed(0, COMPETING_BALLOT, ENTRIES)) == NOTHING
 
 
 def test_only_values_of_the_latest_ballot_are_announced() -> None:

@@ -7,14 +7,14 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import EVERYONE
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import MAX_DISTANCE, AskOriginal, Codec, Envelope, Letter, Repeat
+from redpaxos.paxos.messages.codec import MAX_DISTANCE, AskOriginal, Codec, Envelope, GroupMessage, Repeat
 from redpaxos.paxos.messages.repeats import FrameReader, LastRepeat, SentOriginals
 from redpaxos.paxos.messages.wire import Heartbeat, Probe
 from redpaxos.paxos.storage.records import Mark
 
 CHANNEL = "everyone:from:n1"
 HEARTBEAT = Heartbeat(Ballot(1, "n1"), 5)
-ENVELOPE = Envelope("c", "n1", "log", "id", 7, 1, (Letter(LOG, HEARTBEAT),), release=5, mark=Mark(7, 1, b"ab"))
+ENVELOPE = Envelope("c", "n1", "log", "id", 7, 1, (GroupMessage(LOG, HEARTBEAT),), release=5, mark=Mark(7, 1, b"ab"))
 REPEAT_BYTES = 9
 
 
@@ -50,7 +50,7 @@ def test_a_frame_is_repeated_as_far_as_its_distance_fits_in_a_byte():
         {"mark": Mark(7, 2, b"abcd")},
         {"record_count": 1},
         {"offer": 6},
-        {"letters": (Letter(LOG, replace(HEARTBEAT, chosen_through=6)),)},
+        {"messages": (GroupMessage(LOG, replace(HEARTBEAT, chosen_through=6)),)},
         {"channel": "n2:from:n1"},
     ],
 )
@@ -63,7 +63,12 @@ def test_a_frame_with_any_news_is_sent_whole_and_both_may_be_repeated(change):
 
 @pytest.mark.parametrize(
     "kind",
-    [{"release": 4}, {"store_id": ""}, {"letters": ENVELOPE.letters * 2}, {"letters": (Letter(LOG, Probe(1)),)}],
+    [
+        {"release": 4},
+        {"store_id": ""},
+        {"messages": ENVELOPE.messages * 2},
+        {"messages": (GroupMessage(LOG, Probe(1)),)},
+    ],
     ids=["before the turn", "of a client", "with two messages", "not periodic"],
 )
 def test_other_frames_are_never_repeated(kind):

@@ -19,7 +19,7 @@ from redpaxos.paxos.values import (
     OpenSession,
     Operations,
 )
-from tests.unit.node_context import FIRST, RIVAL
+from tests.unit.node_context import COMPETING_BALLOT, FIRST
 
 OPEN = OpenSession("c", 7, 1000)
 
@@ -283,24 +283,24 @@ def test_a_deposed_leader_that_does_not_know_it_ends_no_session() -> None:
     Its clock had advanced, while clients renewed their sessions at the successor.
     """
     executor, _ = opened()
-    executor.execute(1, Batch(RIVAL, (operation(1),), 900))
+    executor.execute(1, Batch(COMPETING_BALLOT, (operation(1),), 900))
     again = Executor({"echo": Echoes()})
     again.restore(executor.snapshot(1))
     for each in (executor, again):
         each.execute(2, Batch(FIRST, (ExpireSession(1, 1900),), 5000))
-        assert each.execute(3, Batch(RIVAL, (operation(2),), 1800)) == (done(2, b"2:x"),)
-        each.execute(4, Batch(RIVAL, (ExpireSession(1, 2800),), 2800))
+        assert each.execute(3, Batch(COMPETING_BALLOT, (operation(2),), 1800)) == (done(2, b"2:x"),)
+        each.execute(4, Batch(COMPETING_BALLOT, (ExpireSession(1, 2800),), 2800))
         assert len(each.sessions) == 0
 
 
 def test_an_operation_of_a_deposed_leader_voids_an_earlier_proposal_to_end_the_session() -> None:
     """The log's clock does not advance with that operation, but the client was told that it is done."""
     executor, _ = opened()
-    executor.execute(1, Batch(RIVAL, (operation(1),), 900))
+    executor.execute(1, Batch(COMPETING_BALLOT, (operation(1),), 900))
     executor.execute(2, Batch(FIRST, (operation(2),), 1800))
-    executor.execute(3, Batch(RIVAL, (ExpireSession(1, 1900),), 1900))
+    executor.execute(3, Batch(COMPETING_BALLOT, (ExpireSession(1, 1900),), 1900))
     assert len(executor.sessions) == 1
-    executor.execute(4, Batch(RIVAL, (ExpireSession(1, 1901),), 2900))
+    executor.execute(4, Batch(COMPETING_BALLOT, (ExpireSession(1, 1901),), 2900))
     assert len(executor.sessions) == 0
 
 

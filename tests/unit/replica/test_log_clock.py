@@ -8,7 +8,7 @@ from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.messages.local import Executed, Propose, StartCampaign
 from redpaxos.paxos.messages.wire import Accept, Nack, Promise
 from tests.unit.consensus.test_proposer_window import leading
-from tests.unit.node_context import BLUE, FIRST, RIVAL
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST
 
 AGAIN = Ballot(2, "p1")
 TIME = CycleTime()
@@ -53,9 +53,9 @@ def test_the_time_of_a_former_term_does_not_count_in_the_next_one() -> None:
     for milliseconds in (0, 9_000):
         TIME.milliseconds = milliseconds
         assert proposer.advance_clock() == milliseconds
-    proposer.handle("a1", Nack(FIRST, RIVAL))
-    proposer.handle("p1", Executed(0, RIVAL, (), clock=100))
-    proposer.handle("p1", StartCampaign(RIVAL))
+    proposer.handle("a1", Nack(FIRST, COMPETING_BALLOT))
+    proposer.handle("p1", Executed(0, COMPETING_BALLOT, (), clock=100))
+    proposer.handle("p1", StartCampaign(COMPETING_BALLOT))
     for acceptor in ("a1", "a2"):
         proposer.handle(acceptor, Promise(AGAIN, 0, END_SLOT, ()))
     assert propose_at(proposer, 9_010) == [100]

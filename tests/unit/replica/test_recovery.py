@@ -13,7 +13,7 @@ from redpaxos.paxos.requests.backups import ABANDON, BackupHandler, VoteSource
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.values import OpenSession, Operations, Trim
-from tests.unit.node_context import FIRST, RIVAL, context, empty_store
+from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store
 from tests.unit.requests.test_retention import Node, command
 
 
@@ -47,7 +47,7 @@ def survivor(**settings):
 
 
 def test_the_highest_ballot_counts_in_each_slot_up_to_a_gap():
-    low, high = sorted((FIRST, RIVAL))
+    low, high = sorted((FIRST, COMPETING_BALLOT))
     votes = [vote(0), vote(1, ballot=high), vote(1, ballot=low), vote(2, ballot=low), vote(2, ballot=high), vote(4)]
     assert highest_votes(votes, 1) == [vote(1, ballot=high), vote(2, ballot=high)]
 

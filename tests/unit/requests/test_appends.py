@@ -40,7 +40,7 @@ from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Append, Command, DigestRequest, Entry, Upgrade
-from tests.unit.node_context import FIRST, RIVAL, context, empty_store, end_cycle, started
+from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store, end_cycle, started
 from tests.unit.requests.test_commands import sweeps
 from tests.unit.requests.test_retention import Node
 
@@ -243,8 +243,8 @@ def test_entries_that_another_replica_has_numbered_are_found_by_their_id():
 def test_a_waiting_client_gets_the_entry_that_won_its_id_and_nothing_is_announced():
     handler = handler_of()
     handler.handle("c", SubmitAppend(Append("a", (b"1",)), 1, 1))
-    entry = Entry(1, 0, RIVAL, "a", b"2")
-    effects = handler.handle("p1", Executed(0, RIVAL, (entry,)))
+    entry = Entry(1, 0, COMPETING_BALLOT, "a", b"2")
+    effects = handler.handle("p1", Executed(0, COMPETING_BALLOT, (entry,)))
     assert ([send.message.entries for send in effects.send], effects.announce) == ([(entry,)], ())
 
 
@@ -284,7 +284,7 @@ def test_no_append_is_proposed_before_the_upgrade_is_finalized():
     handler = CommandHandler(LOG, context(), empty_store())
     handler.handle("p1", Elected(FIRST, 0))
     request = SubmitAppend(Append("a", (b"1",)), 1, 1)
-    assert not handler.is_usual(request)
+    assert not handler.fits_fast_path(request)
     effects = handler.handle("c", request)
     assert ([send.message.kind for send in effects.send], proposed(effects)) == ([OutcomeKind.REDIRECT], [])
 
@@ -301,7 +301,7 @@ def test_only_a_passed_revision_settles_a_copy_from_an_earlier_term(last_revisio
     handler = handler_of(*LEADS)
     request = {"id": "a", "value": 1, "if_last_revision": 5}
     handler.handle("p1", published(request))
-    handler.handle("p1", Deposed(RIVAL))
+    handler.handle("p1", Deposed(COMPETING_BALLOT))
     handler.handle("p1", Elected(FIRST, 0))
     handler.handle("c", SubmitAppend(published(request).commands[0], 1, 1))
     assert [send.message.kind for send in handler.handle("p1", conflict(request, last_revision)).send] == [kind]
@@ -322,7 +322,7 @@ def test_a_copy_that_arrives_after_a_refusal_and_an_election_is_told_to_retry():
     request = {"id": "a", "value": 1, "if_last_revision": 5}
     for message in (conflict(request, 4), conflict(request, 4), *LEADS):
         handler.handle("p1", message)
-    assert not handler.is_usual(published(request))
+    assert not handler.fits_fast_path(published(request))
     for _ in range(2):
         assert messages(handler.handle("p1", published(request)))[0][1]["reason"].startswith("unknown:")
     assert proposed(handler.handle("p1", published(request))) == list(published(request).commands)
@@ -360,7 +360,7 @@ def test_duplicates_are_bounded_in_size_and_are_answered_when_they_time_out(stat
 def test_a_kept_request_that_lost_its_id_to_another_value_is_marked_as_a_repeat():
     node = Announcing()
     node.hear(published({"id": "seat", "value": "bob"}))
-    node.hear(Decided(RIVAL, 0, encode_batch(RIVAL, (Command("seat", b'"ann"'),))), "p2")
+    node.hear(Decided(COMPETING_BALLOT, 0, encode_batch(COMPETING_BALLOT, (Command("seat", b'"ann"'),))), "p2")
     assert [(text["value"], text.get("repeated")) for _, text in node.announced] == [("ann", True)] * 2
 
 
@@ -369,7 +369,7 @@ def test_a_request_without_an_id_is_not_answered_by_the_equal_value_of_another(c
     node = Announcing()
     node.context.releases.cluster = APPEND_RELEASE
     node.hear(published({"value": 1, **condition}, {"values": [1]}))
-    node.hear(Decided(RIVAL, 0, encode_batch(RIVAL, (Command("", b"1"),))), "p2")
+    node.hear(Decided(COMPETING_BALLOT, 0, encode_batch(COMPETING_BALLOT, (Command("", b"1"),))), "p2")
     assert node.store.learned_end(LOG) == (1, 2)
     assert node.announced == []
 
@@ -379,7 +379,7 @@ def test_a_leader_that_was_replaced_unnoticed_marks_the_other_value_of_its_id_as
     slot, _ = leader.store.learned_end(LOG)
     # No acceptor answers this proposal.
     end_cycle(leader.store, leader.roles, leader.roles.handle("p1", published({"id": "a", "value": 1})))
-    leader.hear(Decided(RIVAL, slot, encode_batch(RIVAL, (Command("a", b"2"),))), "p2")
+    leader.hear(Decided(COMPETING_BALLOT, slot, encode_batch(COMPETING_BALLOT, (Command("a", b"2"),))), "p2")
     (answer,) = [text for channel, text in leader.announced if channel == "reply:me"]
     assert (answer["value"], answer["repeated"]) == (2, True)
 
@@ -411,11 +411,11 @@ def test_a_request_of_which_only_the_id_was_kept_does_not_get_the_refusal_of_ano
 def test_a_new_leader_does_not_append_a_value_again_whose_proposal_arrives_late(count):
     node_context = context()
     handler = CommandHandler(LOG, node_context, empty_store())
-    entries = tuple(Entry(number + 1, 0, RIVAL, "", b"%d" % number) for number in range(count))
-    for message in (FOLLOWS, Executed(0, RIVAL, entries), *LEADS):
+    entries = tuple(Entry(number + 1, 0, COMPETING_BALLOT, "", b"%d" % number) for number in range(count))
+    for message in (FOLLOWS, Executed(0, COMPETING_BALLOT, entries), *LEADS):
         handler.handle("p1", message)
     late = published({"value": 0})
-    assert not handler.is_usual(late)
+    assert not handler.fits_fast_path(late)
     effects = handler.handle("p1", late)
     assert (proposed(effects), messages(effects)[0][1]["reason"][:8]) == ([], "unknown:")
     node_context.time.milliseconds += 3000

@@ -138,8 +138,8 @@ def test_waiting_calls_run_in_one_job_and_the_next_job_waits_for_their_changes()
 
 def test_the_lane_and_the_short_way_take_no_call_of_a_class():
     node = Node().lead()
-    assert not node.operations.is_usual("c1", Call((add(1, 1),), 1, 1))
-    assert node.operations.is_usual("c1", Call((Operations(1, 1, 0, "kv", (b"",)),), 1, 1))
+    assert not node.operations.fits_fast_path("c1", Call((add(1, 1),), 1, 1))
+    assert node.operations.fits_fast_path("c1", Call((Operations(1, 1, 0, "kv", (b"",)),), 1, 1))
     node.call(add(1, 1))
     assert [type(action) for action in node.run()] == [ClassChange]
 

@@ -21,7 +21,18 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import SWEEP, CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
-from tests.unit.node_context import BLUE, FIRST, MEMBERS, RED, RIVAL, SETTINGS, batch, context, empty_store, end_cycle
+from tests.unit.node_context import (
+    BLUE,
+    COMPETING_BALLOT,
+    FIRST,
+    MEMBERS,
+    RED,
+    SETTINGS,
+    batch,
+    context,
+    empty_store,
+    end_cycle,
+)
 
 SWEEPING = Effects(timers=(StartTimer(SWEEP, SETTINGS.request_timeout_seconds / 4),))
 BLUE_ENTRY = Entry(1, 0, FIRST, BLUE.id, BLUE.value)
@@ -215,7 +226,7 @@ def test_an_unknown_timer_has_no_effects() -> None:
 def test_a_proposed_command_is_unknown_when_the_leader_is_deposed() -> None:
     handler = leading()
     handler.handle("c1", submit(BLUE))
-    assert handler.handle("p1", Deposed(RIVAL)) == sending(
+    assert handler.handle("p1", Deposed(COMPETING_BALLOT)) == sending(
         "c1", outcome(OutcomeKind.UNKNOWN, "the leader changed", leader="p1")
     )
 
@@ -224,7 +235,7 @@ def test_a_withdrawn_command_is_proposed_again_in_the_next_term() -> None:
     handler = leading()
     handler.handle("c1", submit(BLUE))
     assert handler.handle("p1", Withdrawn((BLUE, RED))) == NOTHING
-    assert handler.handle("p1", Deposed(RIVAL)) == NOTHING
+    assert handler.handle("p1", Deposed(COMPETING_BALLOT)) == NOTHING
     assert handler.handle("p1", Elected(FIRST, 0)) == sending_local(Propose((BLUE,)))
 
 
@@ -320,7 +331,7 @@ def test_a_deposed_leader_answers_all_commands_that_it_has_proposed() -> None:
     handler = leading()
     for command in (BLUE, RED):
         handler.handle("c", submit(command))
-    sends = handler.handle("p1", Deposed(RIVAL)).send
+    sends = handler.handle("p1", Deposed(COMPETING_BALLOT)).send
     assert [send.message.id for send in sends if isinstance(send.message, Outcome)] == [BLUE.id, RED.id]
 
 

@@ -16,7 +16,7 @@ from redpaxos.paxos.published.channels import repetition
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, RIVAL, context
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context
 from tests.unit.requests.test_commands import (
     BLUE_ENTRY,
     SWEEPING,
@@ -187,7 +187,7 @@ def test_a_follower_refuses_by_its_id_a_proposal_that_the_leader_never_takes() -
 def test_a_deposed_leader_keeps_json_proposals() -> None:
     handler = leading()
     handler.handle("p1", json_request(BLUE))
-    assert handler.handle("p1", Deposed(RIVAL)) == NOTHING
+    assert handler.handle("p1", Deposed(COMPETING_BALLOT)) == NOTHING
     assert handler.handle("p1", Elected(FIRST, 0)) == sending_local(Propose((BLUE,)))
 
 
@@ -195,7 +195,7 @@ def test_a_deposed_leader_keeps_json_proposals() -> None:
 def test_a_command_that_was_proposed_in_a_former_term_is_never_called_not_done(following_node: str) -> None:
     handler = leading()
     handler.handle("p1", json_request(BLUE))
-    handler.handle("p1", Deposed(RIVAL))
+    handler.handle("p1", Deposed(COMPETING_BALLOT))
     handler.handle("p1", Following(""))
     handler.handle("c1", submit(BLUE))
     effects = handler.handle("p1", Following(following_node)) + sweeps(handler, 4)
@@ -235,5 +235,5 @@ def test_many_values_without_an_id_are_found_quickly_and_forgotten_once_executed
         handler.handle("p1", json_request(command))
     entries = tuple(Entry(revision, 0, FIRST, "", command.value) for revision, command in enumerate(nameless, 1))
     handler.handle("p1", Executed(0, FIRST, entries))
-    handler.handle("p1", Deposed(RIVAL))
+    handler.handle("p1", Deposed(COMPETING_BALLOT))
     assert handler.handle("p1", Elected(FIRST, 0)) == NOTHING

@@ -9,7 +9,7 @@ from redpaxos.paxos.requests.commands import BACKLOG, CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Command, Entry
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, RIVAL, context, empty_store
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context, empty_store
 from tests.unit.requests.test_commands import (
     BLUE_ENTRY,
     following,
@@ -84,7 +84,7 @@ def test_a_new_leader_refuses_the_proposals_of_which_it_could_keep_only_the_id()
     large = [Command(command.id, value) for command in BURST[:1500]]
     assert publish(handler, *large).announce == ()
     effects = handler.handle("p1", Elected(FIRST, 0))
-    assert not handler.is_usual(JsonCommands((RED,), ("",)))
+    assert not handler.fits_fast_path(JsonCommands((RED,), ("",)))
     effects += handler.handle("p1", Expired(BACKLOG))
     assert (refused_ids(effects), effects.send_local) == ([command.id for command in large], ())
     assert handler.overloaded_count == 1500
@@ -108,7 +108,7 @@ def test_a_published_proposal_is_refused_when_it_ends_with_a_clients_request_for
     handler = leading()
     handler.handle("c1", submit(BLUE))
     publish(handler, BLUE)
-    assert refused_ids(handler.handle("p1", Deposed(RIVAL))) == [BLUE.id]
+    assert refused_ids(handler.handle("p1", Deposed(COMPETING_BALLOT))) == [BLUE.id]
 
 
 def test_each_publisher_of_an_id_gets_one_reply_from_the_node_that_answers():
@@ -135,23 +135,23 @@ def test_too_many_reply_names_for_one_id_are_refused():
 def test_a_proposal_of_the_lane_gets_its_reply():
     handler = leading()
     request = JsonCommands((BLUE,), ("me",))
-    assert handler.is_usual(request)
+    assert handler.fits_fast_path(request)
     handler.note_proposed("p1", request)
     assert channels(execute(handler, BLUE)) == ["reply:me"]
 
 
 def test_a_client_of_the_lane_gets_its_outcome():
     handler = leading()
-    assert handler.is_usual(submit(BLUE))
+    assert handler.fits_fast_path(submit(BLUE))
     handler.note_proposed("c1", submit(BLUE))
-    assert not handler.is_usual(submit(RED))
+    assert not handler.fits_fast_path(submit(RED))
     assert [send.target for send in execute(handler, BLUE).send] == ["c1"]
 
 
 def test_the_lane_takes_no_command_that_has_to_be_refused():
     handler = leading(settings=Settings(value_bytes=3))
-    assert not handler.is_usual(submit(BLUE))
-    assert not handler.is_usual(JsonCommands((BLUE,), ("",)))
+    assert not handler.fits_fast_path(submit(BLUE))
+    assert not handler.fits_fast_path(JsonCommands((BLUE,), ("",)))
 
 
 def test_a_proposal_that_was_executed_unnoticed_gets_its_reply_and_no_refusal():

@@ -30,8 +30,8 @@ from redpaxos.paxos.requests.decrees import (
     PATIENCE,
     DecreeBudget,
     DecreeHandler,
-    answered_at_once,
-    learned_at_once,
+    answer_if_decided,
+    learn_without_roles,
 )
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Record, Truncated
@@ -387,7 +387,7 @@ def written_by_roles(decided: Decided, store_reader: MemoryStorage) -> tuple[Rec
 @pytest.mark.parametrize("command", [BLUE, GREEN], ids=["with an id", "without"])
 def test_the_short_way_writes_the_same_records_of_a_decision_as_the_roles(command: Command) -> None:
     decided = Decided(FIRST, 0, batch(command))
-    learned = learned_at_once(GROUP, "p1", decided, empty_store("p9"))
+    learned = learn_without_roles(GROUP, "p1", decided, empty_store("p9"))
     assert learned is not None
     assert learned.persist == written_by_roles(decided, empty_store("p9"))
 
@@ -404,13 +404,13 @@ def test_the_short_way_writes_the_same_records_of_a_decision_as_the_roles(comman
     ids=["said by another", "a second slot", "nothing", "two values", "no value"],
 )
 def test_other_decisions_are_left_to_the_roles(source: str, decided: Decided) -> None:
-    assert learned_at_once(GROUP, source, decided, empty_store("p9")) is None
+    assert learn_without_roles(GROUP, source, decided, empty_store("p9")) is None
 
 
 def test_a_decision_that_is_known_is_not_written_again() -> None:
     store_reader = empty_store("p9")
     store_reader.write(written_by_roles(Decided(FIRST, 0, batch(BLUE)), store_reader), sync=True)
-    assert learned_at_once(GROUP, "p1", Decided(FIRST, 0, batch(BLUE)), store_reader) is None
+    assert learn_without_roles(GROUP, "p1", Decided(FIRST, 0, batch(BLUE)), store_reader) is None
 
 
 @pytest.mark.parametrize(
@@ -428,14 +428,14 @@ def test_a_decided_decree_answers_without_its_roles_as_they_would(message):
     store_reader = empty_store()
     replica = Replica(GROUP, store_reader)
     end_cycle(store_reader, replica, replica.handle("p1", Chosen(0, FIRST, batch(BLUE))))
-    assert answered_at_once(GROUP, "c1", message, store_reader) == new_handler(store_reader).handle("c1", message)
-    assert answered_at_once(GROUP, "c1", message, empty_store()) is None
+    assert answer_if_decided(GROUP, "c1", message, store_reader) == new_handler(store_reader).handle("c1", message)
+    assert answer_if_decided(GROUP, "c1", message, empty_store()) is None
 
 
 def test_a_forgotten_decree_is_left_to_its_roles():
     store_reader = empty_store()
     store_reader.write([Truncated(GROUP, 1)], sync=True)
-    assert answered_at_once(GROUP, "c1", Submit((BLUE,), 1, 1), store_reader) is None
+    assert answer_if_decided(GROUP, "c1", Submit((BLUE,), 1, 1), store_reader) is None
 
 
 def test_a_published_request_gets_the_decision_on_its_reply_channel_from_the_node_that_answers() -> None:

@@ -12,7 +12,7 @@ from redpaxos.paxos.messages.wire import Accept, ChosenPage, Decided, Nack, Prep
 from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import PeerStore, Promised, Voted
 from redpaxos.paxos.values import value_digest
-from tests.unit.node_context import BLUE, FIRST, RED, RIVAL, batch, context, empty_store, end_cycle
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch, context, empty_store, end_cycle
 
 COLOUR = decree_group("colour")
 
@@ -27,8 +27,8 @@ def test_an_acceptor_drops_its_vote_and_never_votes_again():
     said(store, roles, "p1", Accept(FIRST, 0, batch(BLUE), 0))
     said(store, roles, "a1", Forget())
     for acceptor in (roles, assemble_acceptor(context("a1"), COLOUR, store)):
-        for message in (Prepare(RIVAL, 0), Accept(RIVAL, 0, batch(RED), 0)):
-            assert said(store, acceptor, "p2", message) == [Nack(RIVAL, FORGOTTEN)]
+        for message in (Prepare(COMPETING_BALLOT, 0), Accept(COMPETING_BALLOT, 0, batch(RED), 0)):
+            assert said(store, acceptor, "p2", message) == [Nack(COMPETING_BALLOT, FORGOTTEN)]
     assert store.acceptor_state(COLOUR).votes == ()
     assert [
         *map(release_of_record, (Promised(COLOUR, FORGOTTEN), Promised(COLOUR, FIRST), PeerStore("n1/log", "id")))
@@ -44,7 +44,7 @@ def test_a_proposer_that_finds_out_tells_every_client_and_learns_no_late_decisio
     said(store, roles, "c", Submit((RED,), 1, 1))
     assert [outcome.reason for outcome in said(store, roles, "a1", news)] == [FORGOTTEN_REASON]
     for proposer in (roles, assemble_proposer(context(), COLOUR, store)):
-        said(store, proposer, "p2", Decided(RIVAL, 0, batch(BLUE)))
+        said(store, proposer, "p2", Decided(COMPETING_BALLOT, 0, batch(BLUE)))
         for request in (Submit((RED,), 2, 1), Query("q", 3, 1)):
             assert [outcome.reason for outcome in said(store, proposer, "c", request)] == [FORGOTTEN_REASON]
         assert said(store, proposer, "c", ReadLog(7, 1)) == [LogStart(7, 2, 2)]

@@ -16,7 +16,18 @@ from redpaxos.paxos.requests.json_reads import NEXT_READ, JsonReadHandler
 from redpaxos.paxos.requests.queries import EndConfirmed, QueryHandler
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.values import Command, Entry, Trim, Upgrade
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, RIVAL, batch, context, empty_store, end_cycle, started
+from tests.unit.node_context import (
+    BLUE,
+    COMPETING_BALLOT,
+    FIRST,
+    GREEN,
+    RED,
+    batch,
+    context,
+    empty_store,
+    end_cycle,
+    started,
+)
 
 NO_LEADER = {"read": 1, "reason": "unknown: no leader is confirmed by a quorum, try later"}
 OVERLOADED = {"read": 1, "reason": "unknown: overloaded, try later"}
@@ -172,7 +183,7 @@ def test_a_leader_without_a_quorum_refuses_and_later_recovers() -> None:
 def test_a_deposed_leader_refuses_waiting_and_new_reads() -> None:
     leader = Leader(batch(BLUE))
     leader.cycle(READ)
-    assert leader.cycle(Deposed(RIVAL)) == leader.cycle(READ) == [NO_LEADER]
+    assert leader.cycle(Deposed(COMPETING_BALLOT)) == leader.cycle(READ) == [NO_LEADER]
     assert leader.confirm() == []
     assert leader.queries.is_idle
 

@@ -13,8 +13,8 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.effects import EVERYONE, Send
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.membership.peers import CloneRunsError, StoreBehindError
-from redpaxos.paxos.messages.codec import Envelope, Letter
-from redpaxos.paxos.messages.local import Doubted
+from redpaxos.paxos.messages.codec import Envelope, GroupMessage
+from redpaxos.paxos.messages.local import Suspected
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.rollback_detection import (
     CheckMarks,
@@ -34,7 +34,7 @@ from redpaxos.paxos.storage.records import Mark, Marked
 from tests.unit.node_context import FIRST, MEMBERS, context
 
 VOTE = Accepted(FIRST, 0, 0)
-CLIENT = Envelope("demo", "client-1", "", "", 1, 1, (Letter(LOG, AskReport()),))
+CLIENT = Envelope("demo", "client-1", "", "", 1, 1, (GroupMessage(LOG, AskReport()),))
 
 
 class Actor:
@@ -49,7 +49,7 @@ class Actor:
 
     def envelope(self, message):
         identity, lineage = self.disk.identity, self.lineage
-        head = "demo", self.node, self.store, identity.store_id, identity.incarnation, 1, (Letter(LOG, message),)
+        head = "demo", self.node, self.store, identity.store_id, identity.incarnation, 1, (GroupMessage(LOG, message),)
         return Envelope(*head, mark=lineage.own.mark, record_count=lineage.record_count)
 
     def write(self, count=1):
@@ -88,7 +88,7 @@ class Actor:
         self.network.actors.remove(self)
 
     def has_vote_of(self, other):
-        return any(envelope.source == other.node and envelope.letters[0].message == VOTE for envelope in self.got)
+        return any(envelope.source == other.node and envelope.messages[0].message == VOTE for envelope in self.got)
 
 
 class Network:
@@ -376,7 +376,7 @@ def test_a_vote_is_taken_back_before_that_of_a_member_that_knows_better_counts(n
     a1.doubted.clear()
     network.actors.append(a3)
     assert network.vote(a3, a1)
-    assert a1.doubted == [Doubted("a2")]
+    assert a1.doubted == [Suspected("a2")]
     network.actors.append(a2)
     assert not network.vote(a2, a1)
 
@@ -397,7 +397,7 @@ def test_a_doubt_that_the_next_frame_removes_needs_no_check(network, three):
     a1.doubted.clear(), a1.sent.clear()
     a1.take(a3.envelope(Marks((Marked("a2/acceptor/a2-acceptor", (a2.lineage.own.mark,)),))))
     assert network.vote(a2, a1)
-    assert (a1.doubted, a1.sent) == ([Doubted("a2")], [])
+    assert (a1.doubted, a1.sent) == ([Suspected("a2")], [])
 
 
 def test_a_log_store_confirms_nothing_before_the_acceptor_beside_it_has(network, three):

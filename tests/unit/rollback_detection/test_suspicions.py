@@ -12,20 +12,20 @@ from redpaxos.paxos.effects import NOTHING, Send
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.state_transfer import NEXT_STATE, StateTransfer
-from redpaxos.paxos.messages.local import Begin, Doubted, Expired, Propose, Proposed, StartCampaign
+from redpaxos.paxos.messages.local import Begin, Expired, Propose, Proposed, StartCampaign, Suspected
 from redpaxos.paxos.messages.membership import AskState, StatePage
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare, Promise, Submit
 from redpaxos.paxos.values import value_digest
 from tests.unit.node_context import BLUE, FIRST, batch, context, empty_store
 
-DOUBTED = Doubted("a2")
+SUSPECTED = Suspected("a2")
 PROMISE = Promise(FIRST, 0, END_SLOT, ())
 
 
 def test_a_learner_takes_back_a_vote():
     learner, vote = CatchingUpLearner(LOG, context(), empty_store()), Accepted(FIRST, 0, 0)
-    for source, message in (("p1", Proposed(0, FIRST, batch(BLUE))), ("a2", vote), ("p1", DOUBTED), ("a3", vote)):
+    for source, message in (("p1", Proposed(0, FIRST, batch(BLUE))), ("a2", vote), ("p1", SUSPECTED), ("a3", vote)):
         learner.handle(source, message)
     assert learner.next_slot == 0
     learner.handle("a2", vote)
@@ -34,10 +34,10 @@ def test_a_learner_takes_back_a_vote():
 
 def test_a_proposer_takes_back_a_promise_and_asks_again():
     proposer = LogProposer(LOG, context(), empty_store())
-    assert proposer.handle("p1", DOUBTED) == NOTHING
+    assert proposer.handle("p1", SUSPECTED) == NOTHING
     proposer.handle("p1", StartCampaign(ZERO))
     proposer.handle("a2", PROMISE)
-    assert proposer.handle("p1", DOUBTED).send == (Send("a2", Prepare(FIRST, 0)),)
+    assert proposer.handle("p1", SUSPECTED).send == (Send("a2", Prepare(FIRST, 0)),)
     proposer.handle("a3", PROMISE)
     assert not isinstance(proposer.phase, Leading)
     proposer.handle("a2", PROMISE)
@@ -49,12 +49,12 @@ def test_a_leader_asks_at_once_for_the_vote_that_its_oldest_proposal_has_lost():
     for source, message in (("p1", StartCampaign(ZERO)), ("a1", PROMISE), ("a2", PROMISE), ("p1", Propose((BLUE,)))):
         roles.handle(source, message)
     (accept,) = (send.message for send in roles.flush().send if isinstance(send.message, Accept))
-    assert roles.handle("p1", DOUBTED).send == (Send("a2", accept),)
+    assert roles.handle("p1", SUSPECTED).send == (Send("a2", accept),)
 
 
 def test_a_leader_takes_back_the_confirmation_of_a_read():
     roles = assemble_proposer(context(), LOG, empty_store())
-    for source, message in (("p1", StartCampaign(ZERO)), ("a1", PROMISE), ("a2", PROMISE), ("p1", DOUBTED)):
+    for source, message in (("p1", StartCampaign(ZERO)), ("a1", PROMISE), ("a2", PROMISE), ("p1", SUSPECTED)):
         roles.handle(source, message)
     asked = roles.handle("p2", ReadIndex(5)) + roles.flush()
     (number,) = (send.message.number for send in asked.send if isinstance(send.message, ConfirmLeader))
@@ -65,7 +65,7 @@ def test_a_leader_takes_back_the_confirmation_of_a_read():
         )
 
     confirmed = LeaderConfirmed(FIRST, number)
-    steps = ("a2", confirmed), ("p1", DOUBTED), ("a3", confirmed), ("a2", confirmed)
+    steps = ("a2", confirmed), ("p1", SUSPECTED), ("a3", confirmed), ("a2", confirmed)
     assert [is_answered(*step) for step in steps] == [False, False, False, True]
 
 
@@ -76,7 +76,7 @@ def test_the_fast_path_of_a_decree_takes_back_a_vote():
     roles.handle("client-1", Submit(commands=(BLUE,), attempt=1, incarnation=1))
     (accept,) = roles.flush().send
     vote = Accepted(Ballot(0, "a1"), 0, 0, value_digest(accept.message.value))
-    steps = ("a2", vote), ("a1", DOUBTED), ("a3", vote), ("a2", vote)
+    steps = ("a2", vote), ("a1", SUSPECTED), ("a3", vote), ("a2", vote)
     assert [bool(roles.handle(*step).persist) for step in steps] == [False, False, False, True]
 
 
@@ -84,9 +84,9 @@ def test_a_new_member_asks_again_for_the_last_page_of_a_doubted_store_and_ends_t
     members = first_members(("a1", "a2", "a3")).joined("a4", "store-1", 1, lost="a1")
     transfer = StateTransfer(context("a4", membership=members), empty_store("a4"), "store-1")
     page, pause = StatePage(AskState("", 0), AskState("", 0), (), ()), ("a4", Expired(NEXT_STATE))
-    for step in (("a4", Begin()), ("a2", page), pause, ("a4", DOUBTED), ("a3", page), pause):
+    for step in (("a4", Begin()), ("a2", page), pause, ("a4", SUSPECTED), ("a3", page), pause):
         transfer.handle(*step)
     assert (transfer.answered_by, transfer.is_over) == ({"a3"}, False)
-    for step in (("a4", DOUBTED), ("a4", Doubted("a3")), ("a2", page)):
+    for step in (("a4", SUSPECTED), ("a4", Suspected("a3")), ("a2", page)):
         transfer.handle(*step)
     assert transfer.is_over

@@ -3,7 +3,7 @@
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import DamageFound, JsonCommands, Propose
 from redpaxos.paxos.messages.wire import OutcomeKind
-from redpaxos.paxos.requests.commands import SWEEPS_PER_PATIENCE
+from redpaxos.paxos.requests.commands import SWEEPS_PER_TIMEOUT
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Learned, Repaired
 from tests.unit.node_context import BLUE, FIRST, RED, batch, empty_store
@@ -22,7 +22,7 @@ def test_a_client_is_told_unknown_and_its_other_commands_are_proposed():
     store = empty_store()
     handler = leading(store)
     execute_and_damage(store)
-    assert not handler.is_usual(submit(BLUE))
+    assert not handler.fits_fast_path(submit(BLUE))
     effects = handler.handle("client-1", submit(BLUE, RED))
     assert [(send.message.id, send.message.kind) for send in effects.send] == [(BLUE.id, OutcomeKind.UNKNOWN)]
     assert effects.send_local == (FOUND, Propose((RED,)))
@@ -42,7 +42,7 @@ def test_a_waiting_client_is_answered_after_the_repair():
     handler = new_handler(store)
     handler.handle("client-1", submit(BLUE))
     execute_and_damage(store)
-    effects = sweeps(handler, 2 * SWEEPS_PER_PATIENCE)
+    effects = sweeps(handler, 2 * SWEEPS_PER_TIMEOUT)
     assert (effects.send, set(effects.send_local)) == ((), {FOUND})
     store.write([Repaired(LOG, 0, FIRST, batch(BLUE), 1, 1)], sync=True)
     assert [send.message.kind for send in sweeps(handler, 1).send] == [OutcomeKind.DONE]

@@ -75,7 +75,7 @@ def copying(plan: Plan, chance: Random) -> Plan:
     spare = [node.name for node in plan.nodes if node.name not in plan.core]
     if not spare or not tolerates_changes(plan):
         return plan
-    plan = after_the_turn(plan)
+    plan = after_finalization(plan)
     faults = []
     for _ in range(chance.choice((1, 1, 2, 3))):
         kind = chance.choice((*COPIES, CLONED))
@@ -106,7 +106,7 @@ def emptying(plan: Plan, chance: Random) -> Plan:
     """
     if not tolerates_changes(plan):
         return plan
-    plan = after_the_turn(plan)
+    plan = after_finalization(plan)
     clients = tuple(
         replace(client, requests=tuple(one for one in client.requests if "door" not in one.verb))
         for client in plan.clients
@@ -217,7 +217,7 @@ def _writer(node: str, until: float) -> ClientPlan:
     )
 
 
-def after_the_turn(plan: Plan) -> Plan:
+def after_finalization(plan: Plan) -> Plan:
     """Return the plan with nodes of the latest release.
 
     Its faults and requests are put off until the cluster has probably turned to that release.

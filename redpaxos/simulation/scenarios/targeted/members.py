@@ -91,13 +91,13 @@ def replacing(plan: Plan, chance: Random) -> Plan:
     )
 
 
-def with_seat_changes(plan: Plan) -> Plan:
+def with_member_changes(plan: Plan) -> Plan:
     """Return the same plan, or one that changes seats. A separate random stream leaves all other draws unchanged."""
     chance = Random(f"seats {plan.seed}")
-    return changing_seats(plan, chance) if chance.random() < _SEAT_CHANGE_SHARE else plan
+    return changing_members(plan, chance) if chance.random() < _SEAT_CHANGE_SHARE else plan
 
 
-def changing_seats(plan: Plan, chance: Random) -> Plan:
+def changing_members(plan: Plan, chance: Random) -> Plan:
     """Return the plan with up to four changes, or the same plan if it cannot tolerate any."""
     if not tolerates_changes(plan):
         return plan
