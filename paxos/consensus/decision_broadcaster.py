@@ -20,6 +20,7 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer
 from redpaxos.paxos.groups import is_decree
+from redpaxos.paxos.hooks import Flushing
 from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Executed, Expired, SlotsAwaited
 from redpaxos.paxos.messages.wire import Decided
 from redpaxos.paxos.values import SLOW_VALUE_BYTES
@@ -36,7 +37,7 @@ A client that waits there repeats its read within that time.
 """
 
 
-class DecisionBroadcaster:
+class DecisionBroadcaster(Flushing):
     """One group's decision broadcaster on one node."""
 
     handles = get_args(DecisionBroadcasterMessage)

@@ -26,6 +26,7 @@ from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, CancelTimer, Ef
 from redpaxos.paxos.election.backoff import Backoff
 from redpaxos.paxos.election.echo_requests import EchoRequests
 from redpaxos.paxos.election.leader_timeout import LeaderTimeout
+from redpaxos.paxos.hooks import Observing
 from redpaxos.paxos.messages.leadership import Resigned
 from redpaxos.paxos.messages.local import (
     HEARTBEAT,
@@ -108,7 +109,7 @@ class InOffice(Struct):
     heard_at: int = 0
 
 
-class Candidate:
+class Candidate(Observing):
     """The candidate's side of an election, beside the log's proposer."""
 
     handles = get_args(CandidateMessage)

@@ -16,6 +16,7 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.context import NUMBER_BITS, NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, sending, sending_local
 from redpaxos.paxos.election.class_support import ClassSupport
+from redpaxos.paxos.hooks import Observing
 from redpaxos.paxos.messages.leadership import AskReady, Ready, TakeOver
 from redpaxos.paxos.messages.local import Chosen, JobDone, PrepareToStop, TakeLeadership
 from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
@@ -32,7 +33,7 @@ _MAX_HEARTBEATS = 700
 """The longest wait between two offers to take over, in heartbeats."""
 
 
-class Transferee:
+class Transferee(Observing):
     """The log's transferee on one node."""
 
     handles = get_args(TransfereeMessage)

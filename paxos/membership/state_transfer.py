@@ -19,6 +19,7 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import ConflictingStoresError, InvariantViolation
 from redpaxos.paxos.groups import LOG, is_decree
+from redpaxos.paxos.hooks import Working
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.messages.local import Begin, Expired, Refreshed, StateTransferred, Suspected
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage
@@ -334,7 +335,7 @@ class StateTransfer:
         return self._facts.note_abstention(vote.group)
 
 
-class Refresh(StateTransfer):
+class Refresh(StateTransfer, Working):
     """After a removal, each remaining member copies the promises and votes of a quorum, while it continues voting.
 
     Three of five members may have chosen a value. If one of them is removed, every quorum of the four still knows the

@@ -24,6 +24,7 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.effects import NOTHING, Announcement, Effects
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group, decree_name
+from redpaxos.paxos.hooks import ObservingEntries
 from redpaxos.paxos.messages.local import Elected, Executed, JsonCommands, JsonRead, Refusal, RefusalCause
 from redpaxos.paxos.messages.wire import NO_PREDECESSOR, OVERLOADED
 from redpaxos.paxos.published.address import REPLY_NAME, Address, address_of
@@ -545,13 +546,12 @@ def outside_strings(text: bytes) -> Iterator[bytes]:
         quote_count += len(parts) - 1
 
 
-class JsonAnnouncer:
+class JsonAnnouncer(ObservingEntries):
     """Announces what was chosen at this node's own ballot, for one group."""
 
     handles = (Elected, Executed)
     # The role need not be told of each slot without entries, and never waits for one (paxos/role_group.py).
     observes = Executed
-    needs_entries = True
     is_idle = True
 
     def __init__(self, group: str) -> None:

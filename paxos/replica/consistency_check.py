@@ -32,6 +32,7 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import NoMajorityDigestError, StateDiffersError
+from redpaxos.paxos.hooks import Observing
 from redpaxos.paxos.messages.local import (
     HEARTBEAT,
     Deposed,
@@ -79,7 +80,7 @@ class _Silence(Struct):
     is_checked: bool = False
 
 
-class ConsistencyCheck:
+class ConsistencyCheck(Observing):
     """The log's consistency check on one node: reports its digests, and compares all digests while the node leads."""
 
     handles = get_args(ConsistencyCheckMessage)

@@ -22,6 +22,7 @@ from typing import get_args
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer, sending
+from redpaxos.paxos.hooks import Observing
 from redpaxos.paxos.messages.local import Begin, Executed, Expired
 from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
 from redpaxos.paxos.releases import STANDALONE_TRUNCATION_RELEASE
@@ -44,11 +45,12 @@ _MAX_POSITIONS = 4
 """At most this many positions are truncated at a time, so that the store need not delete too much at once."""
 
 
-class Truncation:
+class Truncation(Observing):
     """Truncates the log of one node."""
 
     handles = get_args(TruncationMessage)
     observes = Executed
+    is_idle = True
 
     def __init__(self, context: NodeContext, store_reader: StoreReader, replica: Replica) -> None:
         self._node = context.node

@@ -30,6 +30,7 @@ from typing import assert_never, get_args
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending_local
+from redpaxos.paxos.hooks import Flushing
 from redpaxos.paxos.machines.classes.runner import Runner, RunnerJob
 from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.raised import Raised
@@ -301,7 +302,7 @@ class ClassQueue:
         return effects + self._propose(changes) if changes else effects
 
 
-class ClassHandler:
+class ClassHandler(Flushing):
     """Drives the runners of all classes on one node. The handlers of operations and queries fill `queues`."""
 
     handles = get_args(ClassMessage)

@@ -5,13 +5,14 @@ import pytest
 from redpaxos.actors.cycle import Cycle
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, StartTimer
+from redpaxos.paxos.hooks import Flushing
 from redpaxos.paxos.messages.local import Begin, Expired, Message
 from redpaxos.paxos.messages.wire import FindLeader, Heartbeat, Probe
 from redpaxos.paxos.role_group import RoleGroup
 from tests.actors.stage import Stage
 
 
-class Cook:
+class Cook(Flushing):
     """Starts a timer for a Probe, cancels it for a FindLeader, and notes what expires."""
 
     handles = (Begin, Probe, FindLeader, Heartbeat, Expired)

@@ -1,5 +1,7 @@
 """Role groups: the local messages of a role are handled before the next message is taken."""
 
+import pytest
+
 from redpaxos.paxos.assembly import assemble_acceptor, assemble_learner, assemble_proposer
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
@@ -14,6 +16,7 @@ from redpaxos.paxos.election.leadership_transfer import LeadershipTransfer
 from redpaxos.paxos.election.responder import ElectionResponder
 from redpaxos.paxos.election.transferee import Transferee
 from redpaxos.paxos.groups import LOG, decree_group
+from redpaxos.paxos.hooks import Flushing, Observing, Working
 from redpaxos.paxos.membership.state_transfer import StateSource
 from redpaxos.paxos.messages.local import Begin, Deposed, FindDecision, Following, Message, Undecided
 from redpaxos.paxos.published.channels import JsonAnnouncer
@@ -44,7 +47,7 @@ from tests.unit.node_context import FIRST, context, empty_store
 DECREE = decree_group("colour")
 
 
-class RecordingRole:
+class RecordingRole(Flushing):
     """Records the messages that it handles, and returns the given effects."""
 
     handles: tuple[type, ...] = (Begin, FindDecision, Undecided, Deposed)
@@ -106,7 +109,7 @@ def test_local_messages_of_a_flush_are_handled_before_the_next_role_is_flushed()
     )
 
 
-class WorkingRole(RecordingRole):
+class WorkingRole(RecordingRole, Working):
     """Returns these effects from work(), one after the other."""
 
     def __init__(self, *parts: Effects) -> None:
@@ -202,3 +205,11 @@ def test_only_the_log_has_roles_for_elections() -> None:
 
 def test_a_group_without_a_worker_has_no_work() -> None:
     assert RoleGroup("n1", []).work() == NOTHING
+
+
+@pytest.mark.parametrize("assemble", [assemble_acceptor, assemble_learner, assemble_proposer])
+@pytest.mark.parametrize("group", [LOG, DECREE])
+def test_every_role_with_a_hook_inherits_from_the_class_of_that_hook(assemble, group) -> None:
+    for role in assemble(context(), group, empty_store()).roles:
+        for name, kind in (("flush", Flushing), ("work", Working), ("observes", Observing)):
+            assert hasattr(role, name) == isinstance(role, kind), (role, name)

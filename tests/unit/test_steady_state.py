@@ -6,6 +6,7 @@ from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import NOTHING, Effects, sending, sending_local
 from redpaxos.paxos.groups import LOG, decree_group
+from redpaxos.paxos.hooks import Flushing, Observing, ObservingEntries
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changes, Get, Put, encode
 from redpaxos.paxos.messages.local import Chosen, Deposed, Executed, Expired
 from redpaxos.paxos.messages.reads import Answer, Read
@@ -32,9 +33,10 @@ class Source:
         return sending_local(next(self._messages))
 
 
-class Observer:
+class Observer(Flushing, Observing):
     handles = (Executed, Expired, Deposed)
     observes = Executed
+    is_idle = True
 
     def __init__(self, *, is_idle=True, answer=NOTHING):
         self.is_idle = is_idle
@@ -48,6 +50,10 @@ class Observer:
     def flush(self):
         self.got.append("flush")
         return NOTHING
+
+
+class EntryObserver(Observer, ObservingEntries):
+    pass
 
 
 def executed(slot):
@@ -92,8 +98,7 @@ def test_an_observer_catches_up_before_a_digest_or_another_local_message(news) -
 
 @pytest.mark.parametrize("answer", [NOTHING, sending("n2", AskReport())])
 def test_an_observer_that_needs_entries_gets_each_slot_with_entries_once(answer) -> None:
-    observer = Observer(answer=answer)
-    observer.needs_entries = True
+    observer = EntryObserver(answer=answer)
     first, second = (Executed(slot, FIRST, (ENTRY,)) for slot in (1, 3))
     role_group = run(observer, first, executed(2), second)
     assert observer.got == [first, second]

@@ -6,6 +6,7 @@ from redpaxos.paxos.assembly import assemble_acceptor, assemble_learner
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import sending_local
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.hooks import Working
 from redpaxos.paxos.messages.backups import ReadBackup, Section
 from redpaxos.paxos.messages.local import HEARTBEAT, Begin, DamageFound, Expired
 from redpaxos.paxos.messages.log import ReadSlots
@@ -70,7 +71,7 @@ def test_a_replica_that_cannot_replay_a_row_starts_without_state_and_reports_the
     assert DamageFound(LEARNED) in roles.handle("a1", Begin()).send_local
 
 
-class MeetsDamage:
+class MeetsDamage(Working):
     handles = (Expired,)
     backlog = ()
 

@@ -1,0 +1,46 @@
+"""The optional hooks of a role.
+
+A role gets a hook by inheriting from its class. The hook is abstract there, so a misspelled one is a type error. These
+classes do not use ABCMeta, because that would slow down isinstance() for every new role group.
+"""
+
+from abc import abstractmethod
+from collections.abc import Sized
+
+from redpaxos.paxos.effects import Effects
+
+
+class Flushing:
+    """A role that defers effects until the end of a cycle."""
+
+    @abstractmethod
+    def flush(self) -> Effects:
+        """Return the deferred effects. They are written together with all other effects of the cycle."""
+
+
+class Working:
+    """A role that defers long work until the cycle's messages are sent. A group has at most one."""
+
+    backlog: Sized
+
+    @abstractmethod
+    def work(self) -> Effects:
+        """Do part of the work. Called after each cycle's messages are sent, until the backlog is empty."""
+
+
+class Observing:
+    """A role that needs only the last of several slots while it is idle."""
+
+    @property
+    @abstractmethod
+    def observes(self) -> type:
+        """The type of which the role may skip all messages but the last: Chosen or Executed."""
+
+    @property
+    @abstractmethod
+    def is_idle(self) -> bool:
+        """Whether the role waits for no slot and has nothing to flush. No STEADY message may change that."""
+
+
+class ObservingEntries(Observing):
+    """An observer that also receives every slot that has log entries."""
