@@ -1,4 +1,4 @@
-"""Finds the fields by which a published request is answered, even if the request is invalid."""
+"""Extracts the fields needed to respond to a published request, even if the request is invalid."""
 
 import contextlib
 import json
@@ -12,7 +12,7 @@ from msgspec import Raw, Struct
 REPLY_NAME = re.compile(r"[A-Za-z0-9_.-]{1,128}")
 """A reply name has no colon, so it cannot reach another channel."""
 
-# A longer field is not quoted. The longest valid id fits, with every character escaped.
+# Longer fields are not echoed. The longest valid id fits, even with every character escaped.
 _FIELD_BYTES = 2048
 # These limit the time that is spent on invalid JSON, so that a burst of it delays no heartbeat.
 _SCANNED_BYTES = 2 * 1024 * 1024
@@ -25,7 +25,7 @@ Field = TypeVar("Field")
 
 
 class Address(Struct, frozen=True, gc=False):
-    """What a refusal needs of its request. A field that is absent or unreadable is empty."""
+    """The request fields needed to send a rejection. A missing or unreadable field is empty."""
 
     id: str = ""
     decree: str = ""
@@ -44,7 +44,7 @@ _decoder = msgspec.json.Decoder(_Fields)
 
 
 def address_of(payload: bytes) -> Address:
-    """Return the address of any payload. Its value is skipped, and takes no memory."""
+    """Return the address of any payload, without loading its value into memory."""
     try:
         fields = _decoder.decode(payload)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -75,7 +75,7 @@ def _decoded(field: Raw, kind: type[Field]) -> Field | None:
 def _parse_leniently(payload: bytes) -> _Fields:
     """Return the string fields of invalid JSON. The standard library accepts NaN and lone surrogates."""
     try:
-        # Numbers are not needed, and converting them takes longest.
+        # Numbers are not needed, and converting them is the slowest part.
         found = json.loads(payload.decode("utf-8-sig", "surrogateescape"), strict=False, parse_int=len, parse_float=len)
     except (ValueError, RecursionError):
         found = None
@@ -86,7 +86,7 @@ def _parse_leniently(payload: bytes) -> _Fields:
 
 
 def _scan(payload: bytes) -> _Fields:
-    """Return the string fields of the outermost object that are among the first tokens of broken JSON."""
+    """Scan the first tokens of malformed JSON for the string fields of the outermost object."""
     found: dict[bytes, Raw] = {}
     depth = 0
     for token in islice(_TOKEN.finditer(payload), _TOKEN_COUNT):

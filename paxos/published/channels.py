@@ -1,12 +1,13 @@
-"""The JSON channels, on which people and programs in any language propose and listen without a library.
+"""The JSON channels, which let people and programs in any language propose and subscribe without a library.
 
-In: `{"value": …, "id": "…"}` for the log, `{"decree": "…", "value": …}` for a decree, `{"decree": "…"}` to ask about
-one, `{"read": …, "reply": "…"}` for a page of the log. Out: one JSON object for each chosen command, and one for each
-rejected proposal. A value comes back as the text that was proposed. With `"reply"`, the answer also goes to a channel
-of that name.
+Requests: `{"value": …, "id": "…"}` appends to the log, `{"decree": "…", "value": …}` proposes a decree,
+`{"decree": "…"}` queries a decree, and `{"read": …, "reply": "…"}` reads a page of the log.
 
-A proposal for the log may have `"values": […]` in place of its value, and the conditions `"if_last_revision"` and
-`"after"`. With any of them it becomes an `Append`.
+Responses: one JSON object for each chosen command, and one for each rejected proposal. A value is returned as the exact
+text that was proposed. With `"reply"`, the response is also published to a channel of that name.
+
+A proposal for the log may have `"values": […]` instead of a value, and the conditions `"if_last_revision"` and
+`"after"`. Any of these makes it an `Append`.
 """
 
 import json
@@ -44,20 +45,20 @@ _QUOTED_CHARACTERS = 200
 _FOUND_CHARACTERS = 12
 _DEPTH = 100
 _KINDS = {"values": "an array", "read": "an integer", "if_last_revision": "an integer", "limit": "an integer"}
-# Room for the rest of a proposal: an id or a name with every character escaped, and spaces.
+# An allowance for the rest of a proposal: an id or name with every character escaped, and whitespace.
 _AROUND_BYTES = 8192
-# The standard library's parser gets no longer text, because its objects take up to 50 times as much memory.
+# Longer input is not passed to the standard library's parser, whose objects take up to 50 times as much memory.
 _EXPLAINED_BYTES = 2 * 1024 * 1024
 _PIECE_BYTES = 64 * 1024
 # For _depth(): the signed byte that a bracket adds to the depth, and all other characters.
 _STEPS = bytes.maketrans(b"[{]}", b"\1\1\xff\xff")
 _OTHERS = bytes(character for character in range(256) if character not in b"[]{}")
-# Matches every escape. The group is half of a surrogate pair that stands alone.
+# Matches every escape. The group captures an unpaired surrogate.
 _ESCAPE = re.compile(r"\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.", re.IGNORECASE)
 
 
 class Proposal(Struct, gc=False):
-    """A valid proposal or, without a command, a question about a decree."""
+    """A valid proposal or, if it has no command, a query for a decree."""
 
     group: str
     command: Command | None
@@ -119,14 +120,14 @@ _encoder = msgspec.json.Encoder()
 
 
 def reply_channel(name: str) -> str:
-    """Return the JSON channel that gets the answers to requests with `"reply": name`."""
+    """Return the JSON channel that receives the responses to requests with `"reply": name`."""
     return f"reply:{name}"
 
 
 def check_size(payload: bytes, value_bytes: int) -> None:
-    """Raise MalformedError if the proposal is too long for any value.
+    """Raise MalformedError if the proposal is too long to hold a valid value.
 
-    To decode it would delay every node by a second.
+    Decoding it could stall every node for a second.
     """
     if len(payload) > value_bytes + _AROUND_BYTES:
         raise MalformedError(
@@ -135,7 +136,7 @@ def check_size(payload: bytes, value_bytes: int) -> None:
 
 
 def parse_proposal(payload: bytes, release: int = APPEND_RELEASE) -> tuple[str, LogCommand | None]:
-    """Return only the group and command of a request. A question or a read has no command."""
+    """Return only the group and command of a request. A query or a read has no command."""
     request = parse_request(payload, release)
     if isinstance(request, JsonRead):
         return LOG, None
@@ -145,7 +146,7 @@ def parse_proposal(payload: bytes, release: int = APPEND_RELEASE) -> tuple[str, 
 def parse_plain(payloads: Sequence[bytes], value_bytes: int, release: int) -> JsonCommands | None:
     """Parse proposals that each have one value and an id, several times as fast as parse_request() does.
 
-    Return None if any payload is something else, or may be invalid. Then parse_request() has to decide about each.
+    Return None if any payload is something else, or may be invalid. The caller must then use parse_request() on each.
     """
     if release < REPLY_RELEASE or max(map(len, payloads)) > value_bytes:
         return None
@@ -165,14 +166,14 @@ def parse_plain(payloads: Sequence[bytes], value_bytes: int, release: int) -> Js
 
 
 def _may_be_deep(values: list[bytes]) -> list[bytes]:
-    """Return the values whose depth has to be checked. A short one, or one with few brackets, is never too deep."""
+    """Return the values whose depth has to be checked. Short values and those with few brackets are safe."""
     return [value for value in values if len(value) > 2 * _DEPTH and value.count(b"[") + value.count(b"{") > _DEPTH]
 
 
 def parse_request(payload: bytes, release: int = APPEND_RELEASE) -> Proposal | AppendProposal | JsonRead:
-    """Return what a payload asks for. MalformedError says what is wrong.
+    """Parse a request. Raise MalformedError, with the reason, if it is invalid.
 
-    `release` is the cluster's, because no node may reject a value that another node keeps and proposes later.
+    `release` is the cluster's release, because no node may reject a value that another node accepts and proposes later.
     """
     if not payload:
         raise MalformedError("not a proposal", "it is empty")
@@ -211,14 +212,14 @@ def parse_request(payload: bytes, release: int = APPEND_RELEASE) -> Proposal | A
 
 
 class _TooEarlyError(MalformedError):
-    """The refusal is not final: another node may know the cluster's release already, and propose the value."""
+    """A rejection that is not final: another node may already know the cluster's release and propose the value."""
 
     def __str__(self) -> str:
         return super().__str__().replace(self.kind, "unknown", 1)
 
 
 def _refuse_new_fields(text: _RequestText, release: int) -> None:
-    """Refuse the fields that a node of the cluster's release would refuse as unknown, even if they are null."""
+    """Reject fields that are unknown in the cluster's release, even if they are null, as its nodes would."""
     has_reply_fields = text.reply is not UNSET or text.read is not UNSET or text.id is None or text.decree is None
     if text.values is not UNSET or text.if_last_revision is not UNSET or text.after is not UNSET:
         need = f'"values", "if_last_revision" and "after" need release {APPEND_RELEASE}'
@@ -285,28 +286,28 @@ def _check_read(text: _RequestText, read: JsonRead) -> JsonRead:
 
 
 def check_decree(name: str) -> str:
-    """Return the decree's group. Raise MalformedError if no decree may have this name."""
+    """Return the decree's group. Raise MalformedError if the name is invalid."""
     if not 0 < len(name) <= _NAME_CHARACTERS:
         raise MalformedError("decree", f"a decree's name has 1 to {_NAME_CHARACTERS} characters")
     return decree_group(_check_text("decree", name))
 
 
 def check_id(command_id: str) -> str:
-    """Return the id. Raise MalformedError if no command may have it."""
+    """Return the id. Raise MalformedError if it is not a valid command id."""
     if len(command_id) > _ID_CHARACTERS:
         raise MalformedError("id", f"it has {len(command_id)} characters, at most {_ID_CHARACTERS} are allowed")
     return _check_text("id", command_id)
 
 
 def check_machine(name: str) -> str:
-    """Return the name. Raise MalformedError if no state machine may have it."""
+    """Return the name. Raise MalformedError if it is not a valid state machine name."""
     if not 0 < len(name) <= _MACHINE_CHARACTERS:
         raise MalformedError("machine", f"a state machine's name has 1 to {_MACHINE_CHARACTERS} characters")
     return _check_text("machine", name)
 
 
 def _check_text(kind: str, text: str) -> str:
-    """Return the text. Raise MalformedError if it has no UTF-8 form, like half of a surrogate pair."""
+    """Return the text. Raise MalformedError if UTF-8 cannot encode it, as with an unpaired surrogate."""
     try:
         text.encode()
     except UnicodeEncodeError as error:
@@ -315,14 +316,14 @@ def _check_text(kind: str, text: str) -> str:
 
 
 def check_json(text: bytes) -> bytes:
-    """Return the text. Raise MalformedError if it is not one JSON value that every reader can take."""
+    """Return the text. Raise MalformedError unless it is a single JSON value that every reader can parse."""
     return _check_json(text, text.count(b"[") + text.count(b"{"))
 
 
 def check_stored_json(text: bytes) -> bytes:
-    """Do as check_json(), but allow 100 arrays and 100 objects in any nesting.
+    """Like check_json(), but allow 100 arrays and 100 objects in any nesting.
 
-    Releases before DEPTH_RELEASE took such values, so backups have them.
+    Releases before DEPTH_RELEASE accepted such values, so backups may contain them.
     """
     return _check_json(text, max(text.count(b"["), text.count(b"{")))
 
@@ -333,7 +334,7 @@ def _check_json(text: bytes, bracket_count: int) -> bytes:
             text.decode()
         except UnicodeDecodeError as error:
             raise MalformedError("value", f"not UTF-8 at byte {error.start + 1}") from error
-    # Counting brackets is cheap, and spares most values the search for their depth.
+    # Counting brackets is cheap, and avoids computing the depth of most values.
     if bracket_count > _DEPTH and _depth(text) > _DEPTH:
         raise MalformedError("value", f"nested more than {_DEPTH} deep")
     try:
@@ -344,15 +345,15 @@ def _check_json(text: bytes, bracket_count: int) -> bytes:
 
 
 def why_not_text(error: UnicodeEncodeError) -> str:
-    """Return which character of a text has no UTF-8 form."""
+    """Return a message that identifies the character that cannot be encoded as UTF-8."""
     return _half_a_character(ascii(error.object[error.start])[1:-1], f"character {error.start + 1}")
 
 
 def why_not_json(content: bytes) -> str:
-    """Return what is wrong with JSON that msgspec has refused, and where; empty if the syntax is right.
+    """Describe the error in JSON that msgspec rejected, with its position. Return "" if the syntax is valid.
 
-    msgspec's own words mislead: it calls half of an emoji truncated input. The standard library's parser gives the
-    place.
+    msgspec's messages can mislead: it reports half of an emoji as truncated input. The standard library's parser
+    provides the position.
     """
     # Only UTF-8 is allowed. Nodes of release 1 refuse other encodings, and all nodes have to refuse the same proposals.
     if (encoding := json.detect_encoding(content)) != "utf-8":
@@ -379,7 +380,7 @@ def why_not_json(content: bytes) -> str:
 
 
 def _why_not_long_json(content: bytes) -> str:
-    """Return what is wrong with the syntax in msgspec's words, which take no memory to find; empty if nothing."""
+    """Return msgspec's syntax error, which needs no extra memory to find, or "" if the syntax is valid."""
     try:
         msgspec.json.decode(content, type=Raw)
     except msgspec.MsgspecError as error:
@@ -404,7 +405,7 @@ def _half_a_character(escape: str, place: str) -> str:
 
 
 def _why_no_proposal(payload: bytes) -> str:
-    """Return why JSON with a right syntax is no proposal."""
+    """Return why syntactically valid JSON is not a proposal."""
     try:
         keys = msgspec.json.decode(payload.decode(), type=dict[str, Raw])
     except UnicodeDecodeError as error:
@@ -435,7 +436,7 @@ def chosen_together(json_channel: str, group: str, entries: Sequence[Entry]) -> 
 
 
 def repetition(group: str, entry: Entry) -> Announcement:
-    """Return the announcement for a command that was proposed again or asked about."""
+    """Return the announcement for a command that was proposed again or queried."""
     return Announcement(CHOSEN, chosen_text(group, entry, repeated=True))
 
 
@@ -467,7 +468,7 @@ def conflict_reason(refusal: Refusal) -> str:
 
 
 def as_replies(announcement: Announcement, names: Iterable[str]) -> tuple[Announcement, ...]:
-    """Return a copy of the announcement for each reply name. An empty name stands for no reply."""
+    """Return a copy of the announcement for each reply name. An empty name means no reply."""
     return tuple([Announcement(reply_channel(name), announcement.payload) for name in names if name])
 
 
@@ -477,9 +478,9 @@ def with_replies(announcement: Announcement, names: Iterable[str]) -> tuple[Anno
 
 
 def overload(addresses: Sequence[Address], more_count: int = 0) -> tuple[Announcement, ...]:
-    """Return the announcements of proposals that found no room, and one for `more_count` others.
+    """Return rejections for proposals dropped because of overload, and one summary for `more_count` others.
 
-    Their outcome is unknown, because other nodes have got them too, and may have had room.
+    Their outcome is unknown, because other nodes also received them and may have accepted them.
     """
     reason = f"unknown: {OVERLOADED}"
     announcements: list[Announcement] = []
@@ -493,7 +494,7 @@ def overload(addresses: Sequence[Address], more_count: int = 0) -> tuple[Announc
 
 
 def malformed(payload: bytes, reason: str) -> tuple[Announcement, ...]:
-    """Return the announcements of an invalid request, which name as much of it as can be read."""
+    """Return the rejection of an invalid request, including whichever of its fields can be read."""
     address = address_of(payload)
     quoted = payload[:_QUOTED_CHARACTERS].decode(errors="replace")
     text = _RejectedText(reason, id=address.id, decree=address.decree, proposal=quoted, read=address.read)
@@ -535,22 +536,22 @@ def _depth(text: bytes) -> int:
 
 def outside_strings(text: bytes) -> Iterator[bytes]:
     """Yield a JSON text without its strings, in pieces, so that a text of any size takes little memory."""
-    open_escape = b""  # The backslash that has ended the last piece.
+    open_escape = b""  # A trailing backslash from the previous piece.
     quote_count = 0
     for start in range(0, len(text), _PIECE_BYTES):
         piece = (open_escape + text[start : start + _PIECE_BYTES]).replace(b"\\\\", b"")
         open_escape = b"\\" if piece.endswith(b"\\") else b""
         parts = piece.replace(b'\\"', b"").split(b'"')
-        # The parts are outside and inside a string by turns.
+        # The parts alternate between outside and inside a string.
         yield b"".join(parts[quote_count % 2 :: 2])
         quote_count += len(parts) - 1
 
 
 class JsonAnnouncer(ObservingEntries):
-    """Announces what was chosen at this node's own ballot, for one group."""
+    """Announces the entries of one group that were chosen at this node's ballot."""
 
     handles = (Elected, Executed)
-    # The role need not be told of each slot without entries, and never waits for one (paxos/role_group.py).
+    # This role does not need slots without entries, and never waits for one (paxos/role_group.py).
     observes = Executed
     is_idle = True
 
@@ -564,7 +565,7 @@ class JsonAnnouncer(ObservingEntries):
         if isinstance(message, Elected):
             self._ballot = message.ballot
             return NOTHING
-        # Every node executes the slot. Only the ballot's owner announces it, so that listeners do not hear each node.
+        # Every node executes the slot. Only the ballot's owner announces it, so that subscribers get no duplicates.
         if message.ballot != self._ballot or not message.entries:
             return NOTHING
         return Effects(announce=(chosen_together(CHOSEN, self.group, message.entries),))

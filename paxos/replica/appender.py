@@ -1,16 +1,16 @@
 """Decide which commands of a chosen slot become entries, and at which revisions.
 
-Every replica decides alike, from the next revision and the ids in use. The leader cannot decide beforehand, because it
-has many commands in flight. For each command, in this order:
+Every replica makes the same decision, based on the next revision and the ids in use. The leader cannot decide
+beforehand, because it has many commands in flight. For each command, in this order:
 
-1. If its id is in use, it is a repeat and adds nothing. So the retry of a success is never a conflict.
+1. If its id is in use, it is a duplicate and adds nothing, so retrying a successful append never conflicts.
 2. If its `after` names no id in use, or its `if_last_revision` is not the last revision, it is refused. Its id stays
    free.
 3. Otherwise all its values get consecutive revisions.
 
 A store does not record which commands of a slot were refused; paxos/batch.py derives that from the ids. For this to
 work, only the first command with an id counts in each slot, and a conditional append without an id must be the only
-command of its slot. Proposers keep both rules, and a command that breaks one is skipped.
+command of its slot. Proposers follow both rules, and a command that breaks one is skipped.
 """
 
 from itertools import repeat
@@ -34,13 +34,13 @@ class Appender:
     def __init__(self, group: str, store_reader: StoreReader) -> None:
         self._group = group
         self.store_reader = store_reader
-        # The entries of the latest ids. They stay at least until the store has them, since a write may be deferred.
+        # The entries of recent ids. They are kept at least until they are stored, because writes may be deferred.
         self.unwritten: dict[str, tuple[Entry, ...]] = {}
 
     def append(
         self, slot: int, batch: Batch, first_revision: int, first_id_revision: int
     ) -> tuple[tuple[Entry, ...], tuple[Refusal, ...]]:
-        """Return the slot's entries, from `first_revision` on, and its refusals.
+        """Return the slot's entries, numbered from `first_revision`, and its refusals.
 
         The ids of entries below `first_id_revision` have expired.
         """
@@ -74,16 +74,16 @@ class Appender:
         return tuple(entries), tuple(refusals)
 
     def are_new(self, ids: list[str]) -> bool:
-        """Return whether these ids are distinct, and none is empty or has been used, not even an expired one."""
+        """Return whether these ids are distinct, non-empty and unused. An expired id counts as used."""
         if not all(ids) or len(set(ids)) < len(ids):
             return False
         return self.unwritten.keys().isdisjoint(ids) and not self.store_reader.has_any_id(self._group, ids)
 
     def find(self, command: LogCommand) -> tuple[Entry, ...]:
-        """Return the entries with the command's id; none if the id is unused or has expired.
+        """Return the entries with the command's id, or nothing if the id is unused or has expired.
 
-        If an entry is trimmed and its digest is that of this command's value, the result has that value again. So the
-        client sees that its own value was chosen.
+        If a trimmed entry's digest matches this command's value, the returned entry contains that value, so the client
+        can see that its own value was chosen.
         """
         if not command.id:
             return ()
@@ -103,22 +103,22 @@ class Appender:
         return entries if revision >= horizon.first_revision else _recognized(entries, command)
 
     def remember(self, entries: tuple[Entry, ...]) -> None:
-        """Note the ids of a slot's entries that another replica has numbered."""
+        """Record the ids of a slot's entries, whose revisions another replica has assigned."""
         for index, entry in enumerate(entries):
             if entry.id:
                 self.unwritten[entry.id] = entries[index : index + (entry.count or 1)]
 
     def forget_written(self, end_slot: int) -> None:
-        """Forget the entries below this slot, if the oldest is among them."""
+        """Drop the cached entries below this slot, if the oldest cached entry is below it."""
         if next(iter(self.unwritten.values()))[0].slot < end_slot:
             self.unwritten = {key: entries for key, entries in self.unwritten.items() if entries[0].slot >= end_slot}
 
     def _refusal_cause(self, append: Append, revision: int, first_id_revision: int) -> RefusalCause | None:
-        """Return why the append cannot get this revision, or None."""
+        """Return why the append must be refused at this revision, or None."""
         if append.after:
             predecessor = self._revision_of(append.after)
             if predecessor < first_id_revision:
-                # Stores remove expired ids at different times, so replicas may name different causes, but all refuse.
+                # Stores remove expired ids at different times, so replicas may report different causes, but all refuse.
                 return RefusalCause.EXPIRED_PREDECESSOR if predecessor else RefusalCause.MISSING_PREDECESSOR
         if append.if_last_revision is not None and append.if_last_revision != revision - 1:
             return RefusalCause.CONFLICT
@@ -131,7 +131,7 @@ class Appender:
 
 
 def _recognized(entries: tuple[Entry, ...], command: LogCommand) -> tuple[Entry, ...]:
-    """Return trimmed entries with the command's values where the digests match, and with digests elsewhere."""
+    """Return trimmed entries, replacing each digest with the command's value if the two match."""
     values = [entry.value or NO_DIGEST for entry in entries]
     if len(entries) == len(command.values):
         is_same = trimmed_values(values) == trimmed_values(command.values)
@@ -141,7 +141,7 @@ def _recognized(entries: tuple[Entry, ...], command: LogCommand) -> tuple[Entry,
 
 
 def _entries_of(command: LogCommand, revision: int, slot: int, batch: Batch) -> tuple[Entry, ...]:
-    """Return a command's entries from this revision on. The first has the id and the count."""
+    """Return a command's entries, numbered from `revision`. Only the first carries the id and the count."""
     if isinstance(command, Command):
         return (Entry(revision, slot, batch.ballot, command.id, command.value),)
     values = command.values

@@ -1,22 +1,22 @@
 """The key-value store, as a replicated state machine.
 
-store           executes commands and answers questions
-messages        its commands, questions and answers
-traits          each command's release gate and size, and what a client has to know about it
-conditions      whether the conditions of a transaction hold
-quota           how large the state may grow, and which writes are rejected beyond that
+store           executes commands and answers queries
+messages        the commands, queries and results
+traits          each command's release gate, size and other properties that clients need
+conditions      evaluates the conditions of a transaction
+quota           limits the size of the state, and rejects writes that exceed the limit
 usage           counts keys and bytes by prefix
-items           the item of each key, and the keys of each session; frees those of large removals in slices
-keys            all keys, in order
-lifetimes       which keys end when, and how much time they have left
-history         the latest changes, and the watches that they concern
-dropped         which keys had the changes that the history has dropped
-claims          which keys are free, and which waiting client is woken for one
-snapshot        the store as of one moment, for snapshots and backups, and back
+items           each key's item and each session's keys; frees the memory of large deletions incrementally
+keys            the sorted index of all keys
+lifetimes       tracks when keys expire and how much time they have left
+history         the recent changes, and the watches on them
+dropped         summarizes the keys whose changes have been dropped from the history
+claims          finds unclaimed keys, and wakes one waiting client for each
+snapshot        saves and restores a point-in-time copy of the store, for snapshots and backups
 
-A *tick* is an action in the log that starts and ends times to live (paxos/requests/key_expiry.py proposes it).
-*Leftovers* are the items of removed keys whose memory is not freed yet. A *waiter* is a function that answers a query,
-or returns b"" while there is nothing to report; to *rouse* it is to have it called again.
+A *tick* is a log action that starts TTLs and expires keys (paxos/requests/key_expiry.py proposes it). *Garbage* is the
+items of deleted keys that still await cleanup. A *waiter* is a function that returns a query's result, or b"" while
+there is nothing to report; to *wake* a waiter is to schedule another call to it.
 
 CONTRIBUTING.md explains how to add a command.
 """

@@ -1,9 +1,10 @@
-"""Find the keys that no claim holds, and wake one waiting client for each key that becomes free.
+"""Find unclaimed keys, and wake one waiting client for each key that becomes free.
 
-A claim to a key is another key: that key, CLAIM_MARK, and a revision. Clients of release 3 append such keys by
-themselves, and the store counts them like its own. So the keys say everything, and a snapshot needs nothing more.
+A claim on a key is itself a key, made of the claimed key, CLAIM_MARK and a revision. Release 3 clients append such keys
+directly, and the store treats them like its own. All claim state is therefore in the keys, and snapshots need no extra
+data.
 
-A client that waits is known only to the node that it has asked. So no key is kept back for a client that has died.
+Only the node that a client queried knows that the client is waiting, so no key is ever reserved for a dead client.
 """
 
 from collections import defaultdict
@@ -28,23 +29,23 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.prefixes import common_prefix
 
-# Searches are remembered for so many ranges and revisions, each with so many free keys.
+# Limits of the search cache: the number of ranges, the age in revisions, and the free keys per range.
 _RANGE_COUNT = 1000
 _REVISION_COUNT = 5000
 _FOUND_COUNT = 32
 _SUFFIX_LENGTH = len(appended_key(CLAIM_MARK, 0))
 _NO_KEY = "\ud800"
-"""Stands behind the last key. No key has half a surrogate pair."""
+"""A sentinel that follows the last key. No real key contains an unpaired surrogate."""
 
 
 def claimed_key(key: str) -> str:
-    """Return the key that this one is a claim to, or the key itself if it is no claim."""
+    """Return the key that this key claims, or the key itself if it is not a claim."""
     is_claim = len(key) >= _SUFFIX_LENGTH and key[-_SUFFIX_LENGTH:].startswith(CLAIM_MARK)
     return key[:-_SUFFIX_LENGTH] if is_claim else key
 
 
 class _Search(Struct):
-    """How far a range was searched. At `revision`, `found` were all its free keys up to `last`, in order."""
+    """The progress of a range search. At `revision`, `found` listed all free keys up to `last`, in order."""
 
     revision: int
     found: list[str]
@@ -54,19 +55,19 @@ class _Search(Struct):
 class FreeKeys:
     """Finds the free keys of a store.
 
-    A search continues the previous search of its range, so it passes each claimed key only once.
+    Each search resumes the previous search of the same range, so it scans each claimed key only once.
 
-    What it remembers changes no result, and replicas need not agree on it. It needs every change to be in the history.
+    This cache never affects results, so replicas need not agree on it. It requires every change to be in the history.
     """
 
     def __init__(self, items: Items, history: History) -> None:
         self._items = items
         self._history = history
-        # By the range's first key and end. The one that was searched last comes last.
+        # Keyed by the range's first key and end, with the most recently searched range last.
         self._searches: dict[tuple[str, str | None], _Search] = {}
 
     def find(self, claim: ClaimFree) -> list[tuple[Item, Item | None]]:
-        """Return the items that this command would claim, each with its attachment. They fill at most a page.
+        """Return the items that this command would claim, each with its attachment. The result is at most one page.
 
         An attachment is the key that the item's creating command appended to the prefix `claim.attached`, if any.
         """
@@ -78,7 +79,7 @@ class FreeKeys:
             if claim.attached is not None:
                 attachment = self._items.find(appended_key(claim.attached, item.created))
             found.append((item, attachment))
-            # The result also has each new claim, whose value is the holder.
+            # The result also contains each new claim, whose value is the holder.
             size += item_bytes(item) + len(claim.holder) + (item_bytes(attachment) if attachment else 0)
             if size >= PAGE_BYTES:
                 break
@@ -89,7 +90,7 @@ class FreeKeys:
         return Found(tuple(item for item, _ in self.find(ClaimFree(free))), self._history.revision)
 
     def changed(self, free: Free, first_revision: int) -> set[str]:
-        """Return the keys of a range that are free, and that changed or lost a claim from this revision on."""
+        """Return the free keys in a range that were changed or lost a claim at or after this revision."""
         keys = {claimed_key(change.key) for change in self._history.since(first_revision)}
         if free.end is None:
             in_range = [key for key in keys if key.startswith(free.first)]
@@ -98,10 +99,10 @@ class FreeKeys:
         return set(filter(self._is_free, in_range))
 
     def _search(self, free: Free) -> list[str]:
-        """Return the first free keys of a range, and remember how far the search came."""
+        """Return the first free keys of a range, and cache the search's progress."""
         search = self._resume(free)
         self._searches[free.first, free.end] = search
-        # The range that was searched longest ago makes room.
+        # Evict the least recently searched range.
         if len(self._searches) > _RANGE_COUNT:
             del self._searches[next(iter(self._searches))]
         unsearched = self._items.keys.between(free.first, free.end, search.last)
@@ -109,43 +110,43 @@ class FreeKeys:
             if len(search.found) >= free.limit:
                 break
             search.last = key
-            # Nearly always a claim directly follows its key, which saves looking for one.
+            # A claim almost always directly follows its key, which avoids a lookup.
             if claimed_key(following) != key and self._is_free(key):
                 search.found.append(key)
         return search.found[: free.limit]
 
     def _resume(self, free: Free) -> _Search:
-        """Return the last search of a range as of now, or a new one if too much has changed since."""
+        """Return the range's cached search, brought up to date, or a new search if too much has changed."""
         former = self._searches.pop((free.first, free.end), None)
         revision = self._history.revision
         if former is None or former.last is None:
             return _Search(revision, [], None)
-        # The history has dropped some changes since, or a new search costs less than reading them.
+        # Start over if the history has dropped some of the changes, or if that is cheaper than reading them.
         if former.revision + 1 < max(self._history.start, revision - _REVISION_COUNT):
             return _Search(revision, [], None)
-        # Free keys behind `last` are left to the search that follows.
+        # Free keys after `last` are found when the search continues.
         freed = {key for key in self.changed(free, former.revision + 1) if key <= former.last}
         found = sorted(freed.union(filter(self._is_free, former.found)))[:_FOUND_COUNT]
-        # If the list was cut, the search has to go on behind its last key.
+        # If the list was truncated, the search must continue after its last key.
         return _Search(revision, found, found[-1] if len(found) == _FOUND_COUNT else former.last)
 
     def _is_free(self, key: str) -> bool:
-        """Return whether the key exists, is no claim itself, is short enough for a claim, and has none."""
+        """Return whether the key exists, is not a claim, is short enough to be claimed, and is unclaimed."""
         keys = self._items.keys
         can_have_claims = len(key) <= CLAIMABLE_LENGTH and claimed_key(key) == key and key in keys
         return can_have_claims and key not in map(claimed_key, keys.between(key + CLAIM_MARK, None))
 
 
 class FreeWatch(Watch):
-    """Answers a question for free keys, or returns b"" while there are none."""
+    """A waiter that returns the free keys of a range, or b"" while there are none."""
 
     def __init__(self, history: History, free: Free, free_keys: Callable[[], FreeKeys]) -> None:
         prefix = free.first if free.end is None else common_prefix([free.first, free.end])
-        # The question for changes only gives the prefix under which this watch is registered. It is never answered.
+        # The Changes query only supplies the prefix under which this watch is registered. It is never executed.
         super().__init__(history, Changes(prefix, first_revision=0))
         self.free = free
         self._free_keys = free_keys
-        # Whether this watch is going to be called anyway. Then another watch has to be woken for the next free key.
+        # Whether a call to this watch is already scheduled. If so, the next free key must wake a different watch.
         self.is_roused = True
 
     def __call__(self) -> bytes:
@@ -158,20 +159,20 @@ class FreeWatch(Watch):
         return not self.is_roused
 
     def so_far(self) -> bytes:
-        """Return the keys that are free now. There are some if a client was woken for a key, and has not claimed it."""
+        """Return the currently free keys. There may be some if a client was woken for a key but has not claimed it."""
         return encode(self._free_keys().read(self.free))
 
     def freed_count(self, first_revision: int) -> int:
-        """Return how many keys of its range have become free from this revision on."""
+        """Return how many keys in the watched range have become free at or after this revision."""
         return len(self._free_keys().changed(self.free, first_revision))
 
 
 class SparingWatches(Watches):
-    """The waiters of a store. Of those that wait for the same range, it wakes only as many as keys have become free."""
+    """A waiter registry that wakes at most one waiter of a range for each key that becomes free in it."""
 
     def roused(self) -> list[Watch]:
-        """Return the watches that the changes since the last call concern."""
-        # The first revision that is new to this call. The base class moves `_revision` on.
+        """Return the watches affected by the changes since the last call."""
+        # The first revision not yet processed. The base class advances `_revision`.
         first = self._revision + 1
         roused: list[Watch] = []
         # The watches that compete for the free keys of each range.
@@ -184,7 +185,7 @@ class SparingWatches(Watches):
         for watches in foreign_nodes.values():
             # Changes that were dropped may have freed any number of keys.
             count = len(watches) if first < self._history.start else watches[0].freed_count(first)
-            # The client that has asked last is the most likely to be still there.
+            # The client that queried most recently is the most likely to still be waiting.
             for watch in islice(reversed(watches), count):
                 watch.is_roused = True
                 roused.append(watch)

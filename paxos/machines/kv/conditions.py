@@ -1,4 +1,4 @@
-"""Decide whether the conditions of a transaction hold, and whether it may have its operations."""
+"""Evaluate the conditions of a transaction, and validate its operations."""
 
 import operator
 from collections.abc import Callable, Sequence
@@ -37,9 +37,9 @@ def all_hold(transaction: Transaction, items: Items) -> bool:
 
 
 def holds(condition: Condition, item: Item | None) -> bool:
-    """Return whether the condition holds for its key's item, which is None for a missing key.
+    """Return whether the condition holds for the item, which is None for a missing key.
 
-    It never does if the types differ.
+    A comparison of different types is always false.
     """
     found: int | bytes
     match condition.subject:
@@ -55,11 +55,11 @@ def holds(condition: Condition, item: Item | None) -> bool:
 
 
 def problem_of(operations: Sequence[Operation]) -> str:
-    """Return why a transaction cannot have these operations, or an empty string."""
+    """Return why these operations are invalid in a transaction, or an empty string if they are valid."""
     prefixes: list[str] = []
     for operation in operations:
         write = operation.write if type(operation) is Expiring or type(operation) is KeepTtl else operation
-        # The decoder admits a compare-and-set here only inside an Expiring or a KeepTtl, but a transaction has none.
+        # The decoder accepts a compare-and-set inside an Expiring or a KeepTtl, but transactions do not allow one.
         if type(write) is CompareAndSet:
             return NO_WRITE
         if type(write) is Append:

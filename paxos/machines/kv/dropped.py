@@ -1,10 +1,10 @@
-"""Remember roughly which keys had the changes that the history has dropped.
+"""An approximate record of the keys whose changes have been dropped from the history.
 
-A watch that is behind the history has missed nothing if none of those changes concerns its prefix. Keeping every key
-would be a second history, so neighbouring keys are joined into a *span*. A span may cover keys that never changed. So a
-watch may be told in vain that changes are lost, but is never told wrongly that none are.
+A watch that has fallen behind the history has missed nothing if no dropped change matches its prefix. Storing every key
+would duplicate the history, so adjacent keys are merged into a *span*, which may also cover keys that never changed. A
+watch may therefore get a false report of lost changes, but a real loss is always reported.
 
-No command reads the spans, and no snapshot has them, so replicas need not agree on them.
+Commands never read the spans and snapshots do not include them, so replicas need not agree on them.
 """
 
 from bisect import bisect_left, bisect_right
@@ -20,14 +20,14 @@ from redpaxos.paxos.machines.kv.messages import Change, Item
 from redpaxos.paxos.prefixes import common_prefix
 
 _BATCH_COUNT = 256
-"""Changes that are dropped together become about this many spans."""
+"""The approximate number of spans for one batch of dropped changes."""
 _SPAN_COUNT = 16_384
 """This many spans are kept, plus those of the last batch."""
 _revision_of = attrgetter("revision")
 
 
 class _Span(Struct, frozen=True, gc=False):
-    """Keys from `first` to `last`, inclusive, had dropped changes up to this revision."""
+    """The keys from `first` to `last`, inclusive, may have dropped changes up to this revision."""
 
     first: str
     last: str
@@ -38,39 +38,39 @@ class DroppedKeys:
     """The spans of one history."""
 
     def __init__(self) -> None:
-        # The prefixes of the watches that wait. No new span covers one of them in vain.
+        # The prefixes of the active watches. A new span covers one of them only if a key with that prefix changed.
         self.watched: Collection[str] = ()
         self._spans: list[_Span] = []  # In the order of their revisions.
-        self._start = 1  # Changes below this revision may have had any key.
+        self._start = 1  # Changes below this revision may have affected any key.
 
     def forget(self, start: int) -> None:
-        """Know nothing of the changes below this revision, as after a snapshot was loaded."""
+        """Discard all information about changes below this revision, for example after loading a snapshot."""
         self._spans = []
         self._start = start
 
     def copy(self) -> "DroppedKeys":
-        """Return the spans so far, which later drops do not change."""
+        """Return an independent copy of the current spans."""
         other = DroppedKeys()
         other._spans = self._spans.copy()
         other._start = self._start
         return other
 
     def note_changes(self, changes: Sequence[Item | Change]) -> None:
-        """Remember the oldest changes of the history, which it drops now."""
+        """Record the keys of the changes that the history is about to drop."""
         revisions = dict(zip(map(attrgetter("key"), changes), map(_revision_of, changes), strict=True))
         groups = _groups(sorted(revisions), _BATCH_COUNT, sorted(self.watched))
         spans = [_Span(keys[0], keys[-1], max(map(revisions.__getitem__, keys))) for keys in groups]
         self._add(sorted(spans, key=_revision_of))
 
     def note_deletions(self, revision: int, removed: Runs) -> None:
-        """Remember the deletions of the latest revision, which are more than the history keeps."""
+        """Record the deletions of the latest revision, which are too many for the history to keep."""
         watched = sorted(self.watched)
         count = _BATCH_COUNT // len(removed.lists)
         groups = [keys for run in removed.lists for keys in _groups(run, count, watched)]
         self._add([_Span(keys[0], keys[-1], revision) for keys in groups])
 
     def may_concern(self, prefix: str, revision: int) -> bool:
-        """Return whether a key with this prefix may have had a dropped change, from this revision on."""
+        """Return whether a change to a key with this prefix may have been dropped at or after this revision."""
         if revision < self._start:
             return True
         later = self._spans[bisect_left(self._spans, revision, key=_revision_of) :]
@@ -78,7 +78,7 @@ class DroppedKeys:
         return any(span.first <= prefix <= span.last or span.first.startswith(prefix) for span in later)
 
     def _add(self, spans: list[_Span]) -> None:
-        """Add later spans, and forget the oldest ones beyond the limit."""
+        """Append newer spans, and evict the oldest ones that exceed the limit."""
         excess = len(self._spans) - _SPAN_COUNT
         if excess > 0:
             self._start = max(self._start, self._spans[excess - 1].revision + 1)
@@ -87,10 +87,10 @@ class DroppedKeys:
 
 
 def _groups(keys: list[str], count: int, watched: list[str]) -> list[list[str]]:
-    """Divide sorted keys into groups of neighbours: at each `watched` prefix, and then into about `count` groups.
+    """Split sorted keys into groups of adjacent keys: first at each `watched` prefix, then into about `count` groups.
 
-    Keys that differ early are parted first, so `app/settings/rate` leaves the group of `app/cache/…` before that is
-    divided.
+    Keys with a shorter common prefix are separated first, so `app/settings/rate` is split from `app/cache/…` before
+    that group is split further.
     """
     within = watched[bisect_right(watched, keys[0]) : bisect_right(watched, keys[-1])]
     cuts = sorted({0, len(keys), *(bisect_left(keys, prefix) for prefix in within)})
@@ -106,7 +106,7 @@ def _groups(keys: list[str], count: int, watched: list[str]) -> list[list[str]]:
 
 
 def _branches(keys: list[str]) -> Iterator[list[str]]:
-    """Divide sorted keys by the first character in which any of them differ."""
+    """Split sorted keys by the first character position at which they differ."""
     length = len(common_prefix([keys[0], keys[-1]])) + 1
     head_of = itemgetter(slice(length))
     begin = 0

@@ -1,9 +1,9 @@
-"""The latest changes to the key-value store, in order. Watches read them, and digests are made of them.
+"""The recent changes to the key-value store, in order. Watches read them, and digests are computed from them.
 
-Watches are grouped so that a change only costs the watches that it concerns.
+Watches are indexed by prefix, so the cost of a change depends only on the watches that it affects.
 
-A compaction shortens the history, so that snapshots become small (paxos/replica/compaction.py). The replica still
-holds the compacted changes in memory, for watches alone. They are no part of its state, and a restart loses them.
+Compaction shortens the history to keep snapshots small (paxos/replica/compaction.py). The replica keeps the compacted
+changes in memory, only for watches. They are not part of its state and are lost on restart.
 """
 
 from bisect import bisect_left, bisect_right
@@ -19,24 +19,25 @@ from redpaxos.paxos.machines.kv.snapshot import as_change
 from redpaxos.paxos.machines.port import Waiter
 
 CHANGE_BYTES = 32
-"""The memory that a change takes, without its key and value."""
+"""The memory overhead of a change, excluding its key and value."""
 
 
 class History:
-    """Keeps the latest changes: `most_count` of them and about `most_bytes`, and up to a quarter more."""
+    """Keeps the most recent changes, limited to `most_count` and about `most_bytes`, plus 25% slack."""
 
     def __init__(self, most_count: int, most_bytes: int) -> None:
-        # In order. A write is kept as the item that it wrote, a deletion as a Change.
+        # In order. A write is stored as its item, a deletion as a Change.
         self.changes: list[Item | Change] = []
         # Changes below this revision may have been dropped.
         self.start = 1
         self.dropped = DroppedKeys()
-        # The history may grow to these limits. Then it drops changes down to the given ones, many at a time.
+        # The high-water marks. When one is exceeded, the history drops a batch of changes, down to the configured
+        # limits.
         self.most_count = most_count * 5 // 4
         self.most_bytes = most_bytes * 5 // 4
         # The size of all changes.
         self.kept_bytes = 0
-        # The given limits, down to which changes are dropped.
+        # The configured limits, which serve as low-water marks.
         self._count = most_count
         self._bytes = most_bytes
         # The compacted changes, which end directly before `start`.
@@ -44,29 +45,30 @@ class History:
 
     @property
     def revision(self) -> int:
-        """The revision of the last change; without any, the one before `start`."""
+        """The revision of the last change, or `start - 1` if the history is empty."""
         return self.changes[-1].revision if self.changes else self.start - 1
 
     def restore(self, start: int, changes: Iterable[Item | Change]) -> None:
-        """Replace the history by these changes, of which the first has at least the revision `start`."""
+        """Replace the history with these changes, whose revisions must be at least `start`."""
         self._start_at(start)
         self.dropped.forget(start)
         self.changes = list(changes)
         self.kept_bytes = sum(map(change_bytes, self.changes))
 
     def note(self, change: Item | Change) -> None:
-        """Add the next change."""
+        """Append a change, and drop old ones if a limit is exceeded."""
         self.changes.append(change)
         self.kept_bytes += change_bytes(change)
         if len(self.changes) > self.most_count or self.kept_bytes > self.most_bytes:
             self.forget_oldest()
 
     def note_deletions(self, revision: int, removed: Runs) -> None:
-        """Add the deletions of these keys, with the same outcome as note() for each.
+        """Record the deletion of these keys, with the same result as calling record() for each.
 
-        Millions of keys may be removed at once, so a Change is made only for the deletions that stay in the history.
+        One command may delete millions of keys, so a Change is created only for the deletions that remain in the
+        history.
         """
-        # Deletions in the middle that would leave no trace in the history are left out from the start.
+        # Skip the deletions in the middle that cannot affect the final history.
         keys = removed.without(self.most_count, self.most_count + self._traceless_count(removed))
         lengths = list(accumulate(map(len, keys), initial=0))
         places = range(len(lengths))
@@ -74,21 +76,21 @@ class History:
         def bytes_before(place: int) -> int:
             return lengths[place] + place * CHANGE_BYTES
 
-        # The deletions of keys[first:end] count as added. Each pass of the loop goes on to the next deletion after
-        # which note() would drop changes.
+        # The deletions of keys[first:end] count as added. Each iteration advances to the next deletion after which
+        # record() would drop changes.
         first = 0
         end = 0
         while True:
-            # The `end` at which the history would exceed its limit of changes, and the one for its limit of bytes.
+            # The values of `end` at which the history would exceed its count limit and its byte limit.
             full_by_count = first + self.most_count - len(self.changes) + 1
             limit_bytes = bytes_before(first) + self.most_bytes - self.kept_bytes
             full_by_bytes = bisect_right(places, limit_bytes, key=bytes_before)
             end = max(end + 1, min(full_by_count, full_by_bytes))
             if end > len(keys):
                 break
-            # The earlier changes go first: they keep only the room that the deletions up to `end` leave.
+            # Earlier changes are dropped first. They keep only the space not needed by the deletions up to `end`.
             self._forget_beyond(self._count - end, self._bytes - bytes_before(end), least_count=0)
-            # Then the oldest deletions go, until the rest fit both limits. The last one always stays.
+            # Then the oldest deletions are dropped until the rest fit both limits. The last one is always kept.
             first_by_bytes = bisect_left(places, bytes_before(end) - self._bytes, key=bytes_before)
             first = max(first, end - self._count, min(first_by_bytes, end - 1))
         # Some of these deletions were dropped, so the history no longer has all changes of their revision.
@@ -99,10 +101,11 @@ class History:
         self.kept_bytes += bytes_before(len(keys)) - bytes_before(first)
 
     def _traceless_count(self, removed: Runs) -> int:
-        """Return how many deletions after the first `most_count` can be left out without changing the outcome.
+        """Return how many deletions after the first `most_count` can be skipped without changing the result.
 
-        The first `most_count` push out all earlier changes, and the last `most_count` all before them. If the keys are
-        too short to fill the history by bytes, its length repeats itself in between, after every `period` deletions.
+        The first `most_count` deletions evict all earlier changes, and the last `most_count` evict everything before
+        them. If the keys are too short to reach the byte limit, the history's length in between repeats every `period`
+        deletions.
         """
         if (self.most_count + 1) * (removed.longest + CHANGE_BYTES) > self._bytes:
             return 0
@@ -115,7 +118,7 @@ class History:
         self._forget_beyond(self._count, self._bytes, least_count=1)
 
     def _forget_beyond(self, most_count: int, most_bytes: int, *, least_count: int) -> None:
-        """Drop the oldest changes that exceed these limits. The last `least_count` stay, however large they are."""
+        """Drop the oldest changes that exceed these limits, but keep the last `least_count` regardless of size."""
         dropped = max(0, len(self.changes) - max(0, most_count))
         self.kept_bytes -= sum(map(change_bytes, self.changes[:dropped]))
         while self.kept_bytes > most_bytes and dropped < len(self.changes) - least_count:
@@ -127,12 +130,12 @@ class History:
             del self.changes[:dropped]
 
     def _start_at(self, revision: int) -> None:
-        """Move the start. The compacted changes go, because a watch would miss those between them and the start."""
+        """Advance the start. Discard the compacted changes, because a gap would now separate them from the start."""
         self.start = revision
         self._compacted = None
 
     def forget_before(self, revision: int) -> None:
-        """Compact the changes below this revision, even the last one."""
+        """Compact all changes below this revision, including the most recent change."""
         count = self._place(revision)
         if not count:
             return
@@ -148,7 +151,7 @@ class History:
         self._compacted = compacted
 
     def start_for(self, kept_bytes: int) -> int:
-        """Return the first revision from which the changes take no more than this."""
+        """Return the earliest revision whose changes, together with all later ones, fit in `kept_bytes`."""
         for change in reversed(self.changes):
             kept_bytes -= change_bytes(change)
             if kept_bytes < 0:
@@ -156,17 +159,17 @@ class History:
         return self.start
 
     def since(self, revision: int) -> list[Item | Change]:
-        """Return the changes from this revision on, as far as they are kept."""
+        """Return the retained changes at or after this revision."""
         return self.changes[self._place(revision) :]
 
     def has_lost(self, prefix: str, revision: int) -> bool:
-        """Return whether a change to a key with this prefix may have been dropped, from this revision on."""
+        """Return whether a change to a key with this prefix may have been dropped at or after this revision."""
         return revision < self.start and self.dropped.may_concern(prefix, revision)
 
     def page(self, question: Changes) -> Changed:
         """Return a page of changes."""
         first = question.first_revision
-        # `skip` counts the changes of all keys, so it means nothing once a part of its revision may be dropped.
+        # `skip` counts the changes of all keys, so it is meaningless once part of its revision may have been dropped.
         has_lost_place = question.skip > 0 and first < self.start
         if has_lost_place or self.has_lost(question.prefix, first):
             return self._compacted_page(question)
@@ -186,55 +189,55 @@ class History:
                     return Changed(tuple(found), change.revision, position - self._place(change.revision))
                 found.append(as_change(change))
                 size += change_bytes(change)
-        # The watch may have read a part of a revision at another replica. If this replica has not executed it yet, the
-        # position stays.
+        # The watch may have read part of a revision from another replica. If this replica has not executed that
+        # revision yet, keep the position.
         return Changed(tuple(found), max(self.revision + 1, first), question.skip if first > self.revision else 0)
 
     def _compacted_page(self, question: Changes) -> Changed:
-        """Return a page for a question that begins before the start."""
+        """Return a page for a query that starts before `start`."""
         if self._compacted is None:
             return Changed((), question.first_revision, question.skip, lost=True)
         page = self._compacted.page(question)
         if page.changes or page.lost:
             return page
-        # An empty page would say that there are no later changes either.
+        # An empty page would imply that there are no later changes either.
         return self.page(Changes(question.prefix, self.start, 0, question.limit))
 
     def _place(self, revision: int) -> int:
-        """Return the index of the first change from this revision on."""
+        """Return the index of the first change at or after this revision."""
         return bisect_left(self.changes, revision, key=attrgetter("revision"))
 
 
 def change_bytes(change: Item | Change) -> int:
-    """Return about how much memory a change takes."""
+    """Return the approximate memory size of a change."""
     return len(change.key) + len(change.value or b"") + CHANGE_BYTES
 
 
 class Watch:
-    """Answers a question for changes, or returns b"" while there are none."""
+    """A waiter that returns the changes matching a query, or b"" while there are none."""
 
     def __init__(self, history: History, question: Changes) -> None:
         self._history = history
         self.question = question
         self.prefix = question.prefix
-        # Whether this watch has seen every change so far that concerns it.
+        # Whether this watch has seen every matching change so far.
         self._is_caught_up = False
 
     def __call__(self) -> bytes:
         found = self._history.page(self.question)
         if found.changes or found.lost:
             return encode(found)
-        # The changes so far do not concern this watch, so the next call need not read them again.
+        # No change so far matches this watch, so the next call can skip them all.
         self.question = Changes(self.prefix, found.next_revision, found.next_skip, self.question.limit)
         self._is_caught_up = True
         return b""
 
     def notify(self, revision: int) -> bool:
-        """Note a change that may concern this watch, and return whether the watch must be called.
+        """Notify the watch of a change that may affect it, and return whether the watch must be called.
 
         `revision` is that of the first such change since the last call.
         """
-        # No change before this one concerns a watch that was caught up, so it need not read those.
+        # If the watch was caught up, no earlier change matches it, so it can skip them.
         if self._is_caught_up:
             self._skip_to(revision)
         # A watch that begins at a later revision has still missed nothing.
@@ -242,40 +245,40 @@ class Watch:
         return not self._is_caught_up
 
     def so_far(self) -> bytes:
-        """Return the answer that there were no changes so far, or b"" if the watch has changes to read first."""
+        """Return an empty page with the current position, or b"" if the watch has unread changes."""
         if not self._is_caught_up:
             return b""
         self._skip_to(max(self.question.first_revision, self._history.revision + 1))
         return encode(Changed((), self.question.first_revision, self.question.skip))
 
     def _skip_to(self, revision: int) -> None:
-        """Continue at this revision, unless the watch is already in it or after it."""
+        """Advance to this revision, unless the watch has already reached it."""
         if revision > self.question.first_revision:
             self.question = Changes(self.prefix, revision, 0, self.question.limit)
 
 
 class Watches:
-    """The waiters of a store, by the prefix that they watch. When a node restarts its roles, it makes a new object."""
+    """A store's waiters, indexed by watched prefix. A node creates a new instance when it restarts its roles."""
 
     def __init__(self, history: History, make: Callable[[bytes], Waiter]) -> None:
         self._history = history
         self._make = make
         self._by_prefix: dict[str, dict[Watch, None]] = {}
         history.dropped.watched = self._by_prefix
-        # How many of these prefixes there are of each length.
+        # The number of watched prefixes of each length.
         self._lengths: Counter[int] = Counter()
-        # Changes up to this revision were looked at by roused().
+        # roused() has processed the changes up to this revision.
         self._revision = 0
 
     def waiter(self, question: bytes) -> Waiter:
-        """Return a new waiter for this question.
+        """Return a new waiter for this query.
 
-        If the question is for changes, roused() returns the waiter after each change, until the waiter is dismissed.
+        For a Changes query, roused() returns the waiter after each change until the waiter is dismissed.
         """
         watch = self._make(question)
         if isinstance(watch, Watch):
             if not self._by_prefix:
-                # No watch has waited for the changes so far, so roused() need not look at them.
+                # No watch was waiting for the earlier changes, so roused() can skip them.
                 self._revision = self._history.revision
             if watch.prefix not in self._by_prefix:
                 self._by_prefix[watch.prefix] = {}
@@ -284,8 +287,8 @@ class Watches:
         return watch
 
     def dismiss(self, waiter: Waiter) -> None:
-        """Remove this waiter."""
-        # Only watches were registered. Any other waiter answers at once.
+        """Unregister a waiter."""
+        # Only watches are registered. Other waiters return their result immediately.
         if not isinstance(waiter, Watch):
             return
         prefix = waiter.prefix
@@ -297,19 +300,19 @@ class Watches:
                 del self._lengths[len(prefix)]
 
     def roused(self) -> list[Watch]:
-        """Return the watches that the changes since the last call concern."""
+        """Return the watches affected by the changes since the last call."""
         first = self._revision + 1
         self._revision = self._history.revision
         if not self._by_prefix:
             return []
         found: dict[Watch, None] = {}
         if first < self._history.start:
-            # Some of these changes were dropped. The watches that may have missed one answer that changes are lost.
+            # Some of these changes were dropped. Watches that may have missed one report the loss.
             prefixes = [prefix for prefix in self._by_prefix if self._history.has_lost(prefix, first)]
             watches = [watch for prefix in prefixes for watch in self._by_prefix[prefix]]
             found = {watch: None for watch in watches if watch.notify(max(first, watch.question.first_revision))}
         for change in self._history.since(first):
-            # A key has one prefix of each length, so it takes one look-up for each length that is watched.
+            # A key has one prefix of each length, so one lookup per watched length is enough.
             for length in self._lengths:
                 for watch in self._by_prefix.get(change.key[:length], ()):
                     if watch.notify(change.revision):
@@ -317,8 +320,5 @@ class Watches:
         return list(found)
 
     def so_far(self, waiter: Waiter) -> bytes:
-        """Return the answer that there were no changes so far, which says where to continue.
-
-        Return b"" if there may be changes.
-        """
+        """Return an empty page with the position at which to resume, or b"" if there may be changes."""
         return waiter.so_far() if isinstance(waiter, Watch) and self._revision == self._history.revision else b""

@@ -1,8 +1,8 @@
-"""The items of the key-value store: by key, in order, and the ephemeral ones by the session that wrote them last.
+"""The items of the key-value store, indexed by key, by sort order and, if ephemeral, by owning session.
 
-A key exists if it is among the sorted keys. Very many keys leave these quickly, but freeing their items takes seconds.
-So such items stay as leftovers, which no command, question or snapshot sees, and are freed in slices. Each replica does
-that at its own pace.
+A key exists if it is in the sorted index. Removing very many keys from the index is fast, but freeing their items takes
+seconds. Those items remain as garbage, invisible to commands, queries and snapshots, and each replica frees them
+incrementally at its own pace.
 """
 
 from collections import defaultdict, deque
@@ -15,32 +15,32 @@ from redpaxos.paxos.machines.kv.keys import Runs, SortedKeys
 from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Found, Get, Item, Range, encode
 
 KEY_OVERHEAD_BYTES = 256
-"""About the memory that a key takes in addition to its name and value. Replicas must agree on it."""
+"""The approximate memory overhead of a key, excluding its name and value. Replicas must agree on it."""
 
 _ITEM_BYTES = 32
 _AT_ONCE_COUNT = 16
-"""A removal of at most this many keys has no leftovers."""
+"""Deleting up to this many keys frees their items immediately."""
 _PER_PUT_COUNT = 2
-"""A put frees this many leftovers, so they cannot pile up however busy the node is."""
+"""Each put frees this many garbage items, so garbage cannot accumulate on a busy node."""
 
 
 class Items:
     """All keys with their items."""
 
     def __init__(self, items: Iterable[Item] = ()) -> None:
-        # The items in the order in which their keys were created, and the leftovers.
+        # The items in key creation order, including garbage.
         self.by_key = {item.key: item for item in items}
         self.keys = SortedKeys(self.by_key)
-        # What all of `by_key` counts against the quota.
+        # The size of everything in `by_key`, as counted against the quota.
         self.used_bytes = sum(counted_bytes(item.key, item.value) for item in self.by_key.values())
-        # The sum of the checksums of all items that were ever written. Replicas agree on it, whatever their leftovers.
+        # The sum of the checksums of all items ever written. It is equal on all replicas, regardless of their garbage.
         self.written_checksum = checksum_of(self.by_key.values())
-        # The same for the items that have left `by_key` since.
+        # The sum of the checksums of the items that have since been removed from `by_key`.
         self.freed_checksum = 0
-        # The keys of the leftovers, in lists that are not empty. Some of these keys may have been written again.
+        # The keys of the garbage items, in non-empty lists. Some of these keys may have been written again.
         self._leftovers: deque[list[str]] = deque()
         self.leftover_count = 0
-        # How many keys of the first list are freed.
+        # How many keys of the first list have been freed.
         self._freed_count = 0
 
     @property
@@ -49,21 +49,21 @@ class Items:
         return self.written_checksum - self.freed_checksum
 
     def count_written_from(self, written_checksum: int) -> None:
-        """Continue `written_checksum` from this number, without changing `checksum`."""
+        """Reset `written_checksum` to this value without changing `checksum`."""
         self.freed_checksum += written_checksum - self.written_checksum
         self.written_checksum = written_checksum
 
     def verify(self) -> Iterator[int]:
-        """Return an iterator that verifies the present items one by one, as verified_sizes() does."""
+        """Return an iterator that verifies the current items one by one, as verified_sizes() does."""
         return verified_sizes(_encode_and_release(list(self.by_key), list(self.by_key.values())), self.checksum, "keys")
 
     def find(self, key: str) -> Item | None:
         """Return the key's item, or None if the key does not exist."""
-        # `by_key` also has the leftovers, so with any of those only `keys` tells whether a key exists.
+        # `by_key` includes garbage, so while there is any, only `keys` shows whether a key exists.
         return None if self._leftovers and key not in self.keys else self.by_key.get(key)
 
     def read(self, question: Get | Range, revision: int) -> Found:
-        """Return the key or the page of keys that is asked for, of a store at this revision."""
+        """Return the requested key or page of keys. `revision` is the store's current revision."""
         if isinstance(question, Get):
             item = self.find(question.key)
             return Found((item,) if item else (), revision)
@@ -83,7 +83,7 @@ class Items:
         # A version counts the writes of its key, so 1 means that the key is new.
         if item.version == 1:
             self.keys.add(item.key)
-            # Snapshots list keys in the order of their creation, so a new key must not take the place of its leftover.
+            # Snapshots list keys in the order of their creation, so a recreated key must not inherit its old position.
             if item.key in self.by_key:
                 self._free(item.key)
             self.used_bytes += len(item.key) + len(item.value) + KEY_OVERHEAD_BYTES
@@ -107,13 +107,13 @@ class Items:
         self.freed_checksum += crc32(encode(item))
 
     def discard(self, removed: Runs) -> None:
-        """Make leftovers of the items whose keys have left `keys`."""
+        """Mark the items of keys that were removed from `keys` as garbage."""
         self._leftovers += removed.lists
         self.leftover_count += removed.count
         self.free_leftovers(_AT_ONCE_COUNT)
 
     def free_leftovers(self, count: int) -> None:
-        """Free at most `count` leftovers."""
+        """Free at most `count` garbage items."""
         for _ in range(min(count, self.leftover_count)):
             key = self._leftovers[0][self._freed_count]
             self._freed_count += 1
@@ -126,7 +126,7 @@ class Items:
                 self._freed_count = 0
 
     def snapshot(self) -> list[Item]:
-        """Return all items, in the order in which their keys were created. This frees all leftovers first."""
+        """Free all garbage, and return all items in key creation order."""
         self.free_leftovers(self.leftover_count)
         return list(self.by_key.values())
 
@@ -137,42 +137,42 @@ def checksum_of(items: Iterable[Item]) -> int:
 
 
 def _encode_and_release(keys: list[str], items: list[Item]) -> Iterator[bytes]:
-    """Yield the encoded items, and empty both lists meanwhile, since freeing them at once would be a pause."""
+    """Yield the encoded items while emptying both lists, because freeing them in one step would cause a pause."""
     while items:
         item = items.pop()
-        # After an overwrite, the index has a string of its own, which the item's checksum does not cover.
+        # After an overwrite, the index holds a separate string object, which the item's checksum does not cover.
         if keys.pop() != item.key:
             raise DamagedStateError("a key does not match its entry in the index")
         yield encode(item)
 
 
 def counted_bytes(key: str, value: bytes) -> int:
-    """Return what a key counts against the quota."""
+    """Return the size of a key and its value, as counted against the quota."""
     return len(key) + len(value) + KEY_OVERHEAD_BYTES
 
 
 def item_bytes(item: Item) -> int:
-    """Return about how many bytes an item takes in a result."""
+    """Return the approximate size of an item in a result."""
     return len(item.key) + len(item.value) + _ITEM_BYTES
 
 
 class SessionKeys:
     """The ephemeral keys of each session.
 
-    They are kept in order, since sorting a million at a session's end would take a second.
+    They are kept sorted, because sorting a million keys when a session closes would take a second.
     """
 
     def __init__(self) -> None:
-        # Only sessions that have keys.
+        # Sessions without keys have no entry.
         self._keys: defaultdict[int, SortedKeys] = defaultdict(SortedKeys)
 
     def add(self, item: Item) -> None:
-        """Note that this item was written."""
+        """Track a newly written item, if it is ephemeral."""
         if item.session:
             self._keys[item.session].add(item.key)
 
     def remove(self, item: Item) -> None:
-        """Note that this item was overwritten or removed."""
+        """Stop tracking an item that was overwritten or deleted."""
         if item.session:
             own = self._keys[item.session]
             own.remove(item.key)
@@ -180,9 +180,9 @@ class SessionKeys:
                 del self._keys[item.session]
 
     def remove_prefix(self, prefix: str, keys: Runs, items: Mapping[str, Item]) -> None:
-        """Note that `keys`, which are all the keys with this prefix, are removed.
+        """Stop tracking `keys`, which must be all the keys with this prefix.
 
-        It visits the keys or the sessions, whichever are fewer.
+        This iterates over the keys or the sessions, whichever are fewer.
         """
         if keys.count <= len(self._keys):
             for key in keys:
@@ -194,5 +194,5 @@ class SessionKeys:
                 del self._keys[session]
 
     def end(self, session: int) -> Runs:
-        """Forget a session, and return its ephemeral keys in order."""
+        """Remove a session, and return its ephemeral keys in order."""
         return self._keys.pop(session).remove_prefix("") if session in self._keys else Runs()

@@ -1,10 +1,10 @@
-"""The keys of the store in order. New keys are first collected, and then sorted in together.
+"""The sorted index of the store's keys. New keys are buffered, and then merged in as a batch.
 
-New keys are often in order already, as numbers and dates are; then many cost little more than one. At most 1024 keys
-wait unsorted, so a read in order never has to sort millions.
+New keys, such as numbers and dates, often arrive in order, and then a batch costs little more than a single key. The
+buffer holds at most 1024 keys, so an ordered read never has to sort millions.
 
-The sorted keys are kept in short lists, the *parts*, so that an insertion moves few keys. A *bound* separates two
-neighbouring parts, and a *place* is an index.
+The sorted keys are stored in short lists, the *parts*, so that an insertion moves few keys. A *bound* separates two
+adjacent parts.
 """
 
 import sys
@@ -16,20 +16,20 @@ _UNSORTED_COUNT = 1024
 _PART_COUNT = 1024
 _LAST = chr(sys.maxunicode)
 _INSERT_COUNT = 16
-"""At most this many keys are inserted into a part, or removed from it, one by one. With more, the part is made anew."""
+"""Up to this many keys are inserted into or removed from a part individually. For more, the part is rebuilt."""
 
 
 class Runs:
-    """Removed keys, in lists that are each in order.
+    """Removed keys, as a sequence of sorted lists.
 
-    The lists are not joined, because for a million keys that lie scattered in memory that takes a tenth of a second.
+    The lists are not concatenated, because that takes 0.1 s for a million keys scattered in memory.
     """
 
     def __init__(self, lists: Iterable[list[str]] = (), longest: int = 0) -> None:
         # No list is empty.
         self.lists = [keys for keys in lists if keys]
         self.count = sum(map(len, self.lists))
-        # No key has more characters.
+        # An upper bound on the length of the keys.
         self.longest = longest
 
     def __iter__(self) -> Iterator[str]:
@@ -42,7 +42,7 @@ class Runs:
         self.longest = max(self.longest, later.longest)
 
     def without(self, begin: int, end: int) -> list[str]:
-        """Return the keys without those from index `begin` up to `end`, and spend no time on the ones left out."""
+        """Return all keys except those from index `begin` up to `end`, without iterating over the skipped ones."""
         kept: list[str] = []
         for keys in self.lists:
             kept += keys[:begin]
@@ -53,16 +53,17 @@ class Runs:
 
 
 class SortedKeys:
-    """A sorted set of keys. Callers add only keys that are missing, and remove only keys that are there."""
+    """A sorted set of keys. Callers must not add a key that is present or remove one that is absent."""
 
     def __init__(self, keys: Iterable[str] = ()) -> None:
         # Sorted keys, in parts of at most _PART_COUNT. A part is only empty if there is no other.
         self._parts: list[list[str]] = [[]]
-        # One bound between two neighbouring parts: above all keys of the first, and not above any key of the second.
+        # The bound between two adjacent parts is greater than all keys of the first, and at most the first key of the
+        # second.
         self._bounds: list[str] = []
         # The keys that were added last, in the order of arrival.
         self._unsorted = dict.fromkeys(keys)
-        # No key in the parts has ever had more characters.
+        # The length of the longest key ever stored in the parts.
         self._longest = 0
         self._sort()
 
@@ -78,13 +79,13 @@ class SortedKeys:
         return (place < len(part) and part[place] == key) or key in self._unsorted
 
     def add(self, key: str) -> None:
-        """Add a key that is missing."""
+        """Add a key, which must not be present."""
         self._unsorted[key] = None
         if len(self._unsorted) >= _UNSORTED_COUNT:
             self._sort()
 
     def remove(self, key: str) -> None:
-        """Remove a key that is there."""
+        """Remove a key, which must be present."""
         if key in self._unsorted:
             del self._unsorted[key]
             return
@@ -94,13 +95,13 @@ class SortedKeys:
         self._drop_if_empty(place)
 
     def remove_all(self, keys: list[str]) -> None:
-        """Remove keys that are there and in order. Keys that follow each other leave together."""
+        """Remove these keys, which must be present and sorted. Consecutive keys are removed in one step."""
         self._sort()
         begin = 0
         while begin < len(keys):
             place = bisect_right(self._bounds, keys[begin])
             part = self._parts[place]
-            # keys[begin:end] are in this part. If they are neighbours there, one slice removes them all.
+            # keys[begin:end] are in this part. If they are adjacent there, one slice removes them all.
             end = bisect_right(keys, part[-1], begin)
             first = bisect_left(part, keys[begin])
             if part[first + end - begin - 1] == keys[end - 1]:
@@ -116,14 +117,14 @@ class SortedKeys:
     def remove_prefix(self, prefix: str) -> Runs:
         """Remove the keys that begin with `prefix`, and return them.
 
-        Only the first and the last of their parts are looked into.
+        Only the first and last affected parts are searched.
         """
         self._sort()
         end = _end_of(prefix)
         first = bisect_right(self._bounds, prefix)
         last = len(self._bounds) if end is None else bisect_left(self._bounds, end)
         removed = [_cut(self._parts[first], prefix, end)]
-        # The parts between the first and the last have only keys with the prefix, and leave whole.
+        # The parts in between contain only keys with the prefix, so they are removed whole.
         if first < last:
             removed += [*self._parts[first + 1 : last], _cut(self._parts[last], prefix, end)]
             # One bound stays between the first part and the last, which is now at `first + 1`.
@@ -155,7 +156,7 @@ class SortedKeys:
             yield key
 
     def backwards(self, first: str, end: str | None, after: str | None = None) -> Iterator[str]:
-        """Return the keys that between() returns, from the last to the first; so `after` is a lower limit here too."""
+        """Return the same keys as between(), in reverse order. `after` is still a lower bound."""
         self._sort()
         end = _end_of(first) if end is None else end
         place = len(self._bounds) if end is None else bisect_left(self._bounds, end)
@@ -183,7 +184,7 @@ class SortedKeys:
         count = len(fresh)
         while begin < count:
             place = bisect_right(self._bounds, fresh[begin])
-            # The keys up to `end` belong into the same part. The last part takes all that are left. For another part, a
+            # The keys up to `end` belong in the same part. The last part takes all that are left. For another part, a
             # search for `end` is needed only if the second key belongs there too.
             end = count if place == len(self._bounds) else begin + 1
             if end < count and fresh[end] < self._bounds[place]:
@@ -215,6 +216,6 @@ def _cut(part: list[str], first: str, end: str | None) -> list[str]:
 
 
 def _end_of(prefix: str) -> str | None:
-    """Return the least string above all keys with this prefix, or None if there is none."""
+    """Return the smallest string greater than all keys with this prefix, or None if there is none."""
     kept = prefix.rstrip(_LAST)
     return kept[:-1] + chr(ord(kept[-1]) + 1) if kept else None

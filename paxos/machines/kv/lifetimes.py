@@ -1,7 +1,7 @@
-"""The times to live of keys.
+"""Times to live (TTLs) of keys.
 
-A key's time waits for a tick to start it, and a later tick ends it. Both use the log's clock, which is the same on
-every replica. A *place* is a key behind a number, so that keys sort by that number.
+A tick starts a key's TTL, and a later tick expires the key. Both use the log clock, which is the same on every replica.
+The indexes hold *sort keys*: keys prefixed with a number, so that they sort by that number.
 """
 
 import math
@@ -15,16 +15,16 @@ from redpaxos.paxos.machines.checksums import verified_sizes
 from redpaxos.paxos.machines.kv.keys import SortedKeys
 from redpaxos.paxos.machines.kv.messages import encode
 
-# Replicas must agree on this: a tick starts so many times and ends so many, and one more of each for every write since
-# the last tick.
+# Replicas must agree on this limit. A tick starts this many TTLs and expires this many, plus one of each per write
+# since the last tick.
 _TICK_COUNT = 1000
-# And on this: a compaction removes at most so many lifetimes, so that it stays short.
+# Replicas must also agree on this limit, which keeps a compaction short by capping the lifetimes that it removes.
 _ORPHAN_COUNT = 20_000
 _NUMBER_LENGTH = 16
 
 
 class Lifetime(Struct, frozen=True, array_like=True, gc=False):
-    """The time that a write gave to a key. `ends_at` is by the log's clock, and 0 until the time has started."""
+    """The TTL that a write set on a key. `ends_at` is a log clock time, or 0 until the TTL has started."""
 
     key: str
     revision: int
@@ -32,27 +32,27 @@ class Lifetime(Struct, frozen=True, array_like=True, gc=False):
     ends_at: int = 0
 
     def milliseconds_left(self, clock: int) -> int:
-        """Return how long the key lasts at least, from this time of the log's clock."""
+        """Return a lower bound on the key's remaining time at this log clock time."""
         # `ends_at` includes one extra millisecond, because the clock counts whole ones.
         return max(0, self.ends_at - 1 - clock) if self.ends_at else self.milliseconds
 
 
 class Lifetimes:
-    """The lifetimes of a store.
+    """The lifetimes of a store's keys.
 
-    If keys are removed by prefix or session, their lifetimes stay as *orphans*: until they end, the key is written
-    again, or the store is compacted.
+    When keys are deleted by prefix or by session, their lifetimes remain as *orphans* until they expire, the key is
+    written again, or the store is compacted.
     """
 
     def __init__(self, lifetimes: Iterable[Lifetime] = (), write_count: int = 0) -> None:
         self.by_key: dict[str, Lifetime] = {}
-        # The places of the keys whose time has not started, by the revision of their write.
+        # Sort keys of the TTLs that have not started, ordered by write revision.
         self._waiting = SortedKeys()
-        # The places of the other keys, by the end of their time.
+        # Sort keys of the running TTLs, ordered by expiry time.
         self._running = SortedKeys()
         # Writes with a time to live since the last tick.
         self.write_count = write_count
-        # Whether the last tick did as much as it may. This only sets the leader's pace, and is in no snapshot.
+        # Whether the last tick reached its limit. This only paces the leader, and is not saved in snapshots.
         self.is_behind = False
         # The sum of the checksums of all lifetimes.
         self.checksum = 0
@@ -75,31 +75,32 @@ class Lifetimes:
         return lifetime
 
     def verify(self) -> Iterator[int]:
-        """Return an iterator that verifies the present lifetimes one by one, as verified_sizes() does."""
+        """Return an iterator that verifies the current lifetimes one by one, as verified_sizes() does."""
         return verified_sizes(map(encode, list(self.by_key.values())), self.checksum, "times to live")
 
     def remove_orphans(self, keys: Container[str]) -> bool:
-        """Remove the first lifetimes whose keys are not among these. Return False if more may be left."""
+        """Remove a batch of lifetimes whose keys are not in `keys`. Return False if more may remain."""
         orphans = list(islice(filterfalse(keys.__contains__, self.by_key), _ORPHAN_COUNT))
         for key in orphans:
             self.remove(key)
         return len(orphans) < _ORPHAN_COUNT
 
     def seconds_left(self, key: str, clock: int) -> float:
-        """Return how long a key that exists lasts at least, from this time of the log's clock."""
+        """Return a lower bound on an existing key's remaining time at this log clock time."""
         lifetime = self.by_key.get(key)
         return math.inf if lifetime is None else lifetime.milliseconds_left(clock) / 1000
 
     def due_at(self) -> int:
-        """Return when the next tick has something to do, by the log's clock. There has to be a lifetime."""
-        # A time that has not started needs a tick at once. Otherwise the first place begins with the earliest end.
+        """Return the log clock time at which the next tick is due. At least one lifetime must exist."""
+        # A TTL that has not started needs a tick immediately. Otherwise the first sort key starts with the earliest
+        # expiry.
         return 0 if self._waiting else int(next(self._running.between("", None))[:_NUMBER_LENGTH], 16)
 
     def tick(self, revision: int, clock: int) -> list[str]:
-        """Start the times of writes up to this revision, and return keys whose time is over.
+        """Start the TTLs of writes up to this revision, and return the expired keys.
 
-        A tick handles only so many keys, so that it stays short. Each write since the last one allows one more, so that
-        ticks keep up with writes.
+        A tick handles a limited number of keys, so that it stays short. Each write since the last tick raises the limit
+        by one, so that ticks keep up with writes.
         """
         count = _TICK_COUNT + self.write_count
         self.write_count = 0
@@ -116,10 +117,10 @@ class Lifetimes:
 
 
 def _place(number: int, key: str) -> str:
-    """Return a text that sorts by the number first, and then by the key."""
+    """Return a string that sorts by the number first, and then by the key."""
     return f"{number:0{_NUMBER_LENGTH}x}{key}"
 
 
 def _first(places: SortedKeys, last_number: int, count: int) -> list[str]:
-    """Return the keys of at most `count` first places, whose numbers are at most `last_number`."""
+    """Return the keys of the first `count` sort keys whose number is at most `last_number`."""
     return [place[_NUMBER_LENGTH:] for place in islice(places.between("", _place(last_number + 1, "")), count)]

@@ -1,7 +1,7 @@
-"""The commands, questions and results of the key-value store: MessagePack of these structs.
+"""The commands, queries and results of the key-value store, as structs encoded with MessagePack.
 
-Replicas execute commands once each, in the log's order, and answer questions from their present state. A command with
-unknown fields is refused: to skip them the decoder recurses, and replicas may differ in how deep it gets.
+Replicas execute each command once, in log order, and answer queries from their current state. A command with unknown
+fields is rejected, because the decoder skips them recursively and replicas may have different recursion limits.
 """
 
 from datetime import timedelta
@@ -29,7 +29,7 @@ LOCK_MARK = "/#"
 CLAIM_MARK = "/claim/"
 """A claim is a key that consists of the claimed key, this text and a revision."""
 CLAIMABLE_LENGTH = _KEY_LENGTH - _NUMBER_LENGTH - len(CLAIM_MARK)
-"""A longer key is never free, because its claim would be too long for a key."""
+"""Longer keys cannot be claimed, because the claim would exceed the key length limit."""
 AMOUNT_LIMIT = 2**63
 """The amount of an Add lies between this number and its negative."""
 LONGEST_TTL_SECONDS = 100 * 365 * 24 * 60 * 60
@@ -40,7 +40,7 @@ class Item(Struct, frozen=True, array_like=True, gc=False):
 
     `created` and `revision` are the revisions of its first and its latest write, `version` counts its writes.
 
-    `session` is the one that an ephemeral key is removed with, and 0 for any other key.
+    `session` is the session that owns an ephemeral key, and 0 for any other key.
 
     >>> _ = cluster.kv.put("colour", "blue")
     >>> cluster.kv.get("colour")
@@ -61,7 +61,7 @@ class Item(Struct, frozen=True, array_like=True, gc=False):
 class Put(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True, gc=False):
     """Write a value.
 
-    With `previous`, the result has what the key had before. An `ephemeral` key is removed when this session ends.
+    With `previous`, the result includes the key's previous item. An `ephemeral` key is deleted when this session ends.
 
     >>> cluster.kv.submit(Put("colour", b"blue")).result()
     Written(revision=1, previous=None)
@@ -76,9 +76,9 @@ class Put(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=Tru
 class Append(Struct, frozen=True, array_like=True, tag=8, forbid_unknown_fields=True, gc=False):
     """Write a value under a new key, which appended_key() returns.
 
-    Keys with the same prefix are in the order in which they were written.
+    Keys with the same prefix sort in the order in which they were written.
 
-    `ephemeral` as in Put.
+    `ephemeral` works as in Put.
 
     >>> written = cluster.kv.submit(Append("jobs/", b"print")).result()
     >>> appended_key("jobs/", written.revision)
@@ -93,7 +93,7 @@ class Append(Struct, frozen=True, array_like=True, tag=8, forbid_unknown_fields=
 class Delete(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=True, gc=False):
     """Remove a key, or with `prefix` every key that begins with it.
 
-    With `previous`, the result has what a single key had.
+    With `previous`, the result of deleting a single key includes its previous item.
 
     >>> cluster.kv.txn([], [Put("jobs/1", b"print"), Delete("jobs/", prefix=True)]).results[1]
     Deleted(revision=1, count=1, previous=None)
@@ -107,7 +107,7 @@ class Delete(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=
 class CompareAndSet(Struct, frozen=True, array_like=True, tag=3, forbid_unknown_fields=True, gc=False):
     """Write a value if the key has this revision, which is 0 for a missing key.
 
-    None deletes the key. `ephemeral` as in Put.
+    A value of None deletes the key. `ephemeral` works as in Put.
 
     >>> cluster.kv.submit(CompareAndSet("colour", 7, b"red")).result()
     Refused(current=None)
@@ -120,9 +120,9 @@ class CompareAndSet(Struct, frozen=True, array_like=True, tag=3, forbid_unknown_
 
 
 class Expiring(Struct, frozen=True, array_like=True, tag=9, forbid_unknown_fields=True, gc=False):
-    """Carry out a write, and remove its key after `ttl` seconds unless it is written again.
+    """Execute a write, and remove its key after `ttl` seconds unless it is written again.
 
-    In a transaction it is a Put or an Append.
+    In a transaction, the write must be a Put or an Append.
 
     >>> cluster.kv.txn([], [Expiring(Put("offer", b"5 %"), ttl=3600)]).succeeded
     True
@@ -137,9 +137,9 @@ class Expiring(Struct, frozen=True, array_like=True, tag=9, forbid_unknown_field
 
 
 class KeepTtl(Struct, frozen=True, array_like=True, tag=15, forbid_unknown_fields=True, gc=False):
-    """Carry out a write, and let its key end when it would have ended without the write.
+    """Execute a write without changing when its key expires.
 
-    A key that is missing, or has no time to live, gets none. In a transaction the write is a Put.
+    A key that is missing, or has no time to live, gets none. In a transaction, the write must be a Put.
 
     >>> _ = cluster.kv.put("offer", "5 %", ttl=3600)
     >>> cluster.kv.txn([], [KeepTtl(Put("offer", b"7 %")), GetTtl("offer")]).results[1].ttl <= 3600
@@ -187,7 +187,7 @@ class Get(Struct, frozen=True, array_like=True, tag=4, forbid_unknown_fields=Tru
 
 
 class GetTtl(Struct, frozen=True, array_like=True, tag=16, forbid_unknown_fields=True, gc=False):
-    """Read a key, and the time that it has left.
+    """Read a key and its remaining time to live.
 
     >>> cluster.kv.submit(GetTtl("offer")).result()
     TimeLeft(items=(), revision=0, more=False, ttl=None)
@@ -215,12 +215,12 @@ class Range(Struct, frozen=True, array_like=True, tag=5, forbid_unknown_fields=T
 
 
 Operation = Put | Append | Delete | Get | Range | Expiring | KeepTtl | GetTtl
-"""The operations that a transaction may have."""
+"""The operations allowed in a transaction."""
 Operations = Annotated[tuple[Operation, ...], Meta(max_length=OPERATION_COUNT)]
 
 
 class Transaction(Struct, frozen=True, array_like=True, tag=6, forbid_unknown_fields=True, gc=False):
-    """Carry out `then` if all conditions hold, and `otherwise` if not.
+    """Execute `then` if all conditions hold, and `otherwise` if not.
 
     >>> cluster.kv.submit(Transaction((), (Put("colour", b"blue"),), ())).result()
     Branch(succeeded=True, revision=1, results=(Written(revision=1, previous=None),))
@@ -232,11 +232,11 @@ class Transaction(Struct, frozen=True, array_like=True, tag=6, forbid_unknown_fi
 
 
 class ExemptTransaction(Transaction, frozen=True, tag=17):
-    """A transaction that the quota never rejects, with which schedulers record their runs. Its keys still count."""
+    """A transaction that the quota never rejects, although its keys count. Schedulers use it to record their runs."""
 
 
 class GetUsage(Struct, frozen=True, array_like=True, tag=18, forbid_unknown_fields=True, gc=False):
-    """Count a page of the keys with this prefix, grouped by their next `depth` segments. `after` as in Range."""
+    """Count one page of keys with this prefix, grouped by their next `depth` segments. `after` works as in Range."""
 
     prefix: Key
     depth: Annotated[int, Meta(ge=0, le=_KEY_LENGTH)]
@@ -244,9 +244,9 @@ class GetUsage(Struct, frozen=True, array_like=True, tag=18, forbid_unknown_fiel
 
 
 class Changes(Struct, frozen=True, array_like=True, tag=7, forbid_unknown_fields=True, gc=False):
-    """Read the changes to keys with this prefix, from `first_revision` on.
+    """Read the changes to keys with this prefix, starting at `first_revision`.
 
-    The first `skip` changes of that revision are left out.
+    The first `skip` changes of that revision are skipped.
     """
 
     prefix: Key
@@ -256,10 +256,10 @@ class Changes(Struct, frozen=True, array_like=True, tag=7, forbid_unknown_fields
 
 
 class Add(Struct, frozen=True, array_like=True, tag=11, forbid_unknown_fields=True, gc=False):
-    """Add to the number that a key has in decimal digits, or to 0 if the key is missing, and write the sum as Put does.
+    """Add `amount` to a key's decimal value, or to 0 if the key is missing, and write the sum as Put does.
 
-    The result has the new item. It is Refused unless the value is a whole number of up to 600 digits, with an optional
-    minus sign.
+    The result contains the new item. It is Refused unless the value is a whole number of up to 600 digits, with an
+    optional minus sign.
 
     >>> [cluster.kv.submit(Add("seats", amount)).result().items[0].value for amount in (10, -3)]
     [b'10', b'7']
@@ -270,9 +270,9 @@ class Add(Struct, frozen=True, array_like=True, tag=11, forbid_unknown_fields=Tr
 
 
 class Free(Struct, frozen=True, array_like=True, tag=12, forbid_unknown_fields=True, gc=False):
-    """The first `limit` free keys of a range: those that have no claim, and are no claim themselves.
+    """A query for the first `limit` free keys of a range. A key is free if it is unclaimed and is not itself a claim.
 
-    `first` and `end` as in Range.
+    `first` and `end` work as in Range.
     """
 
     first: Key
@@ -281,12 +281,12 @@ class Free(Struct, frozen=True, array_like=True, tag=12, forbid_unknown_fields=T
 
 
 class ClaimFree(Struct, frozen=True, array_like=True, tag=13, forbid_unknown_fields=True, gc=False):
-    """Claim free keys for this session, as many as fit a page.
+    """Claim free keys for this session, as many as fit in a page.
 
-    Each claim raises the version of its key, so the version counts the claims.
+    Each claim increments the version of its key, so the version counts the claims.
 
     A claim is an ephemeral key with the value `holder`, and its removal frees the key. With `attached`, the result also
-    has the key that was appended to this prefix by the command that created the claimed key.
+    includes the key that was appended to this prefix by the command that created the claimed key.
 
     >>> _ = cluster.kv.put("jobs/print", "")
     >>> [[one.claim.key for one in cluster.kv.submit(ClaimFree(Free("jobs/"))).result().keys] for _ in range(2)]
@@ -299,13 +299,13 @@ class ClaimFree(Struct, frozen=True, array_like=True, tag=13, forbid_unknown_fie
 
 
 class SetQuota(Struct, frozen=True, array_like=True, tag=14, forbid_unknown_fields=True, gc=False):
-    """Give the cluster this quota, or none for 0. This takes no revision, and the result is a Found without items."""
+    """Set the cluster's quota; 0 removes it. The revision does not change, and the result is an empty Found."""
 
     limit_bytes: Slot
 
 
 class SavedKey(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """An item in a backup, with the time that it has left; 0 if it does not end."""
+    """An item in a backup, with its remaining time to live, which is 0 if it never expires."""
 
     key: Key
     value: bytes
@@ -316,22 +316,22 @@ class SavedKey(Struct, frozen=True, array_like=True, forbid_unknown_fields=True,
 
 
 class Restore(Struct, frozen=True, array_like=True, tag=10, forbid_unknown_fields=True, gc=False):
-    """Carry out a step of restoring the backup with this checksum, unless it is done already.
+    """Execute one step of restoring the backup with this checksum, unless the step is already done.
 
-    Step 0 needs a store without keys, and raises it to `revision`. Until the last step, the store refuses other
-    commands, and no key ends.
+    Step 0 requires an empty store, and advances it to `revision`. Until the last step, the store rejects other commands
+    and no key expires.
     """
 
     backup: Key
     step: Slot
     keys: tuple[SavedKey, ...] = ()
-    # Half of the highest revision, so that the store can go on counting.
+    # Half of the maximum revision, which leaves space for later writes.
     revision: Annotated[int, Meta(ge=0, lt=2**61)] = 0
     is_last: bool = False
 
 
 class Restoration(Struct, frozen=True, array_like=True, gc=False):
-    """How far a store has restored the backup with this checksum."""
+    """A store's progress in restoring the backup with this checksum."""
 
     backup: str
     step_count: Slot = 0
@@ -345,9 +345,9 @@ KeyValueQuestion = Get | GetTtl | Range | Changes | Free | GetUsage
 
 
 class Written(Struct, frozen=True, array_like=True, tag=1, gc=False):
-    """The revision of the write, and what the key had before if the command asked for that.
+    """The revision of a write, and the key's previous item if the command requested it.
 
-    A transaction never has `previous`.
+    `previous` is never set in a transaction.
     """
 
     revision: int
@@ -355,11 +355,11 @@ class Written(Struct, frozen=True, array_like=True, tag=1, gc=False):
 
 
 class Deleted(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """How many keys were removed, and what a single one had if the command asked for that.
+    """The number of deleted keys and, for a single key, its previous item if the command requested it.
 
     If `count` is 0, nothing changed, and the result is false.
 
-    A transaction never has `previous`.
+    `previous` is never set in a transaction.
     """
 
     revision: int
@@ -371,7 +371,7 @@ class Deleted(Struct, frozen=True, array_like=True, tag=2, gc=False):
 
 
 class Refused(Struct, frozen=True, array_like=True, tag=3, gc=False):
-    """The key does not have the expected revision, or no number to add to.
+    """The result if a key does not have the expected revision, or if the value for an Add is not a number.
 
     `current` is its item, or None if it is missing. This result is always false.
     """
@@ -383,7 +383,7 @@ class Refused(Struct, frozen=True, array_like=True, tag=3, gc=False):
 
 
 class Found(Struct, frozen=True, array_like=True, tag=4, gc=False):
-    """The items that were read when the store was at `revision`. `more` is true if a limit ended the page."""
+    """The items read at `revision`. `more` is true if the page was truncated by a limit."""
 
     items: tuple[Item, ...]
     revision: int
@@ -391,7 +391,7 @@ class Found(Struct, frozen=True, array_like=True, tag=4, gc=False):
 
 
 class TimeLeft(Found, frozen=True, tag=9):
-    """A key's item, and the seconds that the key lasts at least, counted from when the request was sent.
+    """A key's item, and a lower bound on its remaining seconds, counted from when the request was sent.
 
     `ttl` is None if the key is missing, `math.inf` if it has no time to live, and 0 if it is about to be removed.
 
@@ -403,7 +403,7 @@ class TimeLeft(Found, frozen=True, tag=9):
 
 
 class Branch(Struct, frozen=True, array_like=True, tag=5, gc=False):
-    """Whether the conditions of a transaction held, and the result of each operation that was carried out.
+    """Whether the conditions of a transaction held, and the result of each operation that was executed.
 
     It is true only if the conditions held.
     """
@@ -417,7 +417,7 @@ class Branch(Struct, frozen=True, array_like=True, tag=5, gc=False):
 
 
 class Change(Struct, frozen=True, array_like=True, gc=False):
-    """The value that a key got at this revision, or None if it was deleted.
+    """A change to one key at one revision. `value` is the new value, or None if the key was deleted.
 
     >>> _ = cluster.kv.put("colour", "blue")
     >>> next(cluster.kv.watch("col", from_revision=1))
@@ -430,11 +430,11 @@ class Change(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Changed(Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """Changes in order.
+    """A page of changes, in order.
 
     The next page begins at `next_revision`, without the first `next_skip` changes of that revision.
 
-    `lost` is true, and the page is empty, if the store no longer keeps the changes that were asked for.
+    `lost` is true, and the page is empty, if the store no longer keeps the requested changes.
     """
 
     changes: tuple[Change, ...]
@@ -459,7 +459,7 @@ class Claimed(Struct, frozen=True, array_like=True, tag=8, gc=False):
 
 
 class PrefixUsage(Struct, frozen=True, array_like=True, gc=False):
-    """The number of keys in a group, and what they count against the quota."""
+    """The number of keys in a group, and their size as counted against the quota."""
 
     prefix: str
     key_count: int
@@ -474,7 +474,7 @@ class UsagePage(Struct, frozen=True, array_like=True, tag=10, gc=False):
 
 
 class Malformed(Struct, frozen=True, array_like=True, tag=7, gc=False):
-    """The command or question makes no sense, or the store cannot take it now. It changed nothing."""
+    """The result of a command or query that is invalid, or that the store cannot accept now. Nothing was changed."""
 
     reason: str
 

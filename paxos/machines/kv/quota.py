@@ -1,14 +1,14 @@
-"""The cluster's quota, which rejects the writes that would grow the state beyond it.
+"""The cluster's quota, which rejects writes that would grow the state beyond a limit.
 
-The state is the keys, and the stored fields of replicated classes. Each key counts with its name, its value and a fixed
-overhead. Every replica has to come to the same decision, so none of these rules and numbers may change in a release.
+The state consists of the keys and the stored fields of replicated classes. A key's size is its name, its value and a
+fixed overhead. Every replica must reach the same decision, so no release may change these rules or numbers.
 
-Each replica frees leftovers at its own pace (items.py). They count until they are freed, so a replica frees them before
-it rejects a write. Claims count too, but are never rejected, so that a full store can be emptied under a lock.
-Nor is an ExemptTransaction, so that a scheduled job can empty it.
+Each replica frees garbage at its own pace (items.py). Garbage counts until it is freed, so a replica frees it before
+rejecting a write. Claims count too, but are never rejected, so that a full store can be emptied under a lock. An
+ExemptTransaction is never rejected either, so that a scheduled job can empty the store.
 
-Freeing takes about 1.5 s for a million leftovers. So while the state is far beyond its quota, a write that follows a
-large removal can pause each replica for that long.
+Freeing a million garbage items takes about 1.5 s. While the state is far above its quota, a write that follows a large
+deletion can therefore pause each replica for that long.
 """
 
 import math
@@ -41,16 +41,17 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 
 DEFAULT_QUOTA_BYTES = 1024**3
-"""The quota of a new cluster. The log carries it, so a later release may have another one."""
+"""The quota of a new cluster. It is recorded in the log, so a later release may change this default."""
 
 SLOT_GROWTH_BYTES = 32 * 1024 * 1024
-"""No command or run of puts adds more, because each comes in one frame and adds little more than its own bytes."""
+"""The maximum growth from one command or batch of puts. Each fits in one frame, and adds little beyond its size."""
 
 NO_ROOM = "the write would grow the state beyond the cluster's quota"
-"""Begins the reason of a rejection. Clients recognize it, so it never changes."""
+"""The prefix of the rejection message. Clients match on it, so it must never change."""
 
 _FREED_COUNT = 100
-# A writer often holds a lock, whose release frees a little space. The margin keeps that from ending the full state.
+# A writer often holds a lock, whose release frees a little space. With this margin, the store is still reported as
+# full.
 _MARGIN_BYTES = 4096
 
 _Step = Put | Append | Delete
@@ -58,21 +59,22 @@ _Step = Put | Append | Delete
 
 
 class Quota:
-    """The quota as one replica knows it, and how much of it is used."""
+    """One replica's view of the quota and its usage."""
 
     def __init__(self, items: Items) -> None:
         self.items = items
         # 0 stands for no quota.
         self.limit_bytes = 0
-        # While the items count no more than this, every command fits, so the store need not ask.
+        # Up to this item size every command fits, so the store can skip the quota check.
         self.safe_bytes = math.inf
         self._class_bytes = 0
-        # The free space that ends the full state after a rejection. Only reports use it, so replicas may disagree.
+        # The free space needed to stop reporting the store as full. It is only used for reports, so replicas may
+        # disagree.
         self._needed_bytes = 0
 
     @property
     def used_bytes(self) -> int:
-        """The size of the state, with the leftovers."""
+        """The size of the state, including garbage."""
         return self.items.used_bytes + self._class_bytes
 
     @property
@@ -82,7 +84,7 @@ class Quota:
 
     @property
     def rejection(self) -> str:
-        """What the caller of a rejected write is told."""
+        """The error message for a rejected write."""
         return (
             f"{NO_ROOM} of {self.limit_bytes:,} bytes, "
             "and was not done: delete what you no longer need, or raise the quota with `redpaxos quota set SIZE`"
@@ -95,7 +97,7 @@ class Quota:
         self._update_safe_bytes()
 
     def count_class_bytes(self, growth_bytes: int) -> None:
-        """Note that the fields of a replicated class have grown, or have shrunk if the number is negative."""
+        """Record a change in the size of a replicated class's fields. A negative number means that they shrank."""
         self._class_bytes += growth_bytes
         self._update_safe_bytes()
 
@@ -103,7 +105,7 @@ class Quota:
         self.safe_bytes = (self.limit_bytes or math.inf) - self._class_bytes - SLOT_GROWTH_BYTES
 
     def has_room(self, growth_bytes: int) -> bool:
-        """Return whether the state may grow by so much. A state that is beyond the quota may stay, or shrink."""
+        """Return whether the state may grow by `growth_bytes`. Changes that do not grow it are always allowed."""
         if growth_bytes <= 0 or not self.limit_bytes:
             return True
         if self._needed_bytes and not self.is_rejecting:
@@ -116,16 +118,16 @@ class Quota:
         return True
 
     def _note_rejection(self, growth_bytes: int) -> None:
-        """Remember how much space a rejected write needs, unless not even an empty store could hold it."""
+        """Record how much space a rejected write needs, unless it would not even fit in an empty store."""
         if growth_bytes <= self.limit_bytes:
             margin_bytes = min(_MARGIN_BYTES, self.limit_bytes // 10)
             self._needed_bytes = min(self.limit_bytes, growth_bytes + margin_bytes)
 
     def admits(self, command: KeyValueCommand, revision: int) -> bool:
-        """Return whether the store has room for a command, which would get this revision."""
+        """Return whether a command fits within the quota. `revision` is the revision that it would get."""
         written, prefixes = _changes(self._steps_of(command), revision)
         growth_bytes = sum(counted_bytes(key, value) for key, value in written.items() if value is not None)
-        # A prefix may have millions of keys, so they are looked at only until they make up for the writes.
+        # A prefix may have millions of keys, so scan them only until their size offsets the writes.
         for freed_bytes in self._freed_sizes(list(written), prefixes):
             if growth_bytes <= 0:
                 break
@@ -133,7 +135,7 @@ class Quota:
         return self.has_room(growth_bytes)
 
     def _steps_of(self, command: KeyValueCommand) -> Sequence[_Step]:
-        """Return what the command would do on the present keys, without the claims that it would write."""
+        """Return the writes and deletions that the command would perform on the current keys, excluding claims."""
         match command:
             case _ if _is_claim(command):
                 return ()
@@ -162,7 +164,7 @@ class Quota:
                 assert_never(command)
 
     def _freed_sizes(self, keys: list[str], prefixes: list[str]) -> Iterator[int]:
-        """Yield the size of each present item that has one of these keys or prefixes, once."""
+        """Yield the size of each existing item that matches one of these keys or prefixes, without duplicates."""
         seen: set[str] = set()
         for key in chain(keys, *(self.items.keys.between(prefix, None) for prefix in prefixes)):
             item = None if key in seen else self.items.find(key)
@@ -172,7 +174,7 @@ class Quota:
 
 
 def _is_claim(command: KeyValueCommand) -> bool:
-    """Return whether the command appends a claim, which ends with its session or its time to live."""
+    """Return whether the command appends a claim, which expires with its session or its time to live."""
     match command:
         case Append(prefix, ephemeral=True) | Expiring(Append(prefix)):
             return prefix.endswith((LOCK_MARK, CLAIM_MARK))
@@ -181,7 +183,7 @@ def _is_claim(command: KeyValueCommand) -> bool:
 
 
 def _changes(steps: Sequence[_Step], revision: int) -> tuple[dict[str, bytes | None], list[str]]:
-    """Return the last value that the steps give each key, None for a removal, and the prefixes that they remove."""
+    """Return the final value of each key after these steps (None if deleted), and the deleted prefixes."""
     written: dict[str, bytes | None] = {}
     prefixes: list[str] = []
     for step in steps:

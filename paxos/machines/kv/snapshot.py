@@ -1,7 +1,7 @@
-"""The key-value store as of one moment: as a snapshot, or as the keys of a backup.
+"""Point-in-time copies of the key-value store, for snapshots and backups.
 
-A snapshot has the items and the history that the store keeps, in parts. A backup has only keys, and is loaded into a
-new store in steps. Both are verified while they are read, so neither is ever completed from a damaged state.
+A snapshot contains the items and the retained history, split into parts. A backup contains only keys, and is loaded
+into a new store in steps. Both are verified as they are produced, so a corrupt state never yields a complete copy.
 """
 
 from collections import deque
@@ -29,12 +29,12 @@ class StoreState(Struct):
     # Changes below this revision may have been dropped.
     history_start: int
     items: Sequence[Item]
-    # A write is kept as the item that it wrote.
+    # A write is stored as its item.
     changes: Sequence[Item | Change]
     lifetimes: Sequence[Lifetime] = ()
-    # The writes with a time to live since the last tick: the leader's action that starts such times (lifetimes.py).
+    # The number of writes with a TTL since the last tick (lifetimes.py).
     write_count: int = 0
-    # How far a backup was loaded into this store, if one was.
+    # The progress of restoring a backup into this store, if any.
     restoration: Restoration | None = None
     quota_bytes: int = 0
     # As in Items; 0 before CHECKSUM_RELEASE.
@@ -45,13 +45,13 @@ class _Head(Struct, frozen=True, array_like=True):
     revision: int
     history_start: int
     item_count: int
-    # These are left out while the store uses nothing of release 2.
+    # These are omitted while the store uses no feature of release 2.
     lifetime_count: int = 0
     write_count: int = 0
     restoration: Restoration | None = None
-    # This is left out while the cluster has no quota.
+    # Omitted while the cluster has no quota.
     quota_bytes: int = 0
-    # This is left out before CHECKSUM_RELEASE.
+    # Omitted before CHECKSUM_RELEASE.
     written_checksum: int = 0
 
 
@@ -62,10 +62,10 @@ _changes_decoder = msgspec.msgpack.Decoder(list[Change])
 
 
 def to_parts(state: StoreState, items_checksum: int, lifetimes_checksum: int) -> Iterator[bytes]:
-    """Return the snapshot in parts, each made when it is asked for. Raise DamagedStateError if a checksum is wrong."""
+    """Yield the snapshot's parts lazily. Raise DamagedStateError on a checksum mismatch."""
     head = (state.revision, state.history_start, len(state.items))
     more = (len(state.lifetimes), state.write_count, state.restoration)
-    # Without the later fields, the head is the one that nodes of earlier releases write.
+    # Without the newer fields, the header is identical to the one that earlier releases write.
     if state.written_checksum:
         yield encode(_Head(*head, *more, state.quota_bytes, state.written_checksum))
     elif state.quota_bytes:
@@ -87,7 +87,7 @@ def as_change(change: Item | Change) -> Change:
 
 
 def from_parts(parts: Iterable[bytes]) -> StoreState:
-    """Return the state that these parts are a snapshot of."""
+    """Decode a store's state from the parts of a snapshot."""
     rest = iter(parts)
     head = _head_decoder.decode(next(rest))
     items: list[Item] = []
@@ -111,7 +111,7 @@ def from_parts(parts: Iterable[bytes]) -> StoreState:
 
 
 class FrozenKeys:
-    """The store at one revision and time of the log's clock. It shares the items, which are immutable."""
+    """A view of the store at one revision and log clock time. It shares the immutable items with the store."""
 
     def __init__(self, revision: int, clock: int, items: Items, lifetimes: Lifetimes) -> None:
         self.revision = revision
@@ -119,13 +119,13 @@ class FrozenKeys:
         self.items = items.snapshot()
         self.lifetimes = lifetimes.by_key.copy()
         self._checks = (verified_sizes(map(encode, self.items), items.checksum, "keys"), lifetimes.verify())
-        # The items before this place have been added to the check.
+        # The items before this index have been included in the checksum.
         self._checked_end = 0
 
     def page(self, position: int) -> tuple[tuple[SavedKey, ...], int]:
-        """Return keys from this place on, without ephemeral ones, and the place of the next page.
+        """Return a page of non-ephemeral keys starting at `position`, and the position of the next page.
 
-        Raise DamagedStateError in place of the last page if the keys do not match their checksums.
+        Raise DamagedStateError instead of returning the last page if the keys do not match their checksums.
         """
         keys: list[SavedKey] = []
         size = 0
@@ -141,23 +141,23 @@ class FrozenKeys:
         return tuple(keys), position
 
     def _verify_up_to(self, end: int) -> None:
-        """Verify the items before this place and as many lifetimes; with the last item, all that is left."""
+        """Verify the items before `end` and as many lifetimes. At the last item, verify all remaining lifetimes."""
         count = max(0, end - self._checked_end)
         self._checked_end += count
         for check in self._checks:
             deque(check if end >= len(self.items) else islice(check, count), maxlen=0)
 
     def _milliseconds_left(self, key: str) -> int:
-        """Return the time that the key has left: at least 1, or 0 if the key has no time to live."""
+        """Return the key's remaining time, which is at least 1, or 0 if the key has no time to live."""
         if (lifetime := self.lifetimes.get(key)) is None:
             return 0
         return max(1, lifetime.milliseconds_left(self.clock))
 
 
 def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> None:
-    """Add the keys of a backup, with their revisions, to a store in which no removed key still has an item.
+    """Add the keys of a backup, with their revisions, to a store that has no garbage.
 
-    A large value comes in pieces. So for a key that is there already, the value is appended.
+    Large values arrive in chunks, so if a key already exists, the value is appended to it.
     """
     for key in keys:
         if (previous := items.by_key.get(key.key)) is not None:
@@ -172,5 +172,5 @@ def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> N
         items.by_key[key.key] = Item(key.key, key.value, key.revision, key.created, max(1, key.version))
         items.written_checksum += checksum_of((items.by_key[key.key],))
         if key.ttl_milliseconds:
-            # With revision 0, any tick may start this time.
+            # With revision 0, any tick may start this TTL.
             lifetimes.add(Lifetime(key.key, revision=0, milliseconds=key.ttl_milliseconds))

@@ -1,12 +1,12 @@
-"""The key-value store: put, get, delete, range, compare-and-set, transactions, sums, claims, and changes.
+"""The key-value store: put, get, delete, range, compare-and-set, transactions, counters, claims and watches.
 
-- Keys are text in code point order. Values are bytes.
+- Keys are strings, sorted by code point. Values are bytes.
 - Every command that changes anything gets the next revision: 1, 2, 3 … A key has the revision of its latest write.
-- An ephemeral key is removed when the session ends that wrote it last, and a key with a time to live at a tick after
-  that time.
-- A transaction checks its conditions, and then carries out one of two lists of operations as a whole.
+- An ephemeral key is deleted when the session that last wrote it ends. A key with a time to live is deleted by a tick
+  after it expires.
+- A transaction checks its conditions, and then atomically executes one of two lists of operations.
 - A command that would grow the state beyond the quota is rejected as a whole (quota.py).
-- Results are bounded. A result that would be larger is cut, and says so.
+- Results have a size limit. A larger result is truncated and flagged as such.
 """
 
 import operator
@@ -76,21 +76,21 @@ from redpaxos.paxos.releases import CHECKSUM_RELEASE, FIRST_RELEASE
 
 _HISTORY_COUNT = 100_000
 _HISTORY_BYTES = 64 * 1024 * 1024
-# A transaction's results have at most about this many bytes of items.
+# The approximate limit on the size of the items in a transaction's results.
 _BRANCH_BYTES = 2 * 1024 * 1024
-# A digest covers this many of the latest changes. That takes no noticeable time, and in most clusters fewer come
-# between two digests.
+# A digest covers this many recent changes. That takes negligible time, and most clusters see fewer changes between two
+# digests.
 _DIGESTED_COUNT = 4000
 _DIGESTED_BYTES = 4 * 1024 * 1024
-# A snapshot and a digest have only these bits of a sum of checksums, which grows without limit.
+# The sum of checksums grows without limit, so snapshots and digests keep only these bits.
 _CHECKSUM_MASK = (1 << 62) - 1
-# These are encoded as a Change is, and cost far less to make.
+# This tuple has the same encoding as a Change, and is much cheaper to create.
 _change_fields = operator.attrgetter("revision", "key", "value")
 # Results must be the same on every replica and after every restart, so these texts never change.
 _NO_COMMAND = "this is no command of the key-value store"
 _RESTORING = "a backup is being restored into this cluster: wait until redpaxos restore has finished, or run it again"
 _OTHER_DATA = "the cluster has other data than the earlier steps of this restore"
-# Every Python converts 640 digits, however it is set up.
+# Python converts up to 640 digits under any configuration.
 _NUMBER = re.compile(rb"-?[0-9]{1,600}")
 
 
@@ -103,24 +103,24 @@ class KeyValue:
     def __init__(self, history_count: int = _HISTORY_COUNT, history_bytes: int = _HISTORY_BYTES) -> None:
         self._items = Items()
         self.quota = Quota(self._items)
-        # The session whose commands are executed now.
+        # The session whose commands are being executed.
         self._session = 0
         self._session_keys = SessionKeys()
         self._history = History(history_count, history_bytes)
         self._free_keys = FreeKeys(self._items, self._history)
-        # Keys that the present command has removed, and the history lacks.
-        # They go to the history together, so that it can skip those that it would not keep.
+        # Keys deleted by the current command that are not in the history yet. They are added as one batch, so that the
+        # history can skip those that it would not keep.
         self._unnoted = Runs()
         # The revision of the last finished command that changed anything.
         self._revision = 0
-        # The same revision, or the next one once the present command has changed something.
+        # The same revision, or the next one once the current command has changed something.
         self._latest_revision = 0
         # The features that the cluster's release lacks.
         self._missing_features = features_after(FIRST_RELEASE)
         # Whether digests and snapshots include the checksums of all keys.
         self._shares_checksums = False
         self.lifetimes = Lifetimes()
-        # Returns the log's clock at the slot that is executed. The executor of the log sets it.
+        # Returns the log clock at the slot being executed. Set by the executor.
         self.log_clock: Callable[[], int] = lambda: 0
         # The backup that was loaded into this store.
         self.restoration: Restoration | None = None
@@ -133,11 +133,11 @@ class KeyValue:
         return self._revision
 
     def turn_to(self, release: int) -> None:
-        """Execute the commands of this release from now on."""
+        """Enable the commands of this release."""
         self._missing_features = features_after(release)
         if release >= CHECKSUM_RELEASE and not self._shares_checksums:
             self._shares_checksums = True
-            # Replicas have counted from different snapshots so far. From here on they count from the present keys.
+            # Until now, each replica summed from its own last snapshot. Restart all sums from the current keys.
             self._items.free_leftovers(self._items.leftover_count)
             self._items.count_written_from(self._items.checksum)
 
@@ -171,11 +171,11 @@ class KeyValue:
         return results + self._put_all(puts) if puts else results
 
     def enter_session(self, session: int) -> None:
-        """Note that the next commands belong to this session."""
+        """Set the session that subsequent commands belong to."""
         self._session = session
 
     def end_session(self, session: int) -> None:
-        """Remove the ephemeral keys of this session, which has ended, all at one revision."""
+        """Delete the ephemeral keys of a closed session, all at one revision."""
         removed = self._session_keys.end(session)
         for keys in removed.lists:
             self._items.keys.remove_all(keys)
@@ -185,46 +185,43 @@ class KeyValue:
         self._revision = self._latest_revision
 
     def tick(self, revision: int, clock: int) -> None:
-        """Start the times to live of writes up to this revision.
-
-        Remove keys whose time is over by the log's clock, at one revision.
-        """
-        # No time starts or ends while a backup is being restored, because its keys may not be complete yet.
+        """Start the TTLs of writes up to this revision, and delete all expired keys at one revision."""
+        # No TTL starts or expires during a restore, because the keys may still be incomplete.
         ended = () if self.is_restoring else self.lifetimes.tick(revision, clock)
         for key in ended:
             self._delete(Delete(key))
         self._revision = self._latest_revision
 
     def compact(self, first_revision: int) -> bool:
-        """Forget the changes below this revision, and times to live of removed keys. Return False if some are left."""
+        """Drop the changes below this revision and the TTLs of deleted keys. Return False if such TTLs remain."""
         self._history.forget_before(first_revision)
         self._items.free_leftovers(self._items.leftover_count)
         return self.lifetimes.remove_orphans(self._items.by_key)
 
     def history_start_for(self, kept_bytes: int) -> int:
-        """Return the first revision from which the latest changes take no more than this."""
+        """Return the earliest revision whose changes, together with all later ones, fit in `kept_bytes`."""
         return self._history.start_for(kept_bytes)
 
     def freeze(self, clock: int) -> FrozenKeys:
-        """Return the keys as they are now, for a backup."""
+        """Return a point-in-time view of the keys, for a backup."""
         return FrozenKeys(self._revision, clock, self._items, self.lifetimes)
 
     def verify(self) -> Iterator[int]:
-        """Return an iterator that verifies the present keys and times to live (paxos/machines/checksums.py)."""
+        """Return an iterator that verifies the current keys and times to live (paxos/machines/checksums.py)."""
         return chain(self._items.verify(), self.lifetimes.verify())
 
     def leftover_count(self) -> int:
-        """Return how many items of removed keys are not freed yet."""
+        """Return the number of deleted keys awaiting cleanup."""
         return self._items.leftover_count
 
     def free_leftovers(self, count: int) -> None:
-        """Free at most `count` items of removed keys."""
+        """Free the items of at most `count` deleted keys."""
         self._items.free_leftovers(count)
 
     def query(self, question: bytes, present_clock: Callable[[], int | None] = lambda: None) -> bytes:
-        """Answer a KeyValueQuestion.
+        """Return the result of an encoded KeyValueQuestion.
 
-        Between two slots only the leader knows the log's clock. Without it, a question for a time left gets b"".
+        Between slots, only the leader knows the log clock. Without the clock, a GetTtl query returns b"".
         """
         try:
             decoded = question_decoder.decode(question)
@@ -241,16 +238,16 @@ class KeyValue:
             case Changes():
                 return encode(self._history.page(decoded))
             case Free():
-                # Unlike a command, this question is answered whatever release the store executes. A new cluster tells
-                # clients its release before the first slot has turned the store to that release.
+                # Unlike a command, this query is not gated by the store's release. A new cluster reports its release to
+                # clients before the first slot has upgraded the store to it.
                 return encode(self._free_keys.read(decoded))
             case _:
                 assert_never(decoded)
 
     def waiter(self, question: bytes) -> Waiter:
-        """Return a function that answers the question.
+        """Return a function that computes the query's result.
 
-        For a question about changes or free keys, the function returns b"" while there are none.
+        For a Changes or Free query, the function returns b"" while there is nothing to report.
         """
         try:
             asked = question_decoder.decode(question)
@@ -268,12 +265,12 @@ class KeyValue:
     def digest(self) -> int:
         """Return a checksum by which replicas compare their state.
 
-        It covers the latest changes and the store's size, the number of lifetimes and their next end if there are any,
-        and the quota if there is one. Since CHECKSUM_RELEASE it also covers every write and every lifetime.
+        It covers the latest changes and the store's size, the number of lifetimes and their next expiry if there are
+        any, and the quota if there is one. Since CHECKSUM_RELEASE it also covers every write and every lifetime.
         """
         latest = self._history.changes[-_DIGESTED_COUNT:]
         if self._history.kept_bytes > _DIGESTED_BYTES:
-            # Only as many of the last changes count as fit the limit of bytes, and at least one.
+            # Include only as many recent changes as fit the byte limit, but at least one.
             sizes = list(accumulate(map(change_bytes, reversed(latest))))
             latest = latest[-max(1, bisect_right(sizes, _DIGESTED_BYTES)) :]
         ends = (len(self.lifetimes.by_key), self.lifetimes.due_at()) if self.lifetimes.by_key else ()
@@ -325,7 +322,8 @@ class KeyValue:
     def _carry_out(self, command: KeyValueCommand | None) -> bytes:
         """Execute one decoded command, at one revision, and return its encoded result.
 
-        A command of a later release than the cluster's is refused like bytes that are none, as older replicas would do.
+        A command newer than the cluster's release is rejected like undecodable bytes, as older replicas would reject
+        it.
         """
         missing = self._missing_features
         is_too_new = missing and command is not None and traits_of(command).feature in missing
@@ -343,7 +341,7 @@ class KeyValue:
         return result
 
     def _execute(self, command: KeyValueCommand) -> KeyValueResult:
-        """Carry out any command. While a backup is being restored, refuse all but the steps of that and its quota."""
+        """Dispatch a command. During a restore, reject everything except Restore and SetQuota."""
         match command:
             case Put() if not self.is_restoring:
                 return self._put(command)
@@ -362,7 +360,7 @@ class KeyValue:
                 problem = problem_of(then) or problem_of(otherwise)
                 return Malformed(problem) if problem else self._transact(command)
             case Expiring(write):
-                # A compare-and-set without a value deletes its key, so no key is left to get the time.
+                # A compare-and-set without a value deletes its key, so a TTL cannot apply.
                 return Malformed(NO_WRITE) if write.value is None else self._write_expiring(command)
             case KeepTtl(write):
                 return Malformed(NO_WRITE) if write.value is None else self._write_keeping(write)
@@ -374,7 +372,7 @@ class KeyValue:
                 assert_never(command)
 
     def _operate(self, operation: Operation) -> Written | Deleted | Found:
-        """Carry out one operation, alone or as part of a transaction."""
+        """Execute one operation, alone or as part of a transaction."""
         match operation:
             case Put():
                 return self._put(operation)
@@ -385,7 +383,7 @@ class KeyValue:
             case Get() | Range():
                 return self._items.read(operation, self._revision)
             case Expiring():
-                # Only a transaction comes here, and its write is a put or an append, which cannot be refused.
+                # Only transactions reach this case. Their write is a put or an append, which cannot be refused.
                 self._write_expiring(operation)
                 return Written(self._latest_revision)
             case KeepTtl(write):
@@ -397,15 +395,15 @@ class KeyValue:
                 assert_never(operation)
 
     def _time_left(self, key: str, clock: int) -> TimeLeft:
-        """Return a key's item, and its time left at this time of the log's clock."""
+        """Return a key's item and its remaining time to live at this log clock time."""
         item = self._items.find(key)
         if item is None:
             return TimeLeft((), self._revision)
         return TimeLeft((item,), self._revision, ttl=self.lifetimes.seconds_left(key, clock))
 
     def _write_keeping(self, write: Put | CompareAndSet) -> KeyValueResult:
-        """Carry out a write and, if it succeeds, give its key the lifetime back that the write has ended."""
-        # The lifetime of a missing key is an orphan, which must not end the new key.
+        """Execute a write and, if it succeeds, restore the lifetime that it cleared."""
+        # The lifetime of a missing key is an orphan, which must not expire the new key.
         kept = self.lifetimes.by_key.get(write.key) if self._items.find(write.key) else None
         result = self._execute(write)
         if kept is not None and isinstance(result, Written):
@@ -413,7 +411,7 @@ class KeyValue:
         return result
 
     def _write_expiring(self, command: Expiring) -> KeyValueResult:
-        """Carry out a write and, if it succeeds, give its key the time to live."""
+        """Execute a write and, if it succeeds, set the key's time to live."""
         write = command.write
         result = self._execute(write)
         if isinstance(result, Written):
@@ -424,9 +422,9 @@ class KeyValue:
         return result
 
     def _load(self, command: Restore) -> Written | Malformed:
-        """Carry out the next step of restoring a backup. A step that is repeated changes nothing."""
+        """Execute the next step of a restore. Repeating a step has no effect."""
         is_blank = self.restoration is None and not self._items.keys
-        # The first step empties what removed keys left behind, and lets revisions go on from the backup's.
+        # The first step clears garbage and orphaned lifetimes, and continues from the backup's revision.
         if is_blank and command.step == 0:
             self._items = Items()
             self.quota.items = self._items
@@ -447,9 +445,9 @@ class KeyValue:
         return Written(self._latest_revision)
 
     def _transact(self, command: Transaction) -> Branch:
-        """Carry out the operations that the conditions choose. Reads beyond the size limit return no items.
+        """Execute the branch that the conditions select. Reads that exceed the size limit return no items.
 
-        Results of writes lose their `previous` item, which that limit does not count.
+        Write results omit their `previous` item, because the limit does not account for it.
         """
         succeeded = all_hold(command, self._items)
         budget = _BRANCH_BYTES
@@ -469,7 +467,10 @@ class KeyValue:
         return Branch(succeeded, self._latest_revision, tuple(results))
 
     def _compare_and_set(self, command: CompareAndSet) -> KeyValueResult:
-        """Write the key, or delete it for a value of None, if it has the expected revision. A missing key has 0."""
+        """Write the key, or delete it for a value of None, if it has the expected revision.
+
+        A missing key has revision 0.
+        """
         current = self._items.find(command.key)
         if (current.revision if current else 0) != command.revision:
             return Refused(current)
@@ -478,7 +479,7 @@ class KeyValue:
         return self._put(Put(command.key, command.value, ephemeral=command.ephemeral))
 
     def _add(self, command: Add) -> Found | Refused:
-        """Add the amount to the number in a key, and return the new item. Refuse a value that is no number."""
+        """Add the amount to a key's value, and return the new item. Refuse a value that is not a number."""
         current = self._items.find(command.key)
         if current is not None and not _NUMBER.fullmatch(current.value):
             return Refused(current)
@@ -500,11 +501,11 @@ class KeyValue:
         return Claimed(tuple(claimed), self._latest_revision)
 
     def _put_all(self, puts: Sequence[Put]) -> list[bytes]:
-        """Execute puts that are one command each.
+        """Execute a batch of puts, each as a separate command.
 
-        Every replica runs this for every put, so the loop calls as little as possible.
+        This is a hot path on every replica, so the loop makes as few calls as possible.
         """
-        # The loop below would take a leftover for an existing key, and would refuse no put.
+        # The loop below would treat garbage as an existing key, and cannot reject a put.
         if self._items.leftover_count or self.is_restoring or self._items.used_bytes > self.quota.safe_bytes:
             return list(map(self._carry_out, puts))
         items = self._items.by_key
@@ -536,7 +537,7 @@ class KeyValue:
                 replaced.append(previous)
             items[key] = item
             written.append(item)
-            # These lines do what History.note() does, without the call.
+            # This inlines History.record().
             changes.append(item)
             kept_bytes += len(key) + len(value) + CHANGE_BYTES
             if len(changes) > history.most_count or kept_bytes > history.most_bytes:
@@ -553,7 +554,7 @@ class KeyValue:
         return list(map(encode, map(Written, range(first, revision + 1))))
 
     def _put(self, command: Put) -> Written:
-        """Write a key. The write ends the key's former time to live, and its tie to a former session."""
+        """Write a key, clearing its previous time to live and session."""
         previous = self._items.find(command.key)
         revision = self._revision + 1
         if previous is not None and previous.session:
@@ -570,7 +571,7 @@ class KeyValue:
         return Written(revision, previous if command.previous else None)
 
     def _delete(self, command: Delete) -> Deleted:
-        """Remove one key, or all with a prefix. Removing nothing takes no revision."""
+        """Delete one key, or all keys with a prefix. If nothing is deleted, the revision does not change."""
         if command.prefix:
             return self._delete_prefix(command.key)
         item = self._items.find(command.key)
@@ -584,7 +585,7 @@ class KeyValue:
         return Deleted(self._revision + 1, 1, item if command.previous else None)
 
     def _delete_prefix(self, prefix: str) -> Deleted:
-        """Remove all keys with the prefix. Their times to live stay, because there may be millions to look up."""
+        """Delete all keys with the prefix. Their TTLs remain, because there may be millions to look up."""
         removed = self._items.keys.remove_prefix(prefix)
         self._session_keys.remove_prefix(prefix, removed, self._items.by_key)
         self._discard(removed)
@@ -592,9 +593,9 @@ class KeyValue:
         return Deleted(revision, removed.count)
 
     def _discard(self, removed: Runs) -> None:
-        """Finish removing keys that have left the sorted keys: take a revision, and make leftovers of their items.
+        """Finish deleting keys that were removed from the index: advance the revision, and mark their items as garbage.
 
-        There may be millions, so nothing here looks at each key.
+        There may be millions of keys, so this does not iterate over them.
         """
         if removed.count:
             self._latest_revision = self._revision + 1
@@ -602,7 +603,7 @@ class KeyValue:
             self._items.discard(removed)
 
     def _note(self, change: Item | Change) -> None:
-        """Add a change of the present command to the history."""
+        """Add a change of the current command to the history."""
         self._latest_revision = change.revision
         # The command's earlier deletions come before this change in the history.
         if self._unnoted.count:
@@ -610,6 +611,6 @@ class KeyValue:
         self._history.note(change)
 
     def _note_removed(self) -> None:
-        """Add the deletions that the history lacks. There must be some."""
+        """Add the pending deletions to the history. There must be at least one."""
         self._history.note_deletions(self._latest_revision, self._unnoted)
         self._unnoted = Runs()

@@ -1,6 +1,6 @@
-"""What the store, the leader and the client have to know about a command before it is executed.
+"""The properties of a command that the store, the leader and the client need before it is executed.
 
-traits_of() has no default case and Traits has no default values, so a new command fails mypy until it states them all.
+traits_of() has no default case and Traits has no default values, so mypy fails until a new command specifies them all.
 """
 
 from enum import Enum
@@ -13,7 +13,7 @@ from redpaxos.paxos.machines.kv import messages as kv
 
 
 class Feature(Enum):
-    """Commands that were introduced together: their release gate, and what an error message calls them."""
+    """A set of commands introduced together, with their minimum release and their name in error messages."""
 
     BASIC = releases.FIRST_RELEASE, "the key-value store"
     TTL = releases.TTL_RELEASE, "a time to live"
@@ -38,10 +38,10 @@ _WITHOUT_PREVIOUS = frozenset((kv.Put, kv.Delete, kv.Expiring, kv.KeepTtl))
 class Traits(Struct, frozen=True, gc=False):
     """The traits of one command."""
 
-    feature: Feature  # The newest one that the command uses.
-    written_bytes: int  # The values that it carries, without keys. With 0, the size limit applies to the whole command.
+    feature: Feature  # The newest feature that the command uses.
+    written_bytes: int  # The size of its values, without keys. If 0, the size limit applies to the whole command.
     returns_values: bool  # Whether its result may be large.
-    is_ephemeral: bool  # Whether it may write a key that ends with its session.
+    is_ephemeral: bool  # Whether it may write an ephemeral key.
 
 
 def traits_of(command: kv.KeyValueCommand) -> Traits:
