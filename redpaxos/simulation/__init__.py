@@ -1,20 +1,21 @@
-"""Run whole clusters under faults, to find mistakes in redpaxos and in what you build on it.
+"""Run whole clusters under faults, to find bugs in redpaxos and in what you build on it.
 
-`run(seed)` runs a cluster of the production actors in one thread and virtual time. The seed decides the faults. Every
-step checks all invariants. `run(plan=…)` runs a plan of your own, and `Simulate` runs clusters of your own state
-machine. Start reading with runs/simulation, world/node and checkers/invariants.
+`run(seed)` runs a cluster of the production actors in one thread and virtual time. The seed determines the faults. All
+invariants are checked at every step. `run(plan=…)` runs a plan of your own, and `Simulate` runs clusters of your own
+state machine. Start reading with runs/simulation, world/node and checkers/invariants.
 
     scenarios/        plans of runs: drawn from a seed or written by hand
     world/            virtual time, disks, clocks, links, and the production actors of a cluster
     checkers/         invariants, checked at every write and every message
     clients/          simulated clients and their requests
     runs/             one run, many runs, and the search for the smallest failing run
-    linearizability/  checks the answers that clients got
+    linearizability/  checks the responses that clients received
     pytest_plugin     the fixtures `redpaxos_cluster`, `redpaxos_nodes` and `simulate`
 
-A run has two parts: the *chaos*, in which the *nemesis* injects faults, and then the *calm*, without faults. The *core*
-is the nodes that run in the calm, and must make progress there. A *delivery* is one message on one link. In a *duel*,
-several proposers compete. A *founder* bootstraps a cluster of its own under the same name.
+A run has a *fault phase* (`Plan.chaos_seconds`), in which the *nemesis* injects faults, followed by a fault-free
+*recovery phase* (`Plan.calm_seconds`). The *core* is the set of nodes that stay up and must make progress in the
+recovery phase. A *delivery* is one message on one link. In a *duel*, several proposers compete. A *witness* is a member
+that has recorded a write which a stale copy of a store lacks, and can therefore detect that copy.
 """
 
 from importlib import import_module
@@ -65,10 +66,10 @@ _LAZY = {
     "draw": "redpaxos.simulation.scenarios.swarm",
 }
 
-if not TYPE_CHECKING:  # A type checker would take every misspelled name for a lazy one.
+if not TYPE_CHECKING:  # Otherwise a type checker would accept any misspelled name.
 
     def __getattr__(name: str) -> object:
-        """Import a name when it is first used, because every run of pytest imports this package for its plugin."""
+        """Import public names lazily, because every pytest run imports this package for its plugin."""
         if name not in _LAZY:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         return getattr(import_module(_LAZY[name]), name)

@@ -55,7 +55,7 @@ def _expiring_ids(plan: Plan, chance: Random) -> Plan:
 
 
 def coverage(result: Result) -> Counter[str]:
-    """Count what a run's log has done with appends, and the situations in which it did."""
+    """Count the outcomes of appends in a run's log, and the situations in which they occurred."""
     log = result.log
     counts = Counter(refusal.cause for refusals in log.refusals.values() for refusal in refusals)
     for append in log.appended.values():

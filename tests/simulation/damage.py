@@ -32,7 +32,7 @@ def plan_with_damage(seed: int) -> Plan:
     if chance.random() < 0.8:
         links = replace(plan.links, loss=min(plan.links.loss, 0.1), spread_seconds=min(plan.links.spread_seconds, 0.05))
         plan = replace(plan, links=links)
-    # An acceptor that records chosen slots at once has more votes that can be repaired.
+    # An acceptor that records chosen slots immediately has more votes that can be repaired.
     stride = ("redpaxos.paxos.consensus.acceptor", "_WATERMARK_STRIDE", chance.choice((1, 3)))
     plan = damaging(replace(plan, limits=(*without_short_horizon(plan), stride)), chance)
     loses_page = any(fault.kind == PAGE_LOST for fault in plan.faults)

@@ -1,5 +1,4 @@
-"""The model of a lock with fencing tokens: it has one holder at a time, and each grant has a higher token than all
-before.
+"""A model of a lock with fencing tokens: it has one holder at a time, and tokens increase with each grant.
 
     acquire(owner) → token, or null if the lock is held        release(owner, token) → whether that grant still held it
     holder() → null | owner | [owner, token]
@@ -105,7 +104,7 @@ class FencedLock(Model[Grant]):
 
     def observes(self, input: Input, output: Heard) -> bool:
         if self._expires and (output is False or (input[0] == "holder" and output is None)):
-            return False  # The answer may show that a grant has ended.
+            return False  # The response may show that a grant has ended.
         return input[0] == "holder" or output is None or output is False
 
     def needs(self, input: Input, output: Heard) -> Hashable:
@@ -126,9 +125,7 @@ class FencedLock(Model[Grant]):
         return output if input[0] == "acquire" and isinstance(output, int) else None
 
     def removable(self, operations: Sequence[Operation]) -> list[frozenset[int]]:
-        """Return single observations and, unless an owner was refused because of another one, all operations of each
-        owner.
-        """
+        """Return each read on its own and, unless an acquire failed due to contention, each owner's operations."""
         owners: dict[Hashable, set[int]] = {}
         for index, operation in enumerate(operations):
             if (

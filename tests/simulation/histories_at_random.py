@@ -1,6 +1,4 @@
-"""Generate histories for the tests of the checker: with random answers, or from a real object with
-overlapping calls.
-"""
+"""Generate histories to test the checker, with random results or from a real object with overlapping calls."""
 
 from typing import Any
 
@@ -18,7 +16,7 @@ _NUMBERS = st.integers(1, 4)
 
 
 def answers(inputs: st.SearchStrategy[Input], outputs: st.SearchStrategy[Output]) -> st.SearchStrategy[Answered]:
-    """Return operations with any answer, right or wrong."""
+    """Return operations with any response, right or wrong."""
     return st.tuples(inputs, outputs)
 
 
@@ -62,7 +60,7 @@ OBJECTS: dict[str, tuple[Model[Any], st.SearchStrategy[Answered]]] = {
 
 @st.composite
 def random_history(draw: st.DrawFn, answered: st.SearchStrategy[Answered]) -> list[Operation]:
-    """Generate a few operations with random answers at random times."""
+    """Generate a few operations with random responses at random times."""
     operations = []
     for number in range(draw(st.integers(2, 6))):
         asked, told = draw(answered)

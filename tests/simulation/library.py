@@ -1,8 +1,8 @@
-"""Run the real client library in simulated clusters: `python -m tests.simulation.library 2000 [FILE]` runs this many on
-all cores.
+"""Run the real client library in simulated clusters: `python -m tests.simulation.library 2000 [FILE]`.
 
-Real clients, sessions and locks use all features under every fault, and their answers are checked as one history. In
-the calm each client must succeed. A run that was stopped continues from FILE.
+This runs the given number of seeds on all cores. Real clients, sessions and locks use all features under every fault,
+and their responses are checked as one history. In the recovery phase each client must succeed. An interrupted run
+resumes from FILE.
 """
 
 import sys
@@ -55,7 +55,7 @@ class ClientSimulation(Simulation):
         self._asked: set[tuple[int, int]] = set()
 
     def _inspect(self, endpoint: Endpoint, channel: str, payload: bytes) -> object:
-        """Tell the checkers which commands and operations the clients send."""
+        """Report the commands and operations that the clients send to the checkers."""
         seen = self._inspect_before(endpoint, channel, payload)
         if endpoint.name.startswith(USER) and isinstance(seen, Envelope):
             for group, message in ((group_message.group, group_message.message) for group_message in seen.messages):
@@ -79,7 +79,7 @@ class ClientSimulation(Simulation):
 
 
 class LibrarySimulation(ClientSimulation):
-    """A simulated run in which real clients use all features, and record their answers."""
+    """A simulated run in which real clients use all features, and record their responses."""
 
     def __init__(self, plan: Plan) -> None:
         # A call that outlasts its id may be executed twice (docs/guarantees.md), and no history would explain that.
@@ -100,7 +100,7 @@ class LibrarySimulation(ClientSimulation):
         return f"{super()._missing_progress()}; {waiting or 'all users served'}"
 
     def judge(self) -> None:
-        """Check the answers of the real clients, together with the prober's proposal, which they may have read."""
+        """Check the responses of the real clients, together with the prober's proposal, which they may have read."""
         for told in self.prober.told:
             if told.request.verb == "propose":
                 label = label_of(told.request.id, told.request.value)
@@ -124,7 +124,7 @@ class User:
         self._ttl = _TTL_SECONDS + 20 * simulation.plan.calm_delay_seconds
 
     def run(self) -> None:
-        """Send random requests until the calm, then requests that must succeed."""
+        """Send random requests until the recovery phase, then requests that must succeed."""
         simulation, plan = self._simulation, self._simulation.plan
         endpoint = simulation.network.endpoint(self.name)
         with simulation.chronicle.client(endpoint, CLUSTER, secret=plan.secret) as client:
@@ -141,7 +141,7 @@ class User:
             while self._world.now < plan.chaos_seconds:
                 self._try(self._chance.choice(acts), client)
                 simulation.threads.sleep(self._chance.expovariate(1 / _PAUSE_SECONDS))
-            # Links may stay slow in the calm, and a lock needs many messages one after the other.
+            # Links may stay slow in the recovery phase, and a lock needs many messages one after the other.
             self._timeout = plan.calm_seconds
             for act in (self._write, self._take_lock, self._propose):
                 while not self._try(act, client):

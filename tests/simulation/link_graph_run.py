@@ -2,8 +2,8 @@
 
 A node is *quorum-connected* if its links to and from a quorum of nodes, with itself, are intact. If there is such a
 node, a leader must be elected and have values chosen within a few election timeouts. If there is none, only safety is
-required. After a value was chosen, a client writes a key and others read it from each node. All answers are checked as
-after every simulated run. The cases are from Ng, Haridi and Carbone, "Omni-Paxos" (2023), section 2.
+required. After a value was chosen, a client writes a key and others read it from each node. All responses are checked
+as after every simulated run. The cases are from Ng, Haridi and Carbone, "Omni-Paxos" (2023), section 2.
 """
 
 import math
@@ -32,7 +32,7 @@ TIMEOUTS = 4
 """How many election timeouts, each with its whole jitter, a cluster may take."""
 
 _SETTLED_SECONDS = 2.0
-# How long a node may take to answer, or to find out that it cannot.
+# How long a node may take to respond, or to find out that it cannot.
 _STORE_SECONDS = 0.2
 _KEY = "key"
 _LINKS = LinkPlan(delay_seconds=0.001, spread_seconds=0.004)
@@ -86,7 +86,7 @@ def has_core(graph: Graph, size: int) -> bool:
 
 
 class GraphRun:
-    """Run one cluster under one graph."""
+    """Runs one cluster under one graph."""
 
     def __init__(self, size: int, seed: int, settings: Settings | None = None, server_count: int = 1) -> None:
         self.names = names_of(size)
@@ -125,7 +125,7 @@ class GraphRun:
         self._until(self._simulation.world.now + _SETTLED_SECONDS, lambda: _is_done(self._before))
 
     def outdate(self, node: str) -> None:
-        """Have a value chosen that this node does not learn."""
+        """Commit a value that this node does not learn."""
         alone = {pair for pair in permutations(self.names, 2) if node in pair}
         self._simulation.network.cuts.update(alone)
         self._meanwhile.start()
@@ -133,7 +133,7 @@ class GraphRun:
         self._simulation.network.cuts.clear()
 
     def judge_reach(self, unreached: dict[str, tuple[int, ...]]) -> Verdict:
-        """Cut each node off from some of two servers, and judge by the links that are left."""
+        """Disconnect each node from some of the two servers, and check progress over the remaining links."""
         network = self._simulation.network
         network.outages += [
             Outage(server, (name,), network.world.now, math.inf) for name in self.names for server in unreached[name]

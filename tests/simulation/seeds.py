@@ -1,6 +1,6 @@
 """Run campaigns over seeds on all cores.
 
-The command line has their number, and perhaps a file to continue from and the first seed.
+The command line gives the number of seeds, and optionally a file to continue from and the first seed.
 """
 
 from argparse import ArgumentParser

@@ -26,7 +26,7 @@ def without_faults(seed: int) -> Plan:
 
 
 @pytest.mark.slow
-def test_every_kind_of_append_is_executed_and_answered_truly():
+def test_every_kind_of_append_is_executed_and_gets_a_correct_response():
     counts = Counter()
     for seed in range(12):
         result = run(plan=without_faults(seed))

@@ -108,7 +108,7 @@ def test_values_that_a_method_can_tell_apart_differ(before, after):
     assert first_difference(SimpleNamespace(x=before), SimpleNamespace(x=after)).startswith("field 'x'")
 
 
-def test_cycles_locks_and_the_order_of_a_set_are_no_difference():
+def test_cycles_locks_and_set_order_do_not_count_as_differences():
     one, other = [{0, 8}, Meter()], [{8, 0}, Meter()]
     one.append(one)
     other.append(other)

@@ -11,7 +11,7 @@ from tests.simulation.classes.running import SITUATIONS, run
 
 
 @pytest.mark.slow
-def test_what_callers_were_told_stays_true_and_a_seed_gives_the_same_run():
+def test_responses_stay_valid_and_a_seed_gives_the_same_run():
     """Runs a whole cluster twice."""
     first = run(0)
     assert first.violation is None, first.report()
@@ -20,7 +20,7 @@ def test_what_callers_were_told_stays_true_and_a_seed_gives_the_same_run():
 
 
 @pytest.mark.slow
-def test_a_changed_class_may_make_another_state_of_the_old_calls_until_their_conversion():
+def test_a_changed_class_may_replay_old_calls_to_a_different_state_until_the_conversion():
     result = run(688509074)
     assert result.violation is None, result.report()
     assert result.fired["old state converted"]
@@ -28,7 +28,7 @@ def test_a_changed_class_may_make_another_state_of_the_old_calls_until_their_con
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_the_runs_reach_deployments_the_turn_and_stale_changes():
+def test_the_runs_cover_deployments_finalization_and_stale_changes():
     """Runs clusters until each situation has occurred. A stale change takes dozens of runs."""
     fired = Counter()
     for seed in range(400):

@@ -1,4 +1,4 @@
-"""Simulated clusters that compact after every removal, so that faults meet its snapshots and truncations."""
+"""Simulated clusters that compact after every removal, so that faults coincide with snapshots and truncations."""
 
 from itertools import count, islice
 from unittest.mock import patch

@@ -1,4 +1,4 @@
-"""The end of the log that a client is told is the length of the log, also while a leader is being replaced."""
+"""The log end reported to a client equals the length of the log, even during a failover."""
 
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.simulation.runs.simulation import run
@@ -24,7 +24,7 @@ DEPOSED_LEADER = Plan(
 """n1 is cut off from the other nodes, which choose a second value with n2 as their leader. Clients still reach n1."""
 
 
-def test_a_deposed_leader_does_not_tell_the_end_of_the_log():
+def test_a_deposed_leader_does_not_report_the_end_of_the_log():
     result = run(plan=DEPOSED_LEADER)
     assert result.violation is None
     ends = [(one.outcome, one.end_revision) for one in result.told if one.request.verb == "end"]

@@ -1,6 +1,4 @@
-"""Clients add to one number and claim the same keys in a simulated cluster, and their answers are compared
-with a sum.
-"""
+"""Clients add to one counter and claim the same keys, and their results are checked against a sum model."""
 
 from random import Random
 
@@ -36,6 +34,6 @@ def tell_the_first_version(claim):
 
 
 @pytest.mark.parametrize(("method", "spoil"), [("_add", add_twice), ("_claim", tell_the_first_version)])
-def test_the_model_finds_a_mistake_that_all_replicas_share(monkeypatch, method, spoil):
+def test_the_model_finds_a_bug_that_all_replicas_share(monkeypatch, method, spoil):
     monkeypatch.setattr(KeyValue, method, spoil(vars(KeyValue)[method]))
     assert any("add(" in report for report in violations())

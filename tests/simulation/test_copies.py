@@ -1,4 +1,4 @@
-"""Old copies, clones and emptied disks do no harm."""
+"""Stale stores, clones and wiped disks cause no harm."""
 
 from collections import Counter, deque
 from random import Random
@@ -38,7 +38,7 @@ def test_a_reverted_voter_stops_and_no_second_value_is_decided():
     assert fired_without_violation(plans(revert_voter, range(3)))["copy stopped"] == 3
 
 
-def test_a_clone_stops_alone_and_a_founder_waits():
+def test_only_the_clone_stops_and_a_second_bootstrap_waits():
     fired = fired_without_violation(plans(clone_beside_original, range(2)))
     assert fired["copy stopped"] >= fired[CLONED] == fired[FOUNDER] == 2
     assert not fired["original stopped"]
@@ -86,7 +86,7 @@ def test_a_copy_of_real_stores_is_stopped():
     assert fired_without_violation(on_files)["copy stopped"] == 3
 
 
-def test_memory_is_taken_back_in_place():
+def test_memory_is_restored_in_place():
     class Tally(Struct):
         count: int
 
@@ -105,7 +105,7 @@ def test_memory_is_taken_back_in_place():
     assert save_memory([(number for number in range(3))], ()) is None
 
 
-def test_a_higher_mark_of_a_reverted_machine_does_not_replace_that_of_its_later_life():
+def test_a_higher_write_position_of_a_reverted_machine_does_not_replace_that_of_its_later_incarnation():
     later_life, overtaking = Mark(1, 17, b"ab"), Mark(1, 51, b"cd")
     witness = Witness("n2/acceptor/id")
     witness.doubt("n4", (later_life,))

@@ -1,4 +1,4 @@
-"""One rule with two independent guards: a healthy cluster keeps it, even without one of the guards."""
+"""A rule with two independent safeguards still holds in a healthy cluster if one of them is removed."""
 
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import ClientPlan, NodePlan, Plan, Request
@@ -6,7 +6,7 @@ from redpaxos.simulation.scenarios.plan import ClientPlan, NodePlan, Plan, Reque
 NAMES = ("n1", "n2", "n3")
 
 
-def test_a_command_that_is_asked_for_again_is_executed_once() -> None:
+def test_a_retried_command_is_executed_once() -> None:
     clients = (
         ClientPlan("c0", (Request(1.0, "propose", "", "same", b"0"),)),
         ClientPlan("c1", (Request(2.0, "propose", "", "same", b"0"),)),

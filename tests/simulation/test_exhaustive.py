@@ -1,4 +1,4 @@
-"""The exhaustive search finds no violation in the real roles, reaches all states, and finds every planted mistake."""
+"""The exhaustive search finds no violation in the real roles, reaches all states, and finds every mutant."""
 
 from collections import Counter
 
@@ -15,7 +15,7 @@ from tests.simulation.exhaustive.network import Network, System
 from tests.simulation.exhaustive.search import EndlessError, search
 
 COUNTING = replace(DECREE, proposers_learn=True, rounds=1, crashes=0)
-"""Two ballots, whose owners count votes and tell each other what is decided."""
+"""Two ballots, whose owners count votes and notify each other of decisions."""
 
 TELLING = replace(COUNTING, learners=("l1",))
 """The same with a learner that gets only decisions."""
@@ -67,7 +67,7 @@ def test_two_owners_of_a_first_ballot_would_be_found() -> None:
 
 
 @pytest.mark.prove
-def test_every_schedule_with_a_first_ballot_and_its_owner_on_any_old_copy_of_its_disk_is_searched() -> None:
+def test_every_schedule_with_a_first_ballot_and_its_owner_on_any_stale_store_is_searched() -> None:
     """Two values may get votes at one ballot. Still only one can be chosen, and only a chosen one is learned."""
     result = search(FORGETFUL, states=100_000)
     assert result.counterexample is None
@@ -119,7 +119,7 @@ MUTANTS: list[tuple[str, Case, str, int]] = [
 
 
 ROWS = [
-    # A longer counterexample takes the search seconds. In `make test` the mistake's own test finds it.
+    # A longer counterexample takes the search seconds. In `make test` the mutant's own test finds it.
     pytest.param(*row, id=f"{row[0]}-{row[2]}", marks=[pytest.mark.prove] if row[3] > 9 else [])
     for row in MUTANTS
 ]
@@ -127,7 +127,7 @@ ROWS = [
 
 @pytest.mark.parametrize(("mutant", "case", "check", "event_count"), ROWS)
 @pytest.mark.slow
-def test_a_planted_mistake_has_a_shortest_counterexample(mutant: str, case: Case, check: str, event_count: int) -> None:
+def test_a_mutant_has_a_shortest_counterexample(mutant: str, case: Case, check: str, event_count: int) -> None:
     with mutated(BY_NAME[mutant]):
         result = search(case, states=200_000)
     assert result.counterexample is not None
@@ -135,7 +135,7 @@ def test_a_planted_mistake_has_a_shortest_counterexample(mutant: str, case: Case
     assert result.counterexample.event_count == result.depth == event_count
 
 
-def test_a_counterexample_is_drawn_as_a_ladder() -> None:
+def test_a_counterexample_is_drawn_as_a_sequence_diagram() -> None:
     with mutated(BY_NAME["an acceptor keeps its promise in memory only"]):
         result = search(DECREE)
     assert str(result).splitlines() == [
@@ -153,7 +153,7 @@ def test_a_counterexample_is_drawn_as_a_ladder() -> None:
 
 
 class CountsForEver(DecreeProposer):
-    """Count all messages without end."""
+    """Counts all messages, without a bound."""
 
     heard_count = 0
 

@@ -1,4 +1,4 @@
-"""Simulated clients write keys with a time to live, before and after their cluster turns."""
+"""Simulated clients write keys with a TTL, before and after their cluster finalizes its upgrade."""
 
 from random import Random
 
@@ -11,9 +11,9 @@ from redpaxos.simulation.scenarios.targeted.upgrades import upgraded, upgrading
 from tests.mutations.catalogue.all import BY_NAME
 from tests.mutations.mutant import mutated
 
-# Few runs last until a key ends. The run of this seed does, so a search that needs one begins there.
+# Few runs last until a key expires. This seed's run does, so searches that need an expiry start there.
 A_KEY_ENDS = 31
-# In the run of this seed, a write keeps a time that has started.
+# In this seed's run, a write preserves a running TTL.
 A_TIME_IS_KEPT = 4
 
 
@@ -24,7 +24,7 @@ def runs(first):
 
 
 @pytest.mark.parametrize("first", [A_KEY_ENDS, pytest.param(0, marks=pytest.mark.prove)])
-def test_keys_end_and_none_early(first):
+def test_keys_expire_but_never_early(first):
     for result in runs(first):
         assert result.violation is None, result.report()
         if result.log.reference.ephemeral.expired_count:
@@ -39,8 +39,8 @@ def test_keys_end_and_none_early(first):
         ("a time to live counts from the beginning of the log", "ephemeral", A_KEY_ENDS),
     ],
 )
-def test_a_planted_mistake_is_found(mutant, invariant, first):
-    """Runs clusters until one shows it."""
+def test_a_mutant_is_found(mutant, invariant, first):
+    """Runs clusters until one exposes the mutant."""
     with mutated(BY_NAME[mutant]):
         assert next(result.violation for result in runs(first) if result.violation).invariant == invariant
 
@@ -53,13 +53,13 @@ def keeping_runs(first):
 
 
 @pytest.mark.prove
-def test_times_are_kept_and_told_truly():
+def test_ttls_are_preserved_and_reported_correctly():
     for result in keeping_runs(0):
         assert result.violation is None, result.report()
 
 
-def test_a_time_that_is_not_kept_is_found():
-    """Runs clusters until one shows it."""
+def test_a_ttl_that_is_not_preserved_is_found():
+    """Runs clusters until one exposes the mutant."""
     with mutated(BY_NAME["a write that is to keep its key's time starts it again"]):
         violation = next(result.violation for result in keeping_runs(A_TIME_IS_KEPT) if result.violation)
     assert violation.invariant in ("leases", "ephemeral")

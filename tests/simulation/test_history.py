@@ -58,7 +58,7 @@ def test_an_operation_without_a_reported_end_is_unknown() -> None:
 
 
 class Balance(HTMLParser):
-    """Fail on a tag that is closed in the wrong order."""
+    """Fails on a tag that is closed in the wrong order."""
 
     def __init__(self) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""An idle cluster moves few bytes through Redis, and misses nothing by that. All times are virtual."""
+"""An idle cluster sends few bytes through Redis without missing any event. All times are virtual."""
 
 import pytest
 
@@ -26,7 +26,7 @@ def resp_bytes(*parts):
 
 
 class IdleCluster:
-    """Three nodes of a founded cluster, and the bytes that Redis would count for them."""
+    """Three nodes of a bootstrapped cluster, and the bytes that Redis would count for them."""
 
     def __init__(self, seed=1, secret=b""):
         nodes = tuple(NodePlan(name, release=RELEASE) for name in NAMES)
@@ -104,14 +104,14 @@ def test_a_restarted_node_follows_the_leader_from_its_first_heartbeat_on(secret)
     node.crash()
     cluster.run(1.0)
     node.start(has_searched=True)
-    # The question for the original takes a round trip, and so does the check of the leader's store.
+    # The request for the original takes a round trip, and so does the check of the leader's store.
     cluster.run(SETTINGS.heartbeat_seconds + 10 * DELAY_SECONDS)
     assert cluster.report_of(cluster.follower)["leader"] == cluster.leader
     assert cluster.rounds == rounds
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_an_idle_leader_is_replaced_within_the_time_out_and_its_jitter(seed):
+def test_an_idle_leader_is_replaced_within_the_timeout_and_its_jitter(seed):
     cluster = IdleCluster(seed)
     cluster.run(seed * SETTINGS.heartbeat_seconds)
     cluster.nodes[cluster.leader].crash()
@@ -119,7 +119,7 @@ def test_an_idle_leader_is_replaced_within_the_time_out_and_its_jitter(seed):
     assert cluster.simulation.nemesis.leader() != cluster.leader
 
 
-def test_an_idle_follower_that_is_reverted_with_its_memory_restarts_at_its_next_echo():
+def test_an_idle_follower_that_is_reverted_with_its_memory_restarts_at_its_next_heartbeat_response():
     cluster = IdleCluster()
     node = cluster.nodes[cluster.follower]
     copies = {store: disk.copy() for store, disk in node.disks.items()}
@@ -133,7 +133,7 @@ def test_an_idle_follower_that_is_reverted_with_its_memory_restarts_at_its_next_
     assert node.incarnation > incarnation
 
 
-def test_a_new_node_takes_a_repeat_that_it_cannot_read_for_a_founded_cluster_and_asks_for_the_original():
+def test_a_new_node_treats_an_unreadable_repeat_as_an_existing_cluster_and_requests_the_original():
     stage = Stage()
     codec = stage.wiring.codec
     channel = CHANNELS.outgoing("everyone", "n9")

@@ -1,5 +1,6 @@
-"""Simulated clusters in which removed keys leave leftovers for long, so that commands, reads, snapshots and crashes
-meet them.
+"""Simulated clusters that clean up deleted keys slowly, so that cleanup overlaps with other activity.
+
+Commands, reads, snapshots and crashes all encounter deleted keys awaiting cleanup.
 """
 
 from itertools import count, islice
@@ -34,7 +35,7 @@ def deletes_a_prefix(plan: Plan) -> bool:
     "run_count",
     [pytest.param(4, marks=pytest.mark.slow), pytest.param(300, marks=[pytest.mark.prove, pytest.mark.timeout(0)])],
 )
-def test_leftovers_break_no_invariant(run_count: int) -> None:
+def test_deleted_keys_awaiting_cleanup_break_no_invariant(run_count: int) -> None:
     """Each run is a whole cluster with faults, and takes some tenths of a second."""
     with (
         overridden(SLOW_FREEING),

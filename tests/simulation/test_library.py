@@ -28,7 +28,7 @@ def is_found(invariant: str, seed_count: int) -> bool:
 
 @pytest.mark.slow
 def test_a_lock_with_two_holders_is_found_in_a_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Simulates clusters until one shows the mistake."""
+    """Simulates clusters until one shows the bug."""
 
     async def see_nobody(*_, **__):
         return None

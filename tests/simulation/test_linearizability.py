@@ -51,7 +51,7 @@ def test_a_stale_read_is_found() -> None:
     assert verdict.final_state == '"new"'
 
 
-def test_a_read_that_goes_back_in_time_is_found_while_the_write_is_still_under_way() -> None:
+def test_a_read_that_goes_back_in_time_is_found_while_the_write_is_still_in_flight() -> None:
     history = [
         done("A", put("old"), None, 0, 1),
         done("A", put("new"), None, 2, 30),
@@ -98,7 +98,7 @@ def test_an_unknown_write_may_appear_later_or_never() -> None:
     assert isinstance(check(late[:3], KeyValueModel()), Linearizable)
 
 
-def test_an_unknown_write_that_was_seen_is_not_unseen() -> None:
+def test_an_unknown_write_that_was_read_cannot_disappear() -> None:
     seen = [
         done("B", put("x"), None, 0, 1),
         unknown("A", put("maybe"), 2),
@@ -136,7 +136,7 @@ def test_an_unknown_write_may_bring_back_a_value_that_is_needed_later() -> None:
     assert isinstance(check(history, KeyValueModel()), Linearizable)
 
 
-def test_an_unknown_revision_is_none_that_was_ruled_out() -> None:
+def test_an_unknown_revision_cannot_be_one_that_was_ruled_out() -> None:
     history = [
         done("A", put("x"), 5, 0, 1),
         unknown("B", put("v"), 2),
@@ -168,7 +168,7 @@ def test_operations_that_touch_in_time_overlap() -> None:
     contradiction([done("A", put("x"), None, 0, 5), done("B", GET, None, 6, 9)], KeyValueModel())
 
 
-def test_keys_are_judged_one_by_one() -> None:
+def test_keys_are_checked_independently() -> None:
     good = [done("A", put("x"), None, 0, 1, key="good"), done("B", GET, "x", 2, 3, key="good")]
     bad = [done("A", put("x"), None, 0, 1, key="bad"), done("B", GET, None, 2, 3, key="bad")]
     verdict = contradiction([*good, *bad], KeyValueModel())
@@ -269,7 +269,7 @@ def test_a_read_of_a_revision_is_removed_with_the_write_that_made_it() -> None:
     assert KeyValueModel().removable(history) == [{1}, {0, 1, 2}, {3}]
 
 
-def test_an_operation_that_a_model_does_not_have_is_refused() -> None:
+def test_an_unsupported_operation_is_rejected() -> None:
     with pytest.raises(HistoryError, match="has no operation"):
         check([done("A", ("increment",), 1, 0, 1)], KeyValueModel())
     with pytest.raises(HistoryError, match="has no operation"):

@@ -1,4 +1,4 @@
-"""Long histories of a correct store, also with a single wrong answer."""
+"""Long histories of a correct store, also with a single wrong response."""
 
 import random
 from heapq import heapify, heappop, heappush
@@ -12,7 +12,7 @@ from redpaxos.simulation.linearizability.models import KeyValueModel
 
 
 class Store:
-    """A key-value store that records the answers to its clients."""
+    """A key-value store that records the responses to its clients."""
 
     def __init__(self) -> None:
         self.values: dict[str, str] = {}
@@ -32,7 +32,7 @@ class Store:
 
 
 def history_of(count: int, keys: int, clients: int, seed: int) -> list[Operation]:
-    """Return the operations of clients with random times. One of twenty operations gets no answer."""
+    """Return the operations of clients with random times. One of twenty operations gets no response."""
     chance = random.Random(seed)
     ready = [(chance.randrange(100), client) for client in range(clients)]
     heapify(ready)

@@ -59,7 +59,7 @@ def test_invented_answers_are_accepted_exactly_if_there_is_an_order(name: str, d
 
 @EXAMPLES
 @given(operations=random_history(OBJECTS["key-value with revisions"][1]))
-def test_a_model_without_promises_is_judged_as_well(operations: list[Operation]) -> None:
+def test_a_model_with_only_the_required_methods_is_checked_too(operations: list[Operation]) -> None:
     assert judge(Bare(), operations) == has_order(Bare(), operations)
 
 

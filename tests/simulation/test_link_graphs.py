@@ -83,18 +83,18 @@ def test_constrained_only_one_node_reaches_a_quorum_and_it_is_behind(seed: int) 
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_chained_the_leader_loses_its_link_to_one_follower_and_leads_on(seed: int) -> None:
+def test_chained_the_leader_loses_its_link_to_one_follower_and_stays_leader(seed: int) -> None:
     run, leader, (middle, end) = settled(3, seed)
     campaigns = run.round
     assert run.judge(kept(3, (leader, middle), (middle, end))).fault == ""
     assert run.round == campaigns
 
 
-# ---- mistakes are found ----------------------------------------------------------------------------------------------
+# ---- bugs are found --------------------------------------------------------------------------------------------------
 
 
 class Stubborn(Candidate):
-    """A leader that never resigns, even if no quorum receives it."""
+    """A leader that never resigns, even if it reaches no quorum."""
 
     def handle(self, source: str, message: CandidateMessage) -> Effects:
         effects = super().handle(source, message)
@@ -105,7 +105,7 @@ class Stubborn(Candidate):
 
 
 class Credulous(ElectionResponder):
-    """An acceptor that always reports that it hears a leader."""
+    """An acceptor that always reports a live leader."""
 
     def handle(self, source: str, message: ElectionResponderMessage) -> Effects:
         if isinstance(message, Probe):

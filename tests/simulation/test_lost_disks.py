@@ -1,4 +1,4 @@
-"""Nodes that lost their disks do no harm. If a mistake lets such a disk take part, two values are chosen."""
+"""Nodes that lost their disks do no harm. If a bug lets such a disk take part, two values are chosen."""
 
 import pytest
 from msgspec.structs import replace
@@ -75,7 +75,7 @@ WRONG_DISK = Plan(
     ),
     chaos_seconds=3.0,
 )
-"""The remaining proposer has first received n1 with a disk of another store."""
+"""The remaining proposer first saw n1 with a different store."""
 
 MEANT_FOR_ANOTHER_STORE = tuple(
     Plan(
@@ -98,7 +98,7 @@ MEANT_FOR_ANOTHER_STORE = tuple(
             ),
         ),
         links=LinkPlan(duplication=0.9, late_chance=0.5, late_seconds=2.0, reorders=True),
-        # n1 sends nothing after its restart, when it uses its ballots again. Late answers to its former store still
+        # n1 sends nothing after its restart, when it uses its ballots again. Late responses to its former store still
         # arrive.
         faults=(Fault(1.0, "one way", NAMES, 3.0), Fault(1.01, "wipe", ("n1",), 0.05)),
         chaos_seconds=4.0,

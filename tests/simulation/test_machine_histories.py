@@ -1,4 +1,4 @@
-"""Check the answers of state machines: with the log, as histories of each key, and by their revisions."""
+"""Check the responses of state machines: with the log, as histories of each key, and by their revisions."""
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch

@@ -22,7 +22,7 @@ PUT = encode(Put("k", b"x" * 300))
 
 @pytest.mark.slow
 def test_members_are_replaced_in_any_cluster_and_nothing_is_lost() -> None:
-    """Simulates whole clusters, each with changes of members."""
+    """Simulates whole clusters, each with membership changes."""
     fired: Counter[str] = Counter()
     for seed in range(18):
         if (plan := changing(seed)) is not None:
@@ -149,7 +149,7 @@ SAME_NAME = replace(
     ),
     chaos_seconds=8.0,
 )
-"""n1 and n3 decide alone. Then n1 loses two disks, the second of which turns up again, and n3 is down."""
+"""n1 and n3 decide alone. Then n1 loses two disks, the second of which reappears, and n3 is down."""
 
 
 @pytest.mark.slow
@@ -172,7 +172,7 @@ def test_a_decision_outlives_all_disks_that_voted_for_it(plan: Plan) -> None:
     ],
     ids=lambda given: given if isinstance(given, str) else "",
 )
-def test_a_mistake_about_seats_is_found(name: str, plan: Plan) -> None:
+def test_a_membership_bug_is_found(name: str, plan: Plan) -> None:
     with mutated(BY_NAME[name]):
         result = run(plan=upgraded(plan))
     assert result.violation is not None

@@ -1,6 +1,6 @@
-"""A node on an old copy of its log detects that and does no harm.
+"""A node with a stale log detects that and causes no harm.
 
-Where a mistake lets it do harm, the simulation finds it.
+If a mutant lets it cause harm, the simulation finds the violation.
 """
 
 from collections import Counter
@@ -34,13 +34,13 @@ def runs(draw: Draw, seeds: Iterable[int]) -> Iterable[Result]:
 
 
 def first_violation(draw: Draw, seeds: Iterable[int], *mutants: str) -> Violation | None:
-    """Return the first violation of these plans with these mistakes planted, or None."""
+    """Return the first violation of these plans with these mutants applied, or None."""
     with mutated(*(BY_NAME[mutant] for mutant in mutants)):
         return next((result.violation for result in runs(draw, seeds) if result.violation is not None), None)
 
 
 @pytest.mark.slow
-def test_an_old_log_does_no_harm_and_is_detected() -> None:
+def test_a_stale_log_does_no_harm_and_is_detected() -> None:
     """Simulates whole clusters, one for each seed."""
     fired: Counter[str] = Counter()
     for result in runs(roll_back_proposer, range(20)):
@@ -51,7 +51,7 @@ def test_an_old_log_does_no_harm_and_is_detected() -> None:
 
 
 @pytest.mark.prove
-def test_a_node_on_an_old_log_may_stop_only_for_that_reason(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_with_a_stale_log_may_stop_only_for_that_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(self: StaleStoreGuard, ballot: Ballot, round_used: int) -> None:
         if ballot.node == self._node and ballot.round > round_used:
             raise ZeroDivisionError

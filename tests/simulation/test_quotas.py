@@ -1,4 +1,4 @@
-"""Simulated clusters with faults meet small quotas, and all replicas reject the same writes."""
+"""Simulated clusters exceed small quotas under faults, and all replicas reject the same writes."""
 
 from itertools import islice
 
@@ -29,6 +29,6 @@ def test_writes_that_a_quota_rejects_break_no_promise(monkeypatch):
 
 
 @pytest.mark.slow
-def test_the_simulator_finds_puts_that_pass_the_quota():
+def test_the_simulator_finds_puts_that_exceed_the_quota():
     with mutated(BY_NAME["puts that are executed together pass the quota"]):
         assert any(result.violation for result in results_with_quotas(60))

@@ -10,9 +10,9 @@ from tests.simulation.test_trials import Sum
 
 
 class Halfway(Sum):
-    """Change the state, and then raise with a text that each replica has for itself.
+    """Changes the state, and then raises with a message that differs between replicas.
 
-    Before the turn, return a result instead.
+    Before finalization, it returns a result instead.
     """
 
     release = 1

@@ -1,6 +1,4 @@
-"""Production stores in simulated clusters keep synced writes in every power failure, and may lose, tear and reorder the
-others.
-"""
+"""Production stores keep synced writes in every power failure, and may lose, tear and reorder the others."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -57,7 +55,7 @@ def test_a_power_failure_keeps_synced_sectors_and_any_of_the_others(tmp_path: Pa
     assert min(fired[TORN], fired[REORDERED]) > 0
 
 
-def test_a_store_remembers_what_was_synced_and_a_first_part_of_the_rest() -> None:
+def test_a_store_keeps_synced_writes_and_a_prefix_of_the_rest() -> None:
     world = World(1)
     left = set()
     with temporary_disks(world) as (_, make_disk):
@@ -92,7 +90,7 @@ def test_a_store_with_a_flipped_bit_is_refused_or_has_lost_nothing() -> None:
     assert min(world.fired[FLIP_REFUSED], world.fired[FLIP_HARMLESS]) > 0
 
 
-def test_an_old_copy_is_refused_unless_its_guard_is_as_old() -> None:
+def test_a_stale_store_is_refused_unless_its_guard_is_equally_stale() -> None:
     with temporary_disks(World(1)) as (_, make_disk):
         disk = make_disk("sim", "n1", "log", "id", NullObserver())
         disk.open().write(SYNCED, sync=True)
@@ -121,7 +119,7 @@ MUTANTS = (
 
 @pytest.mark.prove
 @pytest.mark.parametrize("name", MUTANTS)
-def test_only_clusters_with_real_stores_find_mistakes_in_stores(name: str) -> None:
+def test_only_clusters_with_real_stores_find_bugs_in_stores(name: str) -> None:
     with mutated(BY_NAME[name]):
         failing = next(result for plan in real_plans() if (result := run(plan=plan)).violation is not None)
         assert run(plan=replace(failing.plan, has_real_stores=False)).violation is None
@@ -131,7 +129,7 @@ def test_only_clusters_with_real_stores_find_mistakes_in_stores(name: str) -> No
 
 
 @pytest.mark.slow
-def test_a_run_with_real_stores_is_the_same_again() -> None:
+def test_a_run_with_real_stores_is_deterministic() -> None:
     """Simulates each run twice, on real files."""
     for plan in islice(real_plans(), 2):
         first, second = run(plan=plan), run(plan=plan)

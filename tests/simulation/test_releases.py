@@ -19,7 +19,7 @@ def upgrades(seeds):
 
 
 @pytest.mark.slow
-def test_some_upgrades_end_and_some_stay_half_finished():
+def test_some_upgrades_complete_and_some_stay_half_finished():
     """Simulates some twenty clusters, because most runs end before their upgrade does."""
     results = list(upgrades(range(21)))
     assert [result.report() for result in results if result.violation] == []
@@ -27,14 +27,14 @@ def test_some_upgrades_end_and_some_stay_half_finished():
     assert (min(releases), max(releases)) == (1, RELEASE)
 
 
-def test_a_cluster_that_turns_before_every_member_can_is_found():
-    """Simulates upgrades until one shows the mistake, from a seed that is known to."""
+def test_finalizing_before_every_member_supports_the_release_is_found():
+    """Simulates upgrades until one exposes the bug, starting from a seed that is known to do so."""
     with mutated(BY_NAME["a node offers a release that it lacks"]):
         assert any(result.violation and result.violation.invariant == "releases" for result in upgrades(range(25, 85)))
 
 
 @pytest.mark.slow
-def test_nodes_that_missed_trimmed_entries_come_to_the_same_log():
+def test_nodes_that_missed_trimmed_entries_converge_on_the_same_log():
     """Runs clusters until one has a node that needs the state of another while ids expire."""
     for seed in range(40):
         result = run(plan=forgetting(truncated(seed), Random(seed)))

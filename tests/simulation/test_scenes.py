@@ -1,4 +1,4 @@
-"""Scenes of the real client on virtual time, which need exact timing. The planted mistakes name these tests."""
+"""Scenarios that run the real client on virtual time for exact timing. Mutants refer to these tests by name."""
 
 from contextlib import contextmanager, suppress
 from contextvars import Context
@@ -59,7 +59,7 @@ def scene():
 
 @contextmanager
 def waiter_that_stands(scene, client):
-    """Give the turn to a caller that waits for 2 s and stands still for 5 s. Then the list gets its token, or 0."""
+    """Grant the lock to a caller that waits for 2 s and is blocked for 5 s. The list receives its token, or 0."""
     holder, waiter, tokens = client.lock("it"), client.lock("it"), []
     holder.acquire()
     thread = scene.start(lambda: tokens.append(waiter.token if waiter.acquire(2) else 0))
@@ -86,7 +86,7 @@ def test_the_first_write_after_a_pause_is_done_although_it_is_sent_twice(scene):
     scene.play(script)
 
 
-def test_a_turn_that_its_caller_does_not_pick_up_is_taken_back(scene):
+def test_a_grant_that_its_caller_does_not_pick_up_is_revoked(scene):
     def script(client):
         with waiter_that_stands(scene, client):
             assert client.lock("it").acquire(3)
@@ -94,7 +94,7 @@ def test_a_turn_that_its_caller_does_not_pick_up_is_taken_back(scene):
     scene.play(script)
 
 
-def test_a_caller_that_comes_too_late_for_its_turn_does_not_get_the_lock(scene):
+def test_a_caller_that_is_too_late_for_its_grant_does_not_get_the_lock(scene):
     def script(client):
         with waiter_that_stands(scene, client) as tokens:
             assert client.lock("it").acquire(3)
@@ -103,7 +103,7 @@ def test_a_caller_that_comes_too_late_for_its_turn_does_not_get_the_lock(scene):
     scene.play(script)
 
 
-def test_a_turn_that_was_picked_up_is_not_taken_back(scene):
+def test_a_grant_that_was_picked_up_is_not_revoked(scene):
     def script(client):
         with client.lock("it", wait=1) as lock:
             scene.sleep(5)

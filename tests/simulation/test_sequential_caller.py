@@ -1,4 +1,4 @@
-"""One caller sends an operation after the other, so that frames take the lanes and proposals go to partners."""
+"""With a sequential caller, frames take the fast paths and proposals go to a thrifty quorum."""
 
 from collections import Counter
 
@@ -37,14 +37,14 @@ def checked_run(plan):
 
 
 @pytest.mark.slow
-def test_one_caller_takes_every_short_path_under_faults():
+def test_one_caller_takes_every_fast_path_under_faults():
     fired = Counter()
     for seed in range(4):
         fired.update(checked_run(draw_sequential(seed)).fired)
     assert set(fired) >= {*SHORT_PATHS, THRIFTY_TIMEOUT}
 
 
-def test_ordinary_seeds_draw_one_caller_with_any_members_and_the_ways_without_lanes():
+def test_ordinary_seeds_draw_one_caller_with_any_members_and_with_fast_paths_disabled():
     plans = [plan for plan in map(draw, range(300)) if any(client.name.startswith("caller") for client in plan.clients)]
     assert len(plans) > 40
     assert {len(plan.members) for plan in plans} == {1, 2, 3, 4, 5}
@@ -67,7 +67,7 @@ def test_ordinary_seeds_draw_one_caller_with_any_members_and_the_ways_without_la
     ],
 )
 @pytest.mark.slow
-def test_a_plan_decides_which_short_paths_are_taken(plan, taken):
+def test_a_plan_decides_which_fast_paths_are_taken(plan, taken):
     assert SHORT_PATHS & set(checked_run(plan).fired) == taken
 
 
@@ -97,7 +97,7 @@ def test_the_trace_shows_each_own_vote_of_the_leader_and_few_of_the_bystander():
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [LEADING, PARTNER])
 @pytest.mark.parametrize("kind", [BEFORE, AFTER, ERROR, "power cut while sending", "pause"])
-def test_a_voter_may_fail_between_two_operations_of_the_lane(kind, name):
+def test_a_voter_may_fail_between_two_operations_on_the_fast_path(kind, name):
     assert checked_run(replace(HEALTHY, faults=(Fault(AMID_THE_CALLS, kind, (name,), 0.1),))).fired[kind]
 
 
@@ -120,8 +120,8 @@ def test_a_copy_of_any_member_stops_under_one_caller(kind, name):
     assert not fired["quorum without a witness"]
 
 
-def test_a_reverted_leader_that_learns_its_forgotten_proposal_stops_as_an_old_copy():
-    """No member has recorded the later votes of its acceptor yet, so only the chosen slot gives it away."""
+def test_a_reverted_leader_that_learns_its_forgotten_proposal_stops_as_a_stale_store():
+    """No member has recorded the later votes of its acceptor yet, so only the chosen slot reveals the rollback."""
     plan = copy_under_caller(0, MEMORY_REVERTED, LEADING, 0.02)
     result = checked_run(replace(plan, settings=replace(plan.settings, quorum_first=False)))
     assert result.fired["copy stopped"] == 1

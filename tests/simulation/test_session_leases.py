@@ -1,4 +1,4 @@
-"""A session lasts as long as its client was told: the checker finds sessions that do not."""
+"""The lease checker finds sessions that expire earlier than promised."""
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.wire import Call, Result, ResultKind

@@ -24,7 +24,7 @@ def test_the_graphs_of_three_nodes_over_two_servers(step):
 
 @pytest.mark.parametrize("step", SOME_OR_ALL)
 @pytest.mark.parametrize("has_leader", [False, True])
-def test_whichever_servers_each_node_reaches_the_log_goes_on_as_far_as_the_links_allow(step, has_leader):
+def test_whichever_servers_each_node_reaches_the_log_progresses_as_far_as_the_links_allow(step, has_leader):
     for seed, unreached in list(enumerate(product([(), (0,), (1,), (0, 1)], repeat=3)))[::step]:
         run = GraphRun(3, seed, server_count=2)
         if has_leader:
@@ -33,7 +33,7 @@ def test_whichever_servers_each_node_reaches_the_log_goes_on_as_far_as_the_links
 
 
 def longest_pause(kind):
-    """Return the longest time between two answers to a busy client, while the first server has this fault."""
+    """Return the longest time between two responses to a busy client, while the first server has this fault."""
     requests = tuple(Request(1.0, "propose", "", f"id{number}", b"1") for number in range(60))
     fault = Fault(1.3, kind, (LEADER,) if kind == ONE_CUT_OFF else (), 5.0)
     links, clients = LinkPlan(delay_seconds=0.003, server_count=2), (ClientPlan("c1", requests),)
@@ -62,6 +62,6 @@ def test_a_fault_of_the_busy_server_costs_no_election_and_no_retry(kind):
     assert longest_pause(kind) < 0.25
 
 
-def test_paths_that_send_nothing_again_are_found(monkeypatch):
+def test_paths_that_never_resend_are_found(monkeypatch):
     monkeypatch.setattr(Paths, "review", lambda paths, now: [])
     assert longest_pause("one server frozen") >= 0.25

@@ -31,7 +31,7 @@ HIGH, LOW = Promised("log", Ballot(2, "n1")), Promised("log", Ballot(1, "n1"))
 
 
 class Seen:
-    """Record the writes to a disk."""
+    """Records the writes to a disk."""
 
     def __init__(self) -> None:
         self.written_records: list[Record] = []
@@ -144,7 +144,7 @@ def test_nothing_is_published_while_the_server_is_down_or_the_endpoint_closed() 
         endpoint.publish("c", b"x")
 
 
-def test_each_kind_of_partition_leaves_what_its_name_says() -> None:
+def test_each_kind_of_partition_cuts_the_expected_links() -> None:
     names = ("a", "b", "c", "d", "e")
     everything = {(source, target) for source in names for target in names if source != target}
 
@@ -161,7 +161,7 @@ def test_each_kind_of_partition_leaves_what_its_name_says() -> None:
     assert all(cut_links(Fault(0.0, kind, ("a",), 1.0, 1.0)) == [] for kind in LINKS)
 
 
-def test_a_burst_makes_links_worse_until_it_ends_or_calm_comes() -> None:
+def test_a_burst_degrades_links_until_it_ends_or_the_recovery_phase_begins() -> None:
     network = Network(World(1), LinkPlan(loss=0.2))
     end = network.quality.worsen({"loss": 0.9})
     network.quality.worsen({"duplication": 0.5})
@@ -202,7 +202,7 @@ def test_messages_that_wait_for_a_slow_disk_are_lost_in_a_crash() -> None:
     assert world.fired["message of the dead"] == 1
 
 
-def test_an_old_copy_of_a_disk_is_detected_when_it_is_opened() -> None:
+def test_a_stale_store_is_detected_when_it_is_opened() -> None:
     disk, _ = make_disk()
     disk.open().write([LOW], sync=True)
     disk.restore_stale_copy()
@@ -211,9 +211,7 @@ def test_an_old_copy_of_a_disk_is_detected_when_it_is_opened() -> None:
 
 
 def test_the_running_timers_of_a_node_follow_the_rate_of_its_clock() -> None:
-    """The only node starts its first timers on a clock that all but stands, and is admitted when one of
-    them expires.
-    """
+    """The only node starts its first timers on a nearly stopped clock, and is admitted when one expires."""
     plan = Plan(0, (NodePlan("n1", clock_rate=1000.0),), ("n1",), core=("n1",))
     simulation = Simulation(plan)
     node = simulation.nodes["n1"]

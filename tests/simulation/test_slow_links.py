@@ -1,6 +1,4 @@
-"""With links as slow as across an ocean, a leader is elected and all clients are answered, although no timeout was made
-for that.
-"""
+"""On high-latency links, a leader is elected and all clients get responses without tuning any timeout."""
 
 import pytest
 

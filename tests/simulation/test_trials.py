@@ -11,7 +11,7 @@ from redpaxos.simulation.runs.trials import Simulate, TrialError
 
 
 class Sum:
-    """Add numbers."""
+    """Adds numbers."""
 
     def __init__(self) -> None:
         self.total = 0
@@ -38,7 +38,7 @@ class Sum:
 
 
 class Peculiar(Sum):
-    """Start each instance with another state, like a machine that draws a random number."""
+    """Starts each instance with another state, like a machine that draws a random number."""
 
     made_count = 0
 
@@ -49,7 +49,7 @@ class Peculiar(Sum):
 
 
 class Fickle(Sum):
-    """Change the state with each query."""
+    """Changes the state with each query."""
 
     def query(self, question: bytes) -> bytes:
         self.total += 1
@@ -68,7 +68,7 @@ def test_replicas_that_start_differently_are_found_and_the_run_is_drawn(tmp_path
 
 
 class Hasty(Sum):
-    """Raise an exception for a command of a client."""
+    """Raises an exception for a command of a client."""
 
     def execute(self, command: bytes) -> bytes:
         if command == b"full":
@@ -81,7 +81,7 @@ def test_an_exception_is_the_result_of_its_command() -> None:
     assert Simulate()(Hasty, calls=[b"0", b"1"], seeds=range(3)).run_count == 3
 
 
-def test_an_error_of_the_host_is_reported_with_its_line_and_a_missing_method_at_once(
+def test_a_host_error_is_reported_with_its_line_and_a_missing_method_immediately(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     violation = Simulate().run(0, Hasty, calls=[b"full"]).violation
@@ -117,7 +117,7 @@ def test_a_result_has_every_request_with_its_answer() -> None:
 
 
 class Late(Sum):
-    """Read the state only when the snapshot is written, so that it includes later commands."""
+    """Reads the state only when the snapshot is written, so that it includes later commands."""
 
     def snapshot(self) -> Iterator[bytes]:
         return (b"%d" % self.total for _ in range(1))

@@ -100,7 +100,7 @@ def test_callers_that_share_an_id_may_each_ask_as_often_as_one_alone():
     assert result.violation is None, result.report()
 
 
-def test_a_slow_former_leader_catches_up_in_the_calm():
+def test_a_slow_former_leader_catches_up_in_the_recovery_phase():
     """It has a backlog of messages, and would never work it off with one message a cycle."""
     plan = json.decode((Path(__file__).parent / "slow_former_leader.json").read_bytes(), type=Plan)
     assert run(plan=plan).violation is None
@@ -142,7 +142,7 @@ def test_proposals_have_different_values_in_no_order() -> None:
     assert sorted_count < 10
 
 
-def test_a_healthy_cluster_answers_at_once_with_one_order() -> None:
+def test_a_healthy_cluster_responds_immediately_and_in_one_order() -> None:
     names = ("n1", "n2", "n3")
     clients = tuple(
         ClientPlan(f"c{number}", tuple(Request(1.0, "propose", "", f"c{number}-{count}", b"1") for count in range(10)))

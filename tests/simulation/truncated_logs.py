@@ -41,7 +41,7 @@ def truncated(seed: int) -> Plan:
 def without_short_horizon(plan: Plan) -> tuple[tuple[str, str, int], ...]:
     """Return the plan's limits without the short horizon of learners.
 
-    With it a learner that lost a whole window learns slot by slot, which takes longer than the calm.
+    With it a learner that lost a whole window learns slot by slot, which takes longer than the recovery phase.
     """
     return tuple(limit for limit in plan.limits if limit[1] != "_HORIZON_SLOTS")
 

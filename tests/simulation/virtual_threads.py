@@ -73,7 +73,7 @@ class VirtualThreads:
         self.process = Process(self)
 
     def start(self, act: Callable[[], object]) -> "VirtualThread":
-        """Run this function in a new thread, at the present virtual time."""
+        """Run this function in a new thread, at the current virtual time."""
         thread = VirtualThread(self, act)
         thread.start()
         return thread

@@ -1,7 +1,7 @@
-"""Search the large cases of the model, or those that are named: python -m tests.spec [--kept FILE] [NAME ...].
+"""Check the large cases of the model, or the named ones: python -m tests.spec [--kept FILE] [NAME ...].
 
-The last two have never been searched to their end; Rounds has over 30 million states. Stopped, it goes on with the
-cases that FILE does not have, and in the one that was under way from TLC's last checkpoint, beside FILE.
+The last two have never been searched to completion; Rounds has over 30 million states. After an interruption, the
+search skips the cases recorded in FILE, and resumes the current case from TLC's last checkpoint next to FILE.
 """
 
 import argparse
@@ -17,14 +17,15 @@ from tests.spec.tlc import LONG, SPEC, check
 
 CASES = ("Newcomers", "SameNameTwice", "Seats", "Rounds", "Pages")
 ENDING_CASE_COUNT = 3
-"""So many of the first cases take about twenty minutes together on two cores."""
+"""The number of leading cases that together take about twenty minutes on two cores."""
 _MODULES = dict.fromkeys(CASES[:3], "Members")
 _DAY_SECONDS = 24 * 3600.0
 
 
 def main() -> int:
-    """Search each, one after the other since TLC takes all cores, and say how many states there are; 1 if a property
-    does not hold.
+    """Check each case and print its number of states. Return 1 if a property is violated.
+
+    The cases run sequentially, because TLC uses all cores.
     """
     parser = argparse.ArgumentParser(prog="python -m tests.spec", description=__doc__)
     parser.add_argument("names", nargs="*", default=CASES)

@@ -15,7 +15,7 @@ from tests.spec.validation import Shape
 
 
 def plan_of(seed: int, *, event_bound: float = 1.5) -> Plan | None:
-    """The plan of this seed if the model can speak of it: the nodes keep their disks, and the run is short."""
+    """Return this seed's plan if the model covers it: the nodes keep their disks, and the run is short."""
     plan = draw(seed)
     if any(fault.kind in ("wipe", "wrong disk") for fault in plan.faults):
         return None
@@ -23,12 +23,12 @@ def plan_of(seed: int, *, event_bound: float = 1.5) -> Plan | None:
 
 
 def shape_of(plan: Plan) -> Shape:
-    """Who votes and who is there."""
+    """Return the voting members and all nodes of a plan."""
     return Shape(tuple(sorted(plan.members)), tuple(sorted(node.name for node in plan.nodes)))
 
 
 def said(plan: Plan, actors: Actors = PRODUCTION) -> list[Envelope]:
-    """Every envelope that a node of the run published."""
+    """Return every envelope that a node of the run published."""
     envelopes: list[Envelope] = []
     with overridden(plan.limits):
         simulation = Simulation(plan, actors)

@@ -1,4 +1,4 @@
-"""Every state of small cases of docs/spec/RedPaxos.tla, searched by TLC: what Paxos promises holds in each of them."""
+"""TLC checks the Paxos safety properties in every state of small cases of docs/spec/RedPaxos.tla."""
 
 from collections.abc import Callable
 
@@ -28,7 +28,7 @@ _DISTINCT_COUNTS = {
 
 
 @pytest.mark.parametrize("name", _DISTINCT_COUNTS)
-def test_what_paxos_promises_holds_in_every_state_of_the_model(
+def test_the_safety_properties_hold_in_every_state_of_the_model(
     name: str, record_property: Callable[[str, object], None]
 ) -> None:
     verdict = check(_MODULES[name], (SPEC / f"{name}.cfg").read_text(encoding="utf-8"), timeout_seconds=500)
@@ -41,7 +41,7 @@ def test_what_paxos_promises_holds_in_every_state_of_the_model(
     "mistake",
     ["EndSlot <- ExecutedEnd", "MayConfirm <- ConfirmsAnything", "Counts <- AnyRoundCounts"],
 )
-def test_tlc_finds_a_mistake_about_fresh_reads(mistake: str) -> None:
+def test_tlc_finds_a_bug_in_linearizable_reads(mistake: str) -> None:
     config = (
         (SPEC / "FreshReads.cfg").read_text(encoding="utf-8").replace("MaxReads = 1", f"MaxReads = 2\n    {mistake}")
     )
@@ -58,7 +58,7 @@ def test_tlc_finds_a_mistake_about_fresh_reads(mistake: str) -> None:
         "HearsOf <- NoMatterWhen",
     ],
 )
-def test_tlc_finds_a_mistake_about_members(mistake: str) -> None:
+def test_tlc_finds_a_bug_in_membership_changes(mistake: str) -> None:
     config = (
         (SPEC / "Members.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
     )
@@ -76,7 +76,7 @@ def test_tlc_finds_a_mistake_about_members(mistake: str) -> None:
         ("SameName", "IsTooLow <- NoneTooLow", "OneValuePerBallot"),
     ],
 )
-def test_tlc_finds_a_mistake_about_removals_and_names_that_return(case: str, mistake: str, violated: str) -> None:
+def test_tlc_finds_a_bug_in_member_removal_and_rejoining(case: str, mistake: str, violated: str) -> None:
     config = (
         (SPEC / f"{case}.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
     )
@@ -92,7 +92,7 @@ def test_tlc_finds_a_mistake_about_removals_and_names_that_return(case: str, mis
         ("Announced <- Unsynced", "OnlyCopiesStop"),
     ],
 )
-def test_tlc_finds_a_mistake_about_old_copies(mistake: str, violated: str) -> None:
+def test_tlc_finds_a_bug_in_stale_store_detection(mistake: str, violated: str) -> None:
     config = (
         (SPEC / "Lineage.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
     )

@@ -1,4 +1,4 @@
-"""The model must be able to fail: TLC finds each known mistake of the field that is written into it.
+"""The model must be able to fail: TLC finds each well-known Paxos bug that is injected into it.
 
 `make test` tries the first.
 """
@@ -31,7 +31,7 @@ INVARIANTS Agreement ChosenForEver OneValuePerBallot VotesNotAbovePromise NoLead
 
 
 class Mutant(Struct, frozen=True):
-    """Definitions that take the place of others, where the story starts, and the property that TLC finds broken."""
+    """The overriding definitions, the initial state, and the property that TLC must find violated."""
 
     name: str
     overrides: dict[str, str]
@@ -144,7 +144,7 @@ MUTANTS = (
     ],
     ids=lambda mutant: mutant.name,
 )
-def test_tlc_finds_a_mistake_that_is_written_into_the_model(mutant: Mutant) -> None:
+def test_tlc_finds_a_bug_that_is_injected_into_the_model(mutant: Mutant) -> None:
     verdict = check("Mistakes", _config(mutant), timeout_seconds=200)
     assert verdict.violated == mutant.violated, verdict.output[-3000:]
 

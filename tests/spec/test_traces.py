@@ -1,8 +1,7 @@
-"""The code and the model are the same protocol: what nodes said in simulated runs, and in a real one, is a behaviour of
-the model.
+"""The code implements the model: the traces of simulated runs and of a real run are behaviours of the model.
 
-And the model can refuse: a trace that was tampered with, or that comes from actors with a mistake, is none. `make slow`
-tries one simulated run and what it is with each kind of tampering.
+The model also rejects a trace that was tampered with, or that comes from faulty actors. `make slow` checks one
+simulated run, unchanged and with each kind of tampering.
 """
 
 from collections.abc import Iterator
@@ -49,7 +48,7 @@ def _plans(seed_count: int) -> Iterator[Plan]:
 
 
 def _traces(seed_count: int = _SEED_COUNT) -> Iterator[list[Event]]:
-    """Yield what was said about the log in each run."""
+    """Yield the log's events in each run."""
     return (events_of(said(plan), LOG)[:_EVENT_LIMIT] for plan in _plans(seed_count))
 
 
@@ -102,7 +101,7 @@ def _with_a_stolen_ballot(events: list[Event]) -> list[Event]:
 
 
 def _with_an_invention(events: list[Event]) -> list[Event]:
-    """A learner calls chosen what nobody proposed."""
+    """A learner reports a value as chosen that was never proposed."""
     value = encode_batch(Ballot(1, events[0].node), (Command("invented", b"1"),))
     return [
         *events,
@@ -118,7 +117,7 @@ def _with_a_hasty_decision(events: list[Event]) -> list[Event]:
 
 
 def _with_a_decision_too_far(events: list[Event]) -> list[Event]:
-    """A leader says that one slot more was decided than was."""
+    """A leader reports one more slot as decided than was decided."""
     last = max(
         (event for event in events if event.kind == "Decided"),
         key=lambda event: (event.fields["ballot"], event.fields["slot"]),
@@ -130,14 +129,14 @@ def _with_a_decision_too_far(events: list[Event]) -> list[Event]:
 
 
 def _with_a_decision_of_another_value(events: list[Event]) -> list[Event]:
-    """A leader says that something else was decided than what it proposed."""
+    """A leader reports a decided value that differs from its proposal."""
     told = next(event for event in events if event.kind == "Decided")
     value = encode_batch(told.fields["ballot"], (Command("invented", b"1"),))
     return [replace(event, fields=event.fields | {"value": value}) if event is told else event for event in events]
 
 
 def _with_a_decision_of_another(events: list[Event]) -> list[Event]:
-    """A node says what was decided at another's ballot."""
+    """A node reports a decision at another node's ballot."""
     told = next(event for event in events if event.kind == "Decided")
     other = next(event.node for event in events if event.kind == "Prepare" and event.node != told.node)
     return [replace(event, node=other) if event is told else event for event in events]
@@ -181,15 +180,15 @@ def test_a_trace_that_was_tampered_with_is_refused() -> None:
         "a proposer does not listen to votes",
     ],
 )
-def test_a_run_of_actors_with_a_mistake_is_refused(mutant: str) -> None:
-    """A run ends where the simulator sees the mistake, so the shortest are looked at whole."""
+def test_a_run_of_faulty_actors_is_refused(mutant: str) -> None:
+    """A run ends when the simulator detects the bug, so the shortest runs are checked in full."""
     with mutated(BY_NAME[mutant]):
         traces = [events_of(said(plan), LOG) for plan in _plans(_MISTAKEN_SEED_COUNT)]
     assert refusals(_SHAPE, sorted(traces, key=len)[:_MISTAKEN_TRACE_COUNT]) != []
 
 
 @pytest.mark.prove
-def test_a_run_in_which_a_node_tells_what_was_decided_at_the_ballot_of_another_is_refused():
+def test_a_run_in_which_a_node_reports_a_decision_at_another_nodes_ballot_is_refused():
     """Most such runs end at the decree of the members, before the log has decided anything."""
     with mutated(BY_NAME["a broadcaster tells what was decided at another's ballot"]):
         traces = [events_of(said(plan), LOG) for plan in _plans(_MISTAKEN_SEED_COUNT)]
@@ -201,25 +200,26 @@ def test_a_run_in_which_a_node_tells_what_was_decided_at_the_ballot_of_another_i
 
 
 class Recorder:
-    """Hears every frame that a server carries, in its order."""
+    """Records every frame that a server delivers, in order."""
 
     def __init__(self, server: RedisServer) -> None:
         self._codec = Codec("test")
-        # Kept, because it closes its connections when it goes; and untyped, because redis-py's releases differ in that.
+        # Kept because it closes its connections when it is collected. Untyped because redis-py's versions differ in
+        # typing.
         self._client: Any = redis.Redis.from_url(server.unix_url)
         self._pubsub = self._client.pubsub()
         self._pubsub.psubscribe("redpaxos:{test.0}:*")
         self.envelopes: list[Envelope] = []
 
     def hear(self) -> None:
-        """Take what has arrived; the nodes must be silent, or this does not end."""
+        """Read all frames that have arrived. The nodes must be silent, or this never returns."""
         while (heard := self._pubsub.get_message(timeout=0.2)) is not None:
             # A node's empty probe of its ACL is not a frame.
             if heard["type"] == "pmessage" and b"}:client-probe:" not in heard["channel"]:
                 self._note(heard["data"])
 
     def close(self) -> None:
-        """Hear nothing more."""
+        """Stop recording."""
         self._pubsub.close()
 
     def _note(self, frame: bytes) -> None:
@@ -232,7 +232,7 @@ class Recorder:
 
 
 def _have_a_history(cluster: Cluster, client: Client, options: tuple[str, ...]) -> None:
-    """Commands, a leader that is killed, commands, its return, and a decree."""
+    """Send commands, kill the leader, send more commands, restart the leader, and decide a decree."""
     cluster.start(options=options)
     cluster.settle(client)
     for number in range(5):
@@ -249,7 +249,7 @@ def _have_a_history(cluster: Cluster, client: Client, options: tuple[str, ...]) 
 @pytest.mark.prove
 @pytest.mark.server
 @pytest.mark.processes
-def test_what_real_nodes_said_is_a_behaviour_of_the_model(tmp_path: Path) -> None:
+def test_the_trace_of_real_nodes_is_a_behaviour_of_the_model(tmp_path: Path) -> None:
     chronicle = Chronicle()
     # From release 4 on, Redis does not carry a leader's own votes. The simulated runs show these.
     (config := tmp_path / "redpaxos.toml").write_text("[settings]\nmax_cluster_version = 3\n")

@@ -1,4 +1,4 @@
-"""Asks TLC whether traces of runs are behaviours of the model: many traces of clusters of one shape in one run."""
+"""Use TLC to check whether traces are behaviours of the model. One run checks many traces of one cluster shape."""
 
 import re
 from collections import Counter
@@ -31,7 +31,7 @@ CONSTANTS
 
 
 class Shape(Struct, frozen=True):
-    """A cluster: whose acceptors vote, and every node."""
+    """The voting members and all nodes of a cluster."""
 
     members: tuple[str, ...]
     nodes: tuple[str, ...]
@@ -46,7 +46,7 @@ class Refusal(Struct, frozen=True):
 
 
 def refusals(shape: Shape, traces: Sequence[list[Event]], timeout_seconds: float = 300.0) -> list[Refusal]:
-    """The traces that are no behaviours of the model; traces are counted from 0."""
+    """Return the traces that are not behaviours of the model. Traces are numbered from 0."""
     max_slot = max((slot for events in traces for event in events for slot in _slots(event)), default=0)
     modules = {"Run": _module(shape, traces, max_slot)}
     verdict = check("Run", _config(shape, max_slot), modules=modules, timeout_seconds=timeout_seconds)
@@ -61,13 +61,13 @@ def refusals(shape: Shape, traces: Sequence[list[Event]], timeout_seconds: float
 
 
 def _slots(event: Event) -> list[int]:
-    """The slots that an event speaks of."""
+    """Return the slots that an event refers to."""
     slots = [vote.slot for vote in event.fields.get("votes", ())]
     return [*slots, event.fields["slot"]] if "slot" in event.fields else slots
 
 
 def _module(shape: Shape, traces: Sequence[list[Event]], max_slot: int) -> str:
-    """The traces as a module of their own."""
+    """Return the traces as a TLA+ module."""
     texts = []
     for events in traces:
         names = Names(shape.nodes, max_slot)

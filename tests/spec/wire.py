@@ -1,9 +1,8 @@
-"""From frames to the events of docs/spec/RedPaxosTrace.tla: what actors said about one group, in the order in which
-they did it.
+"""Convert the frames of one group to the events of docs/spec/RedPaxosTrace.tla, in each actor's own order.
 
-An actor publishes what it did in one drain audience by audience, so its frames may be out of its own order. The order
-is mended by what never falls: the ballots of a proposer and the promises of an acceptor. An event is only ever moved to
-before what its own actor said; TLC then finds out whether all that led to it had been said by then.
+An actor publishes the messages of one cycle recipient by recipient, so its frames may be out of order. The order is
+restored from values that never decrease: a proposer's ballots and an acceptor's promises. An event is only ever moved
+ahead of other events of the same actor; TLC then checks that all its causes precede it.
 """
 
 from collections.abc import Iterable
@@ -32,7 +31,7 @@ Order = tuple[Ballot, float]
 
 
 class Event(Struct):
-    """One event: its kind, who did it, and the fields of the kind; values and ballots as in the code."""
+    """One event, with its kind, its actor and the fields of that kind. Values and ballots are as in the code."""
 
     kind: str
     node: str
@@ -40,7 +39,7 @@ class Event(Struct):
 
 
 def events_of(envelopes: Iterable[Envelope], group: str) -> list[Event]:
-    """What the nodes that sent these did about one group."""
+    """Return the events of one group in these envelopes."""
     events: list[Event] = []
     lives: dict[tuple[str, str], int] = {}
     for envelope in envelopes:
@@ -82,7 +81,7 @@ def _events(node: str, message: WireMessage) -> list[Event]:
 
 
 def _note_what_is_kept(events: list[Event]) -> None:
-    """A restart may forget the last of what was learned: it kept no more than its node knew when it next spoke."""
+    """Bound what each restart kept, since it may lose learned slots: at most what its node's next message shows."""
     known: dict[str, int] = {}
     for event in reversed(events):
         match event:
@@ -100,7 +99,7 @@ def _note_what_is_kept(events: list[Event]) -> None:
 
 
 def _in_order(events: list[Event]) -> list[Event]:
-    """Move each event to before the first event of its actor that it cannot have followed."""
+    """Move each event ahead of the first event of the same actor that must have come later."""
     votes = _numbered_votes(events)
     ordered: list[Event] = []
     latest: dict[tuple[str, bool], Order] = {}
@@ -121,7 +120,7 @@ def _in_order(events: list[Event]) -> list[Event]:
 
 
 def _follows(other: Event, event: Event, most: Order, votes: dict[tuple[str, Ballot, int], int]) -> bool:
-    """Whether another event of the same actor came later than this one can have."""
+    """Return whether another event of the same actor must have come after this one."""
     if other.node != event.node or (other.kind in ("Prepare", "Accept")) != (event.kind in ("Prepare", "Accept")):
         return False
     least, _ = _orders(other, votes)
@@ -129,7 +128,7 @@ def _follows(other: Event, event: Event, most: Order, votes: dict[tuple[str, Bal
 
 
 def _numbered_votes(events: list[Event]) -> dict[tuple[str, Ballot, int], int]:
-    """The place of each vote among the votes of its acceptor at its ballot."""
+    """Return the position of each vote among its acceptor's votes at the same ballot."""
     votes: dict[tuple[str, Ballot, int], int] = {}
     counts: dict[tuple[str, Ballot], int] = {}
     for event in events:
@@ -140,7 +139,7 @@ def _numbered_votes(events: list[Event]) -> dict[tuple[str, Ballot, int], int]:
 
 
 def _orders(event: Event, votes: dict[tuple[str, Ballot, int], int]) -> tuple[Order | None, Order | None]:
-    """From where on and up to where in its actor's own order the event stands; None where that says nothing."""
+    """Return the earliest and latest position of an event in its actor's order; None for no bound."""
     fields = event.fields
     match event.kind:
         case "Prepare" | "Accept":
@@ -167,18 +166,16 @@ def _orders(event: Event, votes: dict[tuple[str, Ballot, int], int]) -> tuple[Or
 
 
 class Names:
-    """How the model calls what a run calls otherwise: proposers by number, END_SLOT by the model's own, values by what
-    they carry.
-    """
+    """Maps a run's names to the model's: proposers to numbers, END_SLOT to its bound, and values to their content."""
 
     def __init__(self, nodes: Iterable[str], max_slot: int) -> None:
-        # The ballot below all others is nobody's.
+        # The lowest ballot has no owner.
         self._numbers = {"": 0} | {name: number for number, name in enumerate(sorted(nodes), 1)}
         self._end = max_slot + 2
         self._commands: dict[bytes, str] = {}
 
     def event(self, event: Event) -> str:
-        """An event as a TLA+ record."""
+        """Return an event as a TLA+ record."""
         node = f'"{event.node}"' if event.kind in ("Promise", "Accepted", "Nack") else str(self._numbers[event.node])
         fields = "".join(f", {name} |-> {self._field(name, value)}" for name, value in event.fields.items())
         return f'[kind |-> "{event.kind}", node |-> {node}{fields}]'

@@ -1,8 +1,8 @@
-"""Check that every answer to an append is true: to a client's SubmitAppend, and on the JSON channels.
+"""Check the responses to appends, both to a client's SubmitAppend and on the JSON channels.
 
-The facts (facts.py) know which appends the chosen slots have refused, and why. An answer may name only such a refusal.
-It belongs to its request by the attempt's number, or by the reply name. Without a reply name it has only an id, and has
-to be true of some request with that id.
+facts.py records which appends the chosen slots rejected, and why. A response may report only such a rejection. It is
+matched to its request by attempt number or reply name. A response without a reply name carries only an id, and must be
+correct for some request with that id.
 """
 
 import re
@@ -20,7 +20,7 @@ _TRIMMED_REPEAT = re.compile(r"already chosen at revision (\d+)")
 
 
 class RejectedText(msgspec.Struct):
-    """A refusal on a JSON channel."""
+    """A rejection published on a JSON channel."""
 
     reason: str
     id: str = ""
@@ -30,7 +30,7 @@ class RejectedText(msgspec.Struct):
 
 
 class AppendChecker:
-    """Compare the answers to appends with the facts of the log."""
+    """Compares the responses to appends with the chosen log."""
 
     def __init__(self, log: Group, fail: Fail) -> None:
         self._log = log
@@ -40,7 +40,7 @@ class AppendChecker:
         # The published requests, by their reply name and by their id.
         self._by_reply: dict[str, Append] = {}
         self._by_id: dict[str, list[Append]] = {}
-        # For each append, how many of its requests may still put it into the log, or have done so.
+        # For each append, the number of requests that have added it to the log or still may.
         self._open_counts: Counter[Append] = Counter()
         # The published requests that no node may ever execute.
         self._invalid: set[Append] = set()
@@ -58,19 +58,19 @@ class AppendChecker:
         self._attempts[client, message.attempt] = message.append
 
     def note_published(self, command: LogCommand, reply: str) -> None:
-        """Record a request for the log on the JSON channel. A reply name must be used for only one request."""
+        """Record a log request published on the JSON channel. Each reply name must belong to a single request."""
         self._by_id.setdefault(command.id, []).append(as_append(command))
         if reply:
             self._by_reply[reply] = as_append(command)
 
     def note_corrupted(self, payload: bytes) -> None:
-        """Record that a node gets only a part of this payload, and so may refuse it as malformed."""
+        """Record that a node receives this payload corrupted, and may therefore reject it as malformed."""
         self._corrupted.update(name.decode(errors="replace") for name in _REPLY_FIELD.findall(payload))
 
     def note_refused(self, append: Append) -> None:
-        """Record that a client's call has ended with an error which promises that this call appends nothing."""
+        """Record that a client's call failed with an error which guarantees that the call appends nothing."""
         revisions = [revision for revision, executed in self._log.appended.items() if executed == append]
-        # If a call outlasts its id, its retry is a new request, which may be refused after the call has succeeded.
+        # If a call outlives its id, its retry is a new request, which may be rejected although the call succeeded.
         if revisions and revisions[0] < self._log.first_id_revision:
             return
         self._open_counts[append] -= 1
@@ -78,21 +78,21 @@ class AppendChecker:
             self.check_executed(append)
 
     def check_executed(self, append: Append) -> None:
-        """Check that an append which has added entries was not refused permanently."""
+        """Check that an executed append was not reported as permanently rejected."""
         if self._open_counts[append] <= 0 or append in self._invalid:
             self._fail("outcomes", f"{render(append)} was refused permanently, but the log has it")
 
-    # ---- answers to clients ------------------------------------------------------------------------------------------
+    # ---- responses to clients ----------------------------------------------------------------------------------------
 
     def check_outcome(self, who: str, client: str, outcome: Outcome) -> None:
-        """Check an answer for each attempt that it names. Each single entry is checked in requests.py."""
+        """Check a response against each attempt that it covers. requests.py checks the individual entries."""
         for attempt in outcome.attempts:
             append = self._attempts.get((client, attempt))
             if problem := self._wrong_outcome(append, outcome):
                 self._fail("outcomes", f"{who} tells {client} {render(outcome)} for {render(append)}: {problem}")
 
     def _wrong_outcome(self, append: Append | None, outcome: Outcome) -> str:
-        """Return what is wrong with an answer, or an empty string. `append` is None for a plain Submit."""
+        """Check a response. Return an error text, or an empty string. `append` is None for a plain Submit."""
         is_refusal = outcome.kind is OutcomeKind.CONFLICT or outcome.reason == NO_PREDECESSOR
         if append is None:
             return "it has no condition that could fail" if is_refusal else ""
@@ -109,14 +109,14 @@ class AppendChecker:
         return ""
 
     def _wrong_refusal(self, append: Append, *refusals: Refusal) -> str:
-        """Return an empty string if a chosen slot has refused this id under these conditions in one of these ways."""
+        """Return an error text unless a chosen slot rejected this id and these conditions for one of these reasons."""
         known = self._log.refusals_of(append)
         return "" if any(refusal in known for refusal in refusals) else f"the log's refusals are {render(tuple(known))}"
 
-    # ---- answers on the JSON channels --------------------------------------------------------------------------------
+    # ---- responses on the JSON channels ------------------------------------------------------------------------------
 
     def check_committed(self, who: str, reply: str, entry: Entry, *, is_repeated: bool) -> None:
-        """Check that an entry of the log answers the request with this reply name."""
+        """Check that this log entry is a valid response to the request with this reply name."""
         append = self._by_reply.get(reply)
         if append is None:
             return
@@ -134,7 +134,7 @@ class AppendChecker:
         return "" if is_own else f"it is not marked as repeated, but comes from {render(executed)}"
 
     def check_rejected(self, who: str, reply: str, text: RejectedText) -> None:
-        """Check a refusal on the channel with this reply name, or on `rejected` if the name is empty."""
+        """Check a rejection on the channel with this reply name, or on `rejected` if the name is empty."""
         if text.revision is not None:
             return self._fail("outcomes", f"{who} publishes a refusal that has a revision: {render(text)}")
         if reply in self._corrupted and text.reason.startswith("not a proposal:"):
@@ -166,7 +166,7 @@ class AppendChecker:
         return self._wrong_final_rejection(append, text.reason) if is_final else ""
 
     def _wrong_final_rejection(self, append: Append, reason: str) -> str:
-        """Check a refusal that no condition caused: a trimmed entry has the id, or the request is invalid."""
+        """Check a rejection that is not due to a condition: a trimmed entry has the id, or the request is invalid."""
         if repeat := _TRIMMED_REPEAT.search(reason):
             revision = int(repeat[1])
             is_trimmed = revision < self._log.first_revision and revision in self._log.appended

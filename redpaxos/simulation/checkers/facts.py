@@ -1,9 +1,9 @@
-"""The facts of a simulated run: the votes on disk, what they have chosen, and its execution.
+"""The ground truth of a simulated run: the durable votes, the chosen values, and their execution.
 
-They come from all writes to disks and from all messages. They share no code with the roles that they check, except the
-encoding of batches.
+These facts are derived from all disk writes and messages. This module shares no code with the roles under test, except
+the encoding of batches.
 
-A `Trim` in a slot's batch drops the oldest entries of the log, and lets old ids expire.
+A `Trim` in a slot's batch drops the oldest log entries and expires old ids.
 """
 
 from collections.abc import Callable
@@ -24,7 +24,7 @@ from redpaxos.simulation.world.trace import render
 from redpaxos.tracing.ladder import describe_value
 
 Fail = Callable[[str, str], None]
-"""Reports a violation: the name of the invariant, and the text that says how it was broken."""
+"""Reports a violation, given the name of the invariant and a description."""
 
 
 class Slot:
@@ -33,7 +33,7 @@ class Slot:
     __slots__ = ("chosen_at", "value", "values", "voters")
 
     def __init__(self) -> None:
-        # The values in Accepts and votes at each ballot: one each, unless a store was replaced by an old copy.
+        # The values in Accepts and votes at each ballot: one each, unless a store was replaced by a stale copy.
         self.values: dict[Ballot, set[bytes]] = {}
         # The acceptors that have, or had, a durable vote for a value at a ballot.
         self.voters: dict[tuple[Ballot, bytes], set[str]] = {}
@@ -52,14 +52,14 @@ class Execution(Struct, frozen=True):
 
 
 class Refusal(Struct, frozen=True):
-    """Why an append added no entry: its predecessor is missing or has expired, or the log has another last revision."""
+    """Why an append was rejected: its predecessor is missing or expired, or the last revision does not match."""
 
     cause: Literal["missing", "expired", "conflict"]
     last_revision: int = 0
 
 
 def as_append(command: LogCommand) -> Append:
-    """Return the append that does the same as this command."""
+    """Return the Append that is equivalent to this command."""
     return Append(command.id, (command.value,)) if isinstance(command, Command) else command
 
 
@@ -77,13 +77,13 @@ class Group:
         self.revisions: dict[str, int] = {}
         # The command that added each entry, or list of entries, by its first revision.
         self.appended: dict[int, Append] = {}
-        # All refusals so far, by id and conditions. The values play no part in a refusal.
+        # All rejections so far, by id and conditions. A rejection does not depend on the values.
         self.refusals: dict[tuple[str, int | None, str], list[Refusal]] = {}
         # Entries below this revision are trimmed.
         self.first_revision = 1
         # The ids of entries below this revision may be used again.
         self.first_id_revision = 1
-        # What the runners of replicated classes have answered, by machine, version of its state and question.
+        # The query results returned by the runners of replicated classes, by machine, state version and query.
         self.runner_answers: dict[tuple[str, int, bytes], set[bytes]] = {}
 
     @property
@@ -92,7 +92,7 @@ class Group:
         return len(self.executions)
 
     def slot(self, number: int) -> Slot:
-        """Return the facts of this slot."""
+        """Return the record of this slot, creating it on first use."""
         known = self.slots.get(number)
         if known is None:
             known = Slot()
@@ -100,7 +100,7 @@ class Group:
         return known
 
     def has_value(self, number: int, value: bytes) -> bool:
-        """Return whether this is the chosen value of a slot. A trimmed command may have a digest for its value."""
+        """Return whether this is the slot's chosen value. A trimmed command may carry a digest instead of its value."""
         if value == self.slots[number].value:
             return True
         # `first_revision` is 1 until the first trim, and only an executed slot can have been trimmed.
@@ -109,13 +109,13 @@ class Group:
         return may_be_trimmed and is_right_form(number, decode_batch(value))
 
     def trimmed_forms(self, entry: Entry) -> set[bytes]:
-        """Return what may stand for a trimmed entry's value in the answer to its id, or to the id of its list."""
+        """Return the placeholders that a response may carry for a trimmed entry, alone or as part of a batch."""
         start = next(revision for revision in range(entry.revision, 0, -1) if revision in self.appended)
         together = trimmed_values(self.appended[start].values)[entry.revision - start]
         return {trimmed_value(entry.value), together or NO_DIGEST}
 
     def _is_compacted_form(self, number: int, found: Batch) -> bool:
-        """Return whether a batch has a slot's entries, all trimmed, with the ids and digests of their commands."""
+        """Return whether a batch holds the slot's entries in trimmed form, with the correct ids and digests."""
         execution = self.executions[number]
         revision = execution.first_revision
         with_ids: list[tuple[str, int]] = []
@@ -138,17 +138,17 @@ class Group:
             return False
         if len(found.actions) != len(chosen.actions) + 1:
             return False
-        # The values of entries that are still kept must be whole. The others may be digests.
+        # The values of retained entries must be intact. The others may be digests.
         kept = {entry.value for entry in self.entries[self.first_revision - 1 :] if entry.slot == number}
         values = {value for action in found.actions if isinstance(action, LogCommand) for value in action.values}
         return kept <= values and all(map(_is_same_or_trimmed, chosen.actions, found.actions))
 
     def refusals_of(self, append: Append) -> list[Refusal]:
-        """Return the refusals of all appends with this one's id and conditions."""
+        """Return the rejections of all appends with the same id and conditions as this one."""
         return self.refusals.setdefault((append.id, append.if_last_revision, append.after), [])
 
     def is_execution(self, number: int, found: Execution) -> bool:
-        """Return whether a slot gave these revisions and ids. Ids that have expired do not count."""
+        """Return whether executing the slot produced these revisions and ids, ignoring expired ids."""
         return self._without_expired_ids(self.executions[number]) == self._without_expired_ids(found)
 
     def _without_expired_ids(self, execution: Execution) -> Execution:
@@ -168,7 +168,7 @@ class Group:
         return [self.appended[revision] for revision in revisions if revision in self.appended], operations
 
     def _execute(self, slot: Slot, number: int) -> list[ExecutedOperation]:
-        """Append a slot's commands to the log, except repeated and refused ones, and run its other actions."""
+        """Append a slot's commands to the log, except duplicates and rejected ones, and execute its other actions."""
         batch = decode_batch(slot.value)
         first_revision = len(self.entries) + 1
         new_ids: list[tuple[str, int]] = []
@@ -193,13 +193,13 @@ class Group:
         for trim in (action for action in batch.actions if isinstance(action, Trim)):
             self.first_revision = max(self.first_revision, trim.first_revision)
             self.first_id_revision = max(self.first_id_revision, trim.first_id_revision)
-        # No one asks for the ids of a decree, so replicas do not write them.
+        # The ids of a decree are never queried, so replicas do not store them.
         written = () if is_decree(self.name) else tuple(new_ids)
         self.executions.append(Execution(first_revision, len(self.entries) + 1 - first_revision, written))
         return self.reference.execute(number, batch)
 
     def _refusal(self, append: Append) -> Refusal | None:
-        """Return why the log does not take this append now, or None if its conditions hold."""
+        """Return why the log rejects this append now, or None if its conditions hold."""
         if append.after and append.after not in self.revisions:
             return Refusal("missing")
         if append.after and self.revisions[append.after] < self.first_id_revision:
@@ -218,12 +218,12 @@ class AcceptorFacts:
         self.votes: dict[int, Voted] = {}
         # The slot and ballot of all votes of this acceptor.
         self.all_votes: set[tuple[int, Ballot]] = set()
-        # The same for the votes of others that it took over as a new member.
+        # The slot and ballot of the votes that it inherited from other acceptors as a new member.
         self.inherited: set[tuple[int, Ballot]] = set()
 
 
 def _is_same_or_trimmed(chosen: object, found: object) -> bool:
-    """Return whether an action is the chosen one, or the chosen command with digests for some of its values."""
+    """Return whether an action equals the chosen one, allowing digests in place of a command's values."""
     if found == chosen:
         return True
     if not isinstance(chosen, LogCommand) or type(found) is not type(chosen):
@@ -232,13 +232,13 @@ def _is_same_or_trimmed(chosen: object, found: object) -> bool:
     purged = as_append(found)
     if len(purged.values) != len(whole.values) or replace(purged, values=whole.values) != whole:
         return False
-    # A command that gave no entry, or has no id, keeps no digest. The answers to ids are checked for theirs.
+    # A command that added no entry, or has no id, keeps no digest. Digests in responses are checked separately.
     forms = zip(purged.values, whole.values, trimmed_values(whole.values), strict=True)
     return all(value in (original, trimmed_value(original), together, b"") for value, original, together in forms)
 
 
 def shown(value: bytes) -> str:
-    """Return the commands in a slot's value, and the ballot that first proposed it."""
+    """Describe the commands in a slot's value, and the ballot at which it was first proposed."""
     try:
         return f"{describe_value(value)} of {decode_batch(value).ballot.shown}"
     except InvariantViolation:

@@ -1,12 +1,11 @@
-"""Make histories for the linearizability checker from what clients got in a run.
+"""Build histories for the linearizability checker from the responses that clients received.
 
-An entry is named by its id, or by its value if it has no id. All requests with the same id count as one proposal. It
-took effect between the first request and the first answer; each further answer reads the revision of the entry. A read
-of the log covers only the entries on its page, because a replica may be behind. But an end that a quorum has
-confirmed is the length of the log, and so is the last revision that a conflict names.
+An entry is identified by a *token*: its id, or its value if it has no id. All requests with the same id count as one
+proposal, which took effect between the first request and the first response. Each further response counts as a read of
+the entry's revision. A log read covers only the entries on its page, because a replica may lag. However, a log end
+confirmed by a quorum counts as a read of the log's length, and so does the last revision reported in a conflict.
 
-`told` is the requests of clients with their results. The verbs with "door" publish on the JSON channel, and get no
-answer. A *token* is the name of an entry.
+Requests whose verb contains "door" are published on the JSON channel and receive no response.
 """
 
 from collections.abc import Iterator
@@ -39,10 +38,10 @@ _DECIDES = ("decide", "door-decree")
 
 
 def judge(told: list[RecordedRequest], log: Group, machines: Machines) -> Inconsistency | None:
-    """Return what is not linearizable in the answers of a run, or None.
+    """Return the first linearizability violation in the responses of a run, or None.
 
-    A search that does not finish counts as a failure too. Each history covers single keys, so three further checks
-    compare the answers across keys and with the log.
+    An inconclusive search also counts as a failure. Histories are checked per key, so three further checks compare the
+    responses across keys and with the log.
     """
     for model, operations in histories(told, log):
         verdict = check(operations, model)
@@ -52,9 +51,9 @@ def judge(told: list[RecordedRequest], log: Group, machines: Machines) -> Incons
 
 
 def histories(told: list[RecordedRequest], log: Group) -> Iterator[tuple[Model[Any], list[Operation]]]:
-    """Yield four histories, each with its model: of the log, of decrees, of the key-value store, and of its sums.
+    """Yield the histories of the log, the decrees, the key-value store and its sums, each with its model.
 
-    A *sum* is a number in the store to which clients add, or the count of a key's claims.
+    A *sum* is a counter in the store, or the number of claims on a key.
     """
     without_machines = [one for one in told if one.request.verb not in MACHINE_VERBS]
     # The `key` of these requests names a decree, or is empty for the log.
@@ -82,8 +81,8 @@ def log_history(told: list[RecordedRequest], group: Group) -> list[Operation]:
         elif one.request.verb == "end" and one.outcome is OutcomeKind.DONE:
             operations.append(_operation(one, ("length",), RecordedOutcome.DONE, one.end_revision - 1))
         elif one.request.verb == "door":
-            # This proposal has no id, so each node that gets it may have it executed. The history gets one unknown
-            # proposal for each such entry in the log.
+            # This proposal has no id, so it may be executed once for each node that receives it. Add one proposal of
+            # unknown outcome for each matching log entry.
             count = sum(1 for entry in group.entries if not entry.id and entry.value == one.request.value)
             operations += [
                 _operation(one, ("propose", one.request.value.decode()), RecordedOutcome.UNKNOWN) for _ in range(count)
@@ -92,20 +91,20 @@ def log_history(told: list[RecordedRequest], group: Group) -> list[Operation]:
 
 
 def _append_history(told: list[RecordedRequest], group: Group) -> Iterator[Operation]:
-    """Yield a proposal for each entry without an id that an append has added, and each conflict as a length."""
+    """Yield a proposal for each appended entry without an id, and a length read for each conflict."""
     appends = sorted((one for one in told if one.request.verb in APPEND_VERBS), key=lambda one: one.invoked)
     for entry in (entry for entry in group.entries if not entry.id):
         senders = (one for one in appends if entry.value in (one.request.value, *one.request.values))
         if (first := next(senders, None)) is not None:
             yield _operation(first, ("propose", _token(entry)), RecordedOutcome.UNKNOWN)
     for one in (one for one in appends if one.outcome is OutcomeKind.CONFLICT):
-        # A request may share the answer to an earlier copy that is still in flight.
+        # A request may share the response to an earlier copy that is still in flight.
         invoked = next(other.invoked for other in appends if other.request.id == one.request.id)
         yield _operation(replace(one, invoked=invoked), ("length",), RecordedOutcome.DONE, one.last_revision)
 
 
 def decree_history(one: RecordedRequest) -> list[Operation]:
-    """Return a request for a decree as an operation, or nothing if it has no effect."""
+    """Convert a decree request to an operation. Return an empty list if the request had no effect."""
     verb = one.request.verb
     entries = one.entries
     if verb in _DECIDES:
@@ -126,9 +125,9 @@ def decree_history(one: RecordedRequest) -> list[Operation]:
 
 
 def _merge_proposal(proposals: dict[str, Operation], operations: list[Operation], one: RecordedRequest) -> None:
-    """Merge a request into the one proposal that has its id, and add its answer to `operations`.
+    """Merge a request into the proposal with the same id, and add its response to `operations`.
 
-    The proposal keeps the earliest invocation and the earliest answer of all its requests.
+    The proposal keeps the earliest invocation and the earliest response of all its requests.
     """
     token = one.request.id
     asked = ("propose", token)
@@ -138,7 +137,7 @@ def _merge_proposal(proposals: dict[str, Operation], operations: list[Operation]
         known = replace(known, client=base.client, invoked=base.invoked) if known is not None else base
     if one.outcome is OutcomeKind.DONE:
         revision = one.entries[0].revision
-        # Each answer counts as a read of the one entry at that revision.
+        # Each response counts as a read of the one entry at that revision.
         operations.append(_operation(one, ("read", revision, 1), RecordedOutcome.DONE, (token,)))
         if known.responded is None or one.responded < known.responded:
             known = replace(known, outcome=RecordedOutcome.DONE, responded=one.responded, output=revision)
@@ -146,7 +145,7 @@ def _merge_proposal(proposals: dict[str, Operation], operations: list[Operation]
 
 
 def _page_read(one: RecordedRequest) -> list[Operation]:
-    """Return a page of the log as one read of exactly its entries. An empty page proves nothing, and gives none."""
+    """Convert a log page to a read of exactly its entries. An empty page proves nothing and is skipped."""
     if not one.entries:
         return []
     tokens = tuple(_token(entry) for entry in one.entries)
@@ -159,7 +158,7 @@ def _operation(
     outcome: RecordedOutcome,
     output: str | int | tuple[str, ...] | None = None,
 ) -> Operation:
-    """Return a request as an operation with this input and outcome. Only a done one has a time of response."""
+    """Convert a request to an operation. Only a completed operation has a response time."""
     responded = one.responded if outcome is RecordedOutcome.DONE else None
     return Operation(one.client, one.request.key or LOG, asked, output, one.invoked, responded, outcome)
 

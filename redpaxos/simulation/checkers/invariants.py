@@ -1,41 +1,39 @@
-"""Check the invariants of consensus at every write and every message of a simulated run.
+"""Check the consensus invariants at every write and every message of a simulated run.
 
-- agreement: At most one value is chosen for a slot, and all learners, readers and clients get that value. If a node
-  says that a value was decided at a ballot, a quorum voted for it at that ballot.
+- agreement: At most one value is chosen for a slot, and all learners, readers and clients receive that value. If a node
+  reports that a value was decided at a ballot, a quorum voted for it at that ballot.
 - validity: Only proposed values are chosen, each with the conditions that it was proposed with.
-- one value a ballot: All Accepts and votes for one slot and ballot have the same value. Decrees of a node on an old log
-  are exempt.
-- promises: A promise never falls, not even in a restart. A vote has the ballot of the promise on disk.
+- one value a ballot: All Accepts and votes for one slot and ballot have the same value. Decrees proposed by a node with
+  a stale log are exempt.
+- promises: A promise never decreases, even across a restart. A vote has the ballot of the durable promise.
 - members: All acceptors that vote at one ballot have the same membership.
-- chosen is for ever: Once a value is chosen, all Accepts and votes at higher ballots have it. This is property P2b of
+- chosen is for ever: Once a value is chosen, all Accepts and votes at higher ballots carry it. This is property P2b of
   Lamport, "Paxos Made Simple", section 2.2.
-- durable first: A Prepare, Promise, Accepted, Nack, StoreRegistered or VotesPage says only what its sender has on disk,
-  and omits nothing.
-- synced is on disk: A store that is opened has a prefix of what was written, with everything that was synced.
-- ballots: A proposer uses only its own ballots, and none again after a restart. A node on an old log may repeat ballots
-  of decrees.
-- one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same. An append
-  adds all its values if its conditions hold at its place in the log, and else none.
+- durable first: A Prepare, Promise, Accepted, Nack, StoreRegistered or VotesPage reports only what its sender has on
+  disk, and omits nothing.
+- synced is on disk: A reopened store contains a prefix of its writes, including all synced ones.
+- ballots: A proposer uses only its own ballots, and never reuses one after a restart. A node with a stale log may reuse
+  ballots for decrees.
+- one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same commands.
+  An append adds all its values if its conditions hold at its position in the log, and otherwise none.
 - damage: A repaired row has the chosen value. runs/damage.py checks that damage is found and repaired in time.
-- one state: After the same slot all replicas have the same digest, and the sessions that follow from the log.
-- whole change: The log gets all that a method of a replicated class has changed (runners.py).
-- releases: The log names a release only when every member has it, and no node speaks or executes as that release
-  before.
-- one history: A cluster on emptied disks never has the id of the one before.
-- ephemeral: An ephemeral key exists exactly as long as its session, and a key with a time to live until the tick that
-  ends it.
-- leases: A session that was reported alive, or a key with a time to live, lasts its whole time from when the client
-  asked.
-- fencing: Each write to the key-value store has a higher revision than all before.
-- outcomes: DONE names an entry of the log, and NOT_DONE a command that never appears there. An operation has the result
-  of its one execution. Only a session that has ended is reported as ended. An append is refused only as the log has
-  refused it (appends.py).
+- one state: After the same slot, all replicas have the same digest and the sessions that follow from the log.
+- whole change: The log records every change made by a method of a replicated class (runners.py).
+- releases: An upgrade is finalized only when every member supports the release, and no node uses that release earlier.
+- one history: A cluster bootstrapped on wiped disks never has the id of the previous cluster.
+- ephemeral: An ephemeral key exists exactly as long as its session, and a key with a TTL until the tick that expires
+  it.
+- leases: A session reported as alive, or a key with a TTL, lasts its full duration from the client's request.
+- fencing: Each write to the key-value store has a higher revision than all earlier ones.
+- outcomes: DONE refers to a log entry, and NOT_DONE to a command that never appears in the log. An operation returns
+  the result of its single execution. Only an ended session is reported as ended. An append is reported as rejected only
+  if the log rejected it for that reason (appends.py).
 
-A copy of a store is behind if another copy has promised, voted or proposed more. The votes of such a copy count for
-nothing, and its own proposals are not judged. But if the copy meets a quorum in which no member is a witness of the
-other copy (incarnations.py), its votes count, and no violation after that is held against the nodes.
+A copy of a store is behind if another copy has made more promises, votes or proposals. The votes of such a copy are not
+counted, and its proposals are not checked. However, if the copy meets a quorum without a witness (incarnations.py), its
+votes count, and any later violation is excused.
 
-A node is *on an old log* if its log's store was replaced by an old copy that it could not detect.
+A node has a *stale log* if its log store was replaced by a stale copy that it could not detect.
 """
 
 import copy
@@ -82,7 +80,7 @@ ONE_HISTORY = "one history"
 
 
 class Violation(Struct, frozen=True):
-    """The name of an invariant that was violated, and the text that says how."""
+    """The name of a violated invariant, and a description of the violation."""
 
     invariant: str
     text: str
@@ -92,26 +90,26 @@ class Violation(Struct, frozen=True):
 
 
 class Invariants:
-    """Follow the promises, votes and ballots on all disks, check them, and keep the first violation of a run.
+    """Tracks and checks the promises, votes and ballots on all disks, and keeps the first violation of a run.
 
     message_checker.py compares all messages with these facts. `requests`, `replicas` and `session_leases` check the
-    invariants about clients and state machines.
+    invariants that concern clients and state machines.
     """
 
     def __init__(
         self, quorum: Quorum, machines: Machines, now: Callable[[], float] = lambda: 0.0, shortest_second: float = 1.0
     ) -> None:
-        """Start without any facts; `now` and `shortest_second` are those of LeaseChecker."""
+        """`now` and `shortest_second` are passed to LeaseChecker."""
         self.violation: Violation | None = None
         self.lives = Lives()
         # The id that the cluster had before the run, if it had one.
         self.given_ids: list[str] = []
         # Whether the violation came after a quorum without a witness.
         self.is_excused = False
-        # The ids of the cluster before the disks were emptied.
+        # The ids of previous clusters, whose disks were wiped.
         self.former_ids: list[str] = []
-        # Whether a node without an acceptor has taken a former id from a late frame. That node belongs to the former
-        # history, of which these facts know nothing, and may keep the others from founding a cluster.
+        # Whether a node without an acceptor has adopted a previous cluster's id from a delayed frame. That node belongs
+        # to a history that these facts do not cover, and may prevent the other nodes from bootstrapping.
         self.has_heard_former = False
         reference = ReferenceReplica(machines)
         self.groups: dict[str, Group] = {LOG: Group(LOG, reference)}
@@ -122,7 +120,7 @@ class Invariants:
         self._quorums = {quorum.number: quorum}
         # The number of the membership in each acceptor's store.
         self._numbers: dict[str, int] = {}
-        # The number of the membership that counts at each ballot of a group.
+        # The number of the membership in effect at each ballot of a group.
         self._membership_at_ballot: dict[tuple[str, Ballot], int] = {}
         # The acceptor's facts, by disk and group.
         self._acceptors: dict[tuple[str, str], AcceptorFacts] = {}
@@ -132,40 +130,40 @@ class Invariants:
         self._remembered: set[tuple[str, str]] = set()
         # The incarnation that first used a ballot, by group, ballot, disk, and whether the use was a proposal.
         self._incarnations: dict[tuple[str, Ballot, str, bool], int] = {}
-        # Nodes whose log's store was replaced by an old copy that the guard does not detect.
+        # Nodes whose log store was replaced by a stale copy that the guard does not detect.
         self._rolled_back_nodes: set[str] = set()
         # How often nodes truncated the log.
         self.truncation_count = 0
 
     def fail(self, invariant: str, text: str) -> None:
-        """Record a violation, unless there is one already. It ends the run."""
-        # Once a node belongs to a former history, these facts can judge nothing but the cluster's id.
+        """Record the first violation, which ends the run."""
+        # Once a node belongs to a previous cluster, only the cluster id can still be checked.
         can_be_judged = invariant == ONE_HISTORY or not self.has_heard_former
         if self.violation is None and can_be_judged:
             self.violation = Violation(invariant, text)
             self.is_excused = self.lives.is_unwitnessed
 
     def _fail_now(self, invariant: str, text: str) -> None:
-        """Call whatever `fail` is by now: a simulation replaces that method when all disks are emptied."""
+        """Look up `fail` at call time, because a simulation replaces that method when all disks are wiped."""
         self.fail(invariant, text)
 
     @property
     def cluster_ids(self) -> list[str]:
-        """Return the cluster's id, or nothing before it has one."""
+        """Return a list with the cluster id, or an empty list before bootstrap."""
         return self.given_ids or [entry.id for entry in self.group(FOUNDING).entries]
 
     @property
     def release(self) -> int:
-        """Return the release to which the cluster has turned, by its log or by its id."""
-        # A cluster that got its id before the run has the latest release from the start. Otherwise the decree that
-        # decides the id, FOUNDING, names the first release, and the log names later ones.
+        """Return the cluster version, as set by the log or at bootstrap."""
+        # A cluster that received its id before the run starts at the latest release. Otherwise the FOUNDING decree,
+        # which decides the id, sets the first release, and the log sets later ones.
         if self.given_ids:
             return RELEASE
         founded = [founded_release(entry.value) for entry in self.group(FOUNDING).entries]
         return max([self.group(LOG).reference.release, *founded])
 
     def group(self, name: str) -> Group:
-        """Return the facts of this group."""
+        """Return the record of this group, creating it on first use."""
         known = self.groups.get(name)
         if known is None:
             known = Group(name)
@@ -173,7 +171,7 @@ class Invariants:
         return known
 
     def acceptor(self, store_id: str, group: str) -> AcceptorFacts:
-        """Return the facts of this store about this group."""
+        """Return this store's acceptor state for this group, creating it on first use."""
         key = (store_id, group)
         known = self._acceptors.get(key)
         if known is None:
@@ -184,24 +182,24 @@ class Invariants:
     # ---- writes ------------------------------------------------------------------------------------------------------
 
     def written(self, disk: Disk, records: Sequence[Record]) -> None:
-        """Check what a replica has executed, and note what a store records of others, before that is synced."""
+        """Check a replica's executed slots, and track a store's records about its peers, before they are synced."""
         for record in records:
             if isinstance(record, Learned):
                 self._learned(disk, record)
             elif isinstance(record, Repaired):
                 self._repaired(disk, record)
             elif isinstance(record, Marked):
-                # Marks make a disk a witness of the copies that lack these writes.
+                # These write positions make the disk a witness against copies that lack the writes.
                 self.lives.marked(disk, {record.store: record.marks})
             elif isinstance(record, PeerStore) and record.store_id in self.former_ids:
-                # A store keeps its cluster's id in such a record too. Only a node that is no member may take a former
-                # id.
+                # A store keeps its cluster id in this kind of record too. Only a non-member may adopt a previous
+                # cluster's id.
                 if self.is_member(disk.node):
                     self.fail(ONE_HISTORY, f"member {disk.node} takes the id {record.store_id} of a former cluster")
                 self.has_heard_former = True
 
     def durable(self, disk: Disk, records: Sequence[Record]) -> None:
-        """Check the promises, votes and rounds that are on disk from now on."""
+        """Check the promises, votes and rounds that have just become durable."""
         for record in records:
             match record:
                 case Voted():
@@ -220,7 +218,7 @@ class Invariants:
                     pass
 
     def _remember(self, disk: Disk, record: PeerStore) -> None:
-        """Note another store that a disk has registered, or a membership, which is kept in the same kind of record."""
+        """Record a peer store that a disk has registered, or a membership, which uses the same record type."""
         self._remembered.add((disk.key, record.store_id))
         # In the record of a membership, `store_id` holds the encoded members.
         if not record.store.startswith("/members/"):
@@ -231,12 +229,11 @@ class Invariants:
             self._numbers[disk.key] = membership.number
 
     def opened(self, disk: Disk, storage: Storage) -> None:
-        """Check that a store that is opened still has all its synced writes and its promises."""
+        """Check that a reopened store still has all its synced writes and its promises."""
         if disk.inconsistency:
             self.fail("synced is on disk", disk.inconsistency)
         self.lives.opened(disk, storage)
-        # An old copy has forgotten its latest rounds. So the facts forget them too, and using them again is no
-        # violation.
+        # A stale copy has lost its latest rounds. Drop them here too, so that reusing them is not a violation.
         if disk.is_rolled_back:
             self._rolled_back_nodes.add(disk.node)
             for (store_id, group), used in self._rounds.items():
@@ -247,7 +244,7 @@ class Invariants:
                 self.fail("promises", f"{disk.node} forgot its promise of {render(facts.promised)} in {group}")
 
     def copied(self, disk: Disk, other: Disk) -> None:
-        """Let the copy of a disk begin with the facts of the original."""
+        """Initialize the facts of a disk copy from those of the original."""
         self.lives.copied(disk, other)
         self._acceptors |= {
             (other.key, group): copy.deepcopy(facts)
@@ -259,15 +256,15 @@ class Invariants:
         self._numbers[other.key] = self._numbers.get(disk.key, 0)
 
     def answered(self, key: str, group: str, ballot: Ballot, question: object) -> None:
-        """Note that the acceptor on this disk takes part in a quorum at this ballot.
+        """Record that the acceptor on this disk takes part in a quorum at this ballot.
 
-        Only answers with an equal `question` count together, such as the votes for one slot and value. `lives` uses
-        them to find quorums without a witness, and to leave out the votes of copies that are behind.
+        Only responses with an equal `query` count together, such as the votes for one slot and value. The incarnation
+        tracker uses them to find quorums without a witness, and to exclude the votes of copies that are behind.
         """
         self.lives.answered(key, (group, ballot), question, self._quorums[self._numbers.get(key, 0)])
 
     def _promised(self, disk: Disk, record: Promised) -> None:
-        """Check that a promise on disk is not below the one before, and record it."""
+        """Check that a durable promise is not lower than the previous one, and record it."""
         facts = self.acceptor(disk.key, record.group)
         if record.ballot < facts.promised:
             self.fail(
@@ -279,7 +276,7 @@ class Invariants:
         self.lives.act(disk.key)
 
     def _inherited(self, disk: Disk, record: Voted) -> None:
-        """Check a vote of another acceptor that a new member has taken over."""
+        """Check a vote that a new member has inherited from another acceptor."""
         facts = self.acceptor(disk.key, record.group)
         if record.ballot > facts.promised:
             self.fail(
@@ -290,7 +287,7 @@ class Invariants:
         facts.inherited.add((record.slot, record.ballot))
 
     def _voted(self, disk: Disk, record: Voted) -> None:
-        """Check a vote that is on disk, and whether the vote completes a quorum and so chooses its value."""
+        """Check a durable vote, and record its value as chosen if the vote completes a quorum."""
         if record.inherited:
             return self._inherited(disk, record)
         facts = self.acceptor(disk.key, record.group)
@@ -313,7 +310,7 @@ class Invariants:
         self.proposed(disk.key, group, record.slot, record.ballot, record.value)
         voters = slot.voters.setdefault((record.ballot, record.value), set())
         voters.add(disk.node)
-        # A store without a recorded membership has the first members, whose number is 0.
+        # A store without a recorded membership has the initial membership, number 0.
         number = self._numbers.get(disk.key, 0)
         if self._membership_at_ballot.setdefault((record.group, record.ballot), number) != number:
             self.fail(
@@ -346,7 +343,7 @@ class Invariants:
         has_append = any(isinstance(action, Append) for action in decode_batch(record.value).actions)
         if has_append and (group.name != LOG or self.release < APPEND_RELEASE):
             self.fail("releases", f"{where} has an append, while the log names release {self.release}")
-        # This slot may let the log go on. Execute it as far as it is chosen, and check what that has done.
+        # This slot may extend the chosen prefix of the log. Execute the new slots and check the results.
         commands, operations = group.execute()
         if inconsistency := self.session_leases.check_expired():
             self.fail("leases", inconsistency)
@@ -357,14 +354,14 @@ class Invariants:
         self.requests.check_executed(group, commands, operations)
 
     def _round_used(self, disk: Disk, record: RoundUsed) -> None:
-        """Check that a round on disk is above all that this proposer has used, and record it."""
+        """Check that a durable round is higher than all earlier rounds of this proposer, and record it."""
         key = (disk.key, record.group)
         if record.round <= self._rounds.get(key, 0):
             self.fail("ballots", f"{disk.node} uses round {record.round} again in {record.group}")
         self._rounds[key] = record.round
 
     def _learned(self, disk: Disk, record: Learned) -> None:
-        """Check that a replica has learned the chosen value, and has given its commands the right revisions."""
+        """Check that a replica has learned the chosen value, and assigned the correct revisions to its commands."""
         group = self.group(record.group)
         where = f"{record.group} slot {record.slot}"
         if record.slot >= group.chosen_through:
@@ -395,9 +392,9 @@ class Invariants:
     # ---- proposals ---------------------------------------------------------------------------------------------------
 
     def proposed(self, key: str, group: Group, number: int, ballot: Ballot, value: bytes) -> None:
-        """Check a proposal or vote: one value a ballot, and only the chosen value above the ballot that chose it.
+        """Check a proposal or vote: each ballot has one value, and higher ballots carry the chosen value.
 
-        `key` names the sender's disk, and `number` the slot. A copy that is behind is not judged.
+        `key` identifies the sender's disk, and `number` the slot. A copy that is behind is not checked.
         """
         if self.lives.is_behind(key):
             return
@@ -405,8 +402,8 @@ class Invariants:
         values = slot.values.setdefault(ballot, set())
         # `proposer_disks` has the disk of each ballot's proposer.
         if values and self.lives.is_behind(self.lives.proposer_disks.get((group.name, ballot), "")):
-            # The proposer was reverted, and cannot know that it has used this ballot for another value. Nor can an
-            # acceptor that missed that value. So a second value is no violation by itself; only choosing it would be.
+            # The proposer was reverted and cannot know that it already used this ballot for another value. Neither can
+            # an acceptor that missed that value. A second value is therefore a violation only if it is chosen.
             return
         values.add(value)
         if len(values) > 1 and not self._may_repeat(group.name, ballot):
@@ -420,7 +417,7 @@ class Invariants:
             self.fail("chosen is for ever", f"{text} is {shown(slot.value)}")
 
     def used(self, store_id: str, source: str, incarnation: int, group: str, ballot: Ballot, *, proposes: bool) -> None:
-        """Check that the sender owns this ballot, has its round on disk and has not used it before.
+        """Check that the sender owns this ballot, has persisted its round, and is not reusing it.
 
         `proposes` is False for a Prepare.
         """
@@ -432,12 +429,12 @@ class Invariants:
             self.fail("ballots", f"{source} proposes at {render(ballot)}")
         if self._rounds.get((store_id, group), 0) < ballot.round:
             self.fail("durable first", f"{source} uses {render(ballot)} in {group} before its round is on disk")
-        # A proposer on an old log may repeat a Prepare at a ballot that no quorum promised.
+        # A proposer with a stale log may repeat a Prepare at a ballot that no quorum promised.
         is_prepare_on_old_log = source in self._rolled_back_nodes and not proposes
         if is_prepare_on_old_log or self._may_repeat(group, ballot):
             return
-        # Uses count for each disk, because a node on other disks cannot know its former ballots. Its peers refuse that
-        # node, and the other invariants check its proposals.
+        # Uses are tracked per disk, because a node on different disks cannot know its earlier ballots. Its peers reject
+        # that node, and the other invariants check its proposals.
         first_incarnation = self._incarnations.setdefault((group, ballot, store_id, proposes), incarnation)
         if first_incarnation != incarnation:
             self.fail(
@@ -462,9 +459,9 @@ class Invariants:
         return self._quorums[self._membership_at_ballot.get((group, ballot), 0)].accepted(voters)
 
     def _may_repeat(self, group: str, ballot: Ballot) -> bool:
-        """Return whether a node on an old log may repeat this ballot.
+        """Return whether this ballot may be reused because its node has a stale log.
 
-        It may not in the log, where a leader needs new promises first.
+        This applies only to decrees. In the log, a leader must first obtain new promises.
         """
         return ballot.node in self._rolled_back_nodes and is_decree(group)
 

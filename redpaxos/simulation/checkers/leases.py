@@ -1,4 +1,4 @@
-"""Check the invariant "leases": sessions and keys with a time to live never end before their time."""
+"""Check the invariant "leases": sessions and keys with a TTL never expire early."""
 
 from collections.abc import Callable
 
@@ -9,16 +9,16 @@ from redpaxos.simulation.checkers.reference_replica import (
 )
 
 _TICK_SECONDS = 0.001
-"""The resolution of a node's clock, by which a session may end too early."""
+"""The resolution of a node's clock. A session may expire early by this amount."""
 
 
 class LeaseChecker:
-    """Check that a session, or a key with a time to live, lasts as long as its client was told."""
+    """Checks that a session, or a key with a TTL, lasts as long as its client was promised."""
 
     def __init__(self, reference: ReferenceReplica, now: Callable[[], float], shortest_second: float) -> None:
-        """Start without any session.
+        """Start without any sessions.
 
-        `shortest_second` is the least time that elapses while any node's clock counts a second; 0 if a clock may jump.
+        `shortest_second` is the virtual duration of one second on the fastest clock, or 0 if a clock may jump.
         """
         self._reference = reference
         self._now = now
@@ -27,9 +27,9 @@ class LeaseChecker:
         self._sent_at: dict[tuple[int, int], float] = {}
         # When each command was first sent.
         self._command_sent_at: dict[bytes, float] = {}
-        # Until when each session must last.
+        # The earliest time at which each session may expire.
         self._valid_until: dict[int, float] = {}
-        # When each session that is gone has expired.
+        # When each expired session ended.
         self._expired_at: dict[int, float] = {}
 
     def note_call(self, call: Call) -> None:
@@ -41,27 +41,27 @@ class LeaseChecker:
                     self._sent_at.setdefault((action.session, number), self._now())
 
     def check_alive(self, result: Result) -> str:
-        """Return what is wrong with a result that says that the session is alive, or an empty string."""
+        """Check a result that reports the session as alive. Return an error text, or an empty string."""
         session = result.session
         numbers = range(result.number, result.number + len(result.bodies))
         sent_at = max((self._sent_at.get((session, number), -1.0) for number in numbers), default=-1.0)
         # -1.0 stands for an operation that was never sent.
         if sent_at < 0:
             return f"session {session} is reported alive, but its client sent no such operation"
-        # The session must last its whole time from when the client first sent the latest of these operations, even on
-        # the fastest clock.
+        # The session must last its full duration from when the client first sent the latest of these operations, even
+        # on the fastest clock.
         valid_until = sent_at + (self._reference.expiry_seconds[session] - _TICK_SECONDS) * self._shortest_second
         self._valid_until[session] = max(valid_until, self._valid_until.get(session, 0.0))
-        # A session that has not expired passes here; check_expired() judges it when it does.
+        # A session that has not expired passes here; check_expired() checks it when it does.
         expired_at = self._expired_at.get(session, valid_until)
         if expired_at < valid_until:
             return f"session {session} is reported alive until {valid_until:.4f}, but expired at {expired_at:.4f}"
         return ""
 
     def check_expired(self) -> str:
-        """Return what is wrong with the keys and sessions that have just expired, or an empty string.
+        """Check the keys and sessions that have just expired. Return an error text, or an empty string.
 
-        The reference replica, which executes the chosen log, lists them. This empties its lists.
+        This consumes the reference replica's lists of expired keys and sessions.
         """
         while self._reference.ephemeral.expired:
             write = self._reference.ephemeral.expired.pop()

@@ -1,14 +1,14 @@
-"""Compare the answers of state machines with the log, and make histories of each key of the key-value store.
+"""Compare state machine results with the log, and build a history for each key of the key-value store.
 
-The log has the order of all commands, so it shows whether answers are linearizable over the whole state:
-- A fresh answer must be what the machine answers after some slot. That slot was chosen before the answer.
-- It is not before any slot whose effect a client had already seen when the query began.
-- A stale answer must be right after any slot.
+The log orders all commands, so it shows whether results are linearizable over the whole state:
+- A linearizable read must match the state after some slot that was chosen before the response.
+- That slot must not precede any slot whose effect a client had already seen when the read began.
+- A stale read may match the state after any slot.
 
-A read of a replicated class may draw random numbers, and nodes may have other code than the reference replica. So its
-answer is also right after a slot if a node's runner gave that answer on the version of the state after that slot.
+A read of a replicated class may use random numbers, and nodes may run different code than the reference replica. Its
+result is therefore also accepted if a node's runner returned it for the state version after that slot.
 
-The leader's clock runs on after a slot, so it may tell less time left than a key had at that slot, but never more.
+The leader's clock keeps running after a slot, so a key's reported TTL may be lower than at that slot, but never higher.
 """
 
 import contextlib
@@ -67,7 +67,7 @@ _WITHOUT_EFFECT = (OutcomeKind.NOT_DONE, OutcomeKind.REJECTED)
 
 
 def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machines) -> Inconsistency | None:
-    """Return the first answer that no state of the machine explains, or None."""
+    """Return the first query result that matches no permitted state of the machine, or None."""
     answered = sorted((one for one in told if one.outcome is OutcomeKind.DONE), key=lambda one: one.responded)
     calls = [one for one in answered if one.request.verb == "call" and one.request.key]
     queries = [one for one in answered if one.request.verb in _QUERY_VERBS]
@@ -75,13 +75,13 @@ def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machin
         return None
     states = _answers_over_time(queries, log, machines)
     slots = _slots_of(calls, log.reference)
-    # When each effect was seen, and the number of slots after which it is there at the earliest.
+    # When each effect was observed, and the minimum number of executed slots that it implies.
     known = [(one.responded, slot + 1) for one, slot in slots]
     for one in queries:
         # Watches are checked at the end.
         if one.request.verb == "watch":
             continue
-        # A stale answer may miss effects that clients have seen; a fresh answer may not.
+        # A stale read may miss effects that clients have seen; a linearizable read may not.
         least = 0
         if one.request.verb == "ask":
             least = max((end for when, end in known if when < one.invoked), default=0)
@@ -98,7 +98,7 @@ def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machin
 
 
 def _is_among(one: RecordedRequest, answers: set[bytes]) -> bool:
-    """Return whether a query's answer is one of these, or tells a shorter time left and is otherwise the same."""
+    """Return whether a query result is one of these, or differs only by a shorter remaining TTL."""
     if one.body in answers:
         return True
     if one.request.key != KEY_VALUE or not isinstance(_asked(one), GetTtl):
@@ -114,9 +114,10 @@ def _is_among(one: RecordedRequest, answers: set[bytes]) -> bool:
 
 
 def wrong_execution(told: list[RecordedRequest], reference: ReferenceReplica) -> Inconsistency | None:
-    """Return a command that was executed more often than it was sent, or a result without an execution, or None.
+    """Check that no command was executed more often than sent, and that every result came from an execution.
 
-    Checks of single sessions would miss this, because a client may send a command again in a new session.
+    Return the first inconsistency, or None. Per-session checks would miss this, because a client may resend a command
+    in a new session.
     """
     # A call without a `key` names no state machine, and only keeps its session alive.
     calls = [one for one in told if one.request.verb == "call" and one.request.key]
@@ -135,7 +136,7 @@ def wrong_execution(told: list[RecordedRequest], reference: ReferenceReplica) ->
 
 
 def _describe_answer(one: RecordedRequest) -> str:
-    """Return the request and its answer as text, decoded for the key-value store."""
+    """Return the request and its response as text, decoded for the key-value store."""
     query = one.request.value
     answer = one.body
     if one.request.key == KEY_VALUE:
@@ -147,19 +148,19 @@ def _describe_answer(one: RecordedRequest) -> str:
 def _answers_over_time(
     queries: list[RecordedRequest], log: Group, machines: Machines
 ) -> dict[tuple[str, bytes], list[set[bytes]]]:
-    """Return the right answers to each query before the first slot, and after each slot."""
+    """Return the valid results of each query before the first slot and after each slot."""
     asked = {(one.request.key, one.request.value) for one in queries if one.request.verb != "watch"}
     answers: dict[tuple[str, bytes], list[set[bytes]]] = {query: [] for query in sorted(asked)}
     for reference in _replay(log, machines):
         for (machine, query), found in answers.items():
-            # The answer can differ only if the slot has changed a state machine.
+            # The response can differ only if the slot has changed a state machine.
             may_differ = reference.has_changed or not found
             found.append(_right_answers(reference, machine, query, log) if may_differ else found[-1])
     return answers
 
 
 def _right_answers(reference: ReferenceReplica, name: str, query: bytes, log: Group) -> set[bytes]:
-    """Return the answers that a query may get in the present state of the reference replica."""
+    """Return the valid results of a query in the current state of the reference replica."""
     machine = reference.machines[name]
     if isinstance(machine, KeyValue):
         return {machine.query(query, machine.log_clock)}
@@ -179,9 +180,9 @@ def _replay(log: Group, machines: Machines) -> Iterator[ReferenceReplica]:
 
 
 def _slots_of(calls: list[RecordedRequest], reference: ReferenceReplica) -> list[tuple[RecordedRequest, int]]:
-    """Return each answered operation with its slot.
+    """Pair each completed operation with its slot.
 
-    For identical operations this is the first slot with that result.
+    For identical operations, this is the first slot with that result.
     """
     places: dict[tuple[str, bytes, bytes], int] = {}
     for done in reference.done.values():
@@ -192,14 +193,14 @@ def _slots_of(calls: list[RecordedRequest], reference: ReferenceReplica) -> list
 
 
 def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | None:
-    """Return an answer to a watch that differs from the history of the key-value store, or None."""
+    """Return the first watch response that contradicts the history of the key-value store, or None."""
     store = log.reference.machines.get(KEY_VALUE)
     if store is None:
         return None
     for one in queries:
         if one.request.verb == "watch" and one.request.key == KEY_VALUE:
             told = decode_result(one.body)
-            # The store at the end of the run has all changes, and an earlier answer must be a beginning of them.
+            # The final store has all changes, and an earlier response must be a prefix of them.
             right = decode_result(store.query(one.request.value))
             assert isinstance(right, Changed)
             if not isinstance(told, Changed) or not _is_prefix(told, right):
@@ -210,8 +211,8 @@ def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | 
 
 
 def _is_prefix(told: Changed, right: Changed) -> bool:
-    """Return whether the answer has all changes up to the revision where it says that it ends."""
-    # The answer ends before change number `next_skip` of `next_revision`. A change that it lacks is missing if the
+    """Return whether a watch response contains all changes up to the position at which it reports to end."""
+    # The response ends before change number `next_skip` of `next_revision`. A change that it lacks is missing if the
     # change's whole revision lies before that end. `lost` says that the store has dropped the changes.
     end = (told.next_revision, told.next_skip)
     missing = [change for change in right.changes[len(told.changes) :] if (change.revision + 1, 0) <= end]
@@ -224,8 +225,8 @@ def _is_prefix(told: Changed, right: Changed) -> bool:
 def store_history(told: list[RecordedRequest]) -> list[Operation]:
     """Return the operations on each key of the key-value store.
 
-    Left out are keys that change without a request for them: keys with PREFIX, which end with a session or a time to
-    live, and JOB_KEYS, whose claims sum_history() checks.
+    Keys that can change without a request are excluded: keys with PREFIX, which expire with a session or a TTL, and
+    JOB_KEYS, whose claims sum_history() checks.
     """
     mine = [one for one in told if one.request.key == KEY_VALUE and one.request.verb in ("call", "ask")]
     keys = sorted({key for one in mine for key in _keys(one) if not key.startswith(PREFIX)} - set(JOB_KEYS))
@@ -233,7 +234,7 @@ def store_history(told: list[RecordedRequest]) -> list[Operation]:
 
 
 def sum_history(told: list[RecordedRequest]) -> Iterator[Operation]:
-    """Yield the additions to each number, and the claims to each key as additions to the count of its claims."""
+    """Yield the additions to each counter. A claim on a key counts as adding 1 to that key's claim count."""
     for one in told:
         if not _is_store_command(one) or one.outcome in _WITHOUT_EFFECT:
             continue
@@ -243,7 +244,7 @@ def sum_history(told: list[RecordedRequest]) -> Iterator[Operation]:
                 yield _operation(one, key, ("add", amount), None)
             case Add(key, amount), Found(items):
                 yield _operation(one, key, ("add", amount), int(items[0].value))
-            # Without an answer, any of the keys may have been claimed.
+            # Without a response, any of the keys may have been claimed.
             case ClaimFree(), None:
                 yield from (_operation(one, key, ("add", 1), None) for key in JOB_KEYS)
             # A key's version is 1 when it is created, and rises with each claim.
@@ -252,7 +253,7 @@ def sum_history(told: list[RecordedRequest]) -> Iterator[Operation]:
 
 
 def other_history(told: list[RecordedRequest]) -> list[Operation]:
-    """Return the operations on state machines that have no model, and their answers."""
+    """Return the operations on state machines that have no model."""
     others = [one for one in told if one.request.verb in MACHINE_VERBS and one.request.key not in ("", KEY_VALUE)]
     return [
         _operation(one, one.request.key, (one.request.verb, render(one.request.value)), render(one.body))
@@ -282,14 +283,14 @@ def _asked(one: RecordedRequest) -> object:
 
 
 def _operations(one: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
-    """Yield a request as operations on single keys, which all took effect between its begin and its end."""
+    """Split a request into single-key operations, which all took effect between its invocation and response."""
     if one.outcome in _WITHOUT_EFFECT:
         return
     result = decode_result(one.body) if one.outcome is OutcomeKind.DONE else None
     if isinstance(result, Malformed):
-        # The store has rejected the command, as it does beyond its quota.
+        # The store rejected the command, for example because of its quota.
         return
-    # An answer that shows a key's content, such as its previous value, also counts as a get.
+    # A response that shows a key's content, such as its previous value, also counts as a get.
     match _asked(one):
         case Put(key, value, previous):
             yield _operation(one, key, ("put", value.decode()), _revision(result))
@@ -319,12 +320,12 @@ def _operations(one: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
 
 
 def _delete_output(result: KeyValueResult | None, *, is_prefix: bool) -> Output:
-    """Return what a deletion tells of one key: False if the key was missing, its revision, or None for nothing."""
+    """Return the output of a delete for one key: False if it was missing, the revision, or None if unknown."""
     if not isinstance(result, Deleted):
         return None
     if not result.count:
         return False
-    # The deletion of a prefix does not tell which of the keys existed.
+    # A prefix delete does not report which keys existed.
     return None if is_prefix else result.revision
 
 
@@ -362,7 +363,7 @@ def _content(item: Item | None) -> tuple[str | None, int]:
 
 
 def wrong_revision(told: list[RecordedRequest]) -> Inconsistency | None:
-    """Return two writes that have the same revision, or whose revisions contradict their order; else None."""
+    """Check that writes have unique revisions in real-time order. Return the first inconsistency, or None."""
     writes = [(one, revision) for one in told if (revision := _written(one))]
     by_revision: dict[int, RecordedRequest] = {}
     for one, revision in writes:

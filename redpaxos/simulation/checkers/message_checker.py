@@ -1,4 +1,4 @@
-"""Compare every payload that is published in a simulated run with the facts."""
+"""Check every payload published in a simulated run against the facts."""
 
 from collections import defaultdict
 from typing import assert_never
@@ -61,14 +61,14 @@ class _ChosenText(msgspec.Struct):
 
 _chosen_decoder = msgspec.json.Decoder(_ChosenText)
 _rejected_decoder = msgspec.json.Decoder(RejectedText)
-# A learner asks at most eight nodes, one after the other, and then the acceptors.
+# A learner queries at most eight nodes in turn, and then the acceptors.
 _MOST_ASKS = 20
-# The checker hears all nodes, so it keeps more frames that may be repeated than one of them does.
+# The checker receives the frames of all nodes, so it keeps more repeatable frames than a single node does.
 _ORIGINAL_COUNT = 20_000
 
 
 class MessageChecker:
-    """Inspect every payload before a link can lose it."""
+    """Inspects every payload before a link can drop it."""
 
     def __init__(self, invariants: Invariants, codec: CachingCodec, channels: Channels) -> None:
         self._invariants = invariants
@@ -76,7 +76,7 @@ class MessageChecker:
         self._reader = FrameReader(codec, _ORIGINAL_COUNT)
         # The highest ballot of any heartbeat so far; its node leads the log.
         self.leader = ZERO
-        # The frames in which each incarnation of a learner has asked for a slot, since it last asked the acceptors.
+        # The frames in which each learner incarnation has requested a slot since it last queried the acceptors.
         self._asking_frames: defaultdict[tuple[str, int, int], set[int]] = defaultdict(set)
         self._chosen_channel = channels.json_channel(CHOSEN)
         self._rejected_channel = channels.json_channel(REJECTED)
@@ -85,7 +85,7 @@ class MessageChecker:
         self._internal = channels.outgoing(ACCEPTORS, "").partition(ACCEPTORS)[0]
 
     def inspect(self, endpoint: Endpoint, channel: str, payload: bytes) -> object:
-        """Check a payload, and return what the trace shows of it."""
+        """Check a payload, and return its representation for the trace."""
         if not channel.startswith(self._internal):
             self._check_json(endpoint.name, channel, payload)
             return f"{channel.rpartition(':')[2]}: {render(payload)}"
@@ -95,7 +95,7 @@ class MessageChecker:
             return f"{error.kind}: {render(payload)}"
         if not isinstance(envelope, Envelope):
             return f"{type(envelope).__name__}: {envelope.digest.hex()}"
-        # Only a node's own frames are judged: a client has no store, and garbage may forge a sender.
+        # Only a node's own frames are checked: a client has no store, and garbage may forge a sender.
         if envelope.store_id and envelope.source == endpoint.name.removesuffix(CLONE):
             self._check_release(envelope, channel)
             # Each copy of a store has facts of its own.
@@ -120,7 +120,7 @@ class MessageChecker:
     def corrupt(self, channel: str, payload: bytes, drawn: float) -> bytes:
         """Return a corrupted payload that receivers must detect.
 
-        It is cut short or, if frames are signed, has a flipped bit.
+        It is truncated or, if frames are signed, has a flipped bit.
         """
         self._invariants.requests.appends.note_corrupted(payload)
         place = int(len(payload) * drawn)
@@ -139,7 +139,7 @@ class MessageChecker:
         return bad
 
     def _check_release(self, envelope: Envelope, channel: str) -> None:
-        """Check that a node uses only a decided release and cluster id, and that each member has that release."""
+        """Check that a node uses only the decided release and cluster id, and that members support that release."""
         kinds = {type(group_message.message) for group_message in envelope.messages}
         if envelope.cluster_id in self._invariants.former_ids and kinds & {Promise, Accepted}:
             self._invariants.fail(
@@ -151,13 +151,13 @@ class MessageChecker:
                 "releases", f"{envelope.source} has the cluster id {envelope.cluster_id}, decided is {decided}"
             )
         release = self._invariants.release
-        # OtherCluster is exempt: it refuses a client of another cluster, in the release that this client speaks.
+        # OtherCluster is exempt: it rejects a client of another cluster, using that client's release.
         if envelope.release > release and OtherCluster not in kinds:
             self._invariants.fail(
                 "releases", f"{envelope.source} speaks as release {envelope.release}, the log names {release}"
             )
-        # Between nodes, `offer` is the highest release that the sender has; to a client it means something else. So
-        # only channels with LEARNER_SUFFIX are judged, which lead to a node's proposer or learner.
+        # Between nodes, `offer` is the highest release that the sender supports; for a client it has another meaning.
+        # Therefore only channels with LEARNER_SUFFIX are checked, which lead to a node's proposer or learner.
         lacks_release = envelope.offer < release and LEARNER_SUFFIX in channel
         if lacks_release and self._invariants.is_member(envelope.source):
             self._invariants.fail(
@@ -165,7 +165,7 @@ class MessageChecker:
             )
 
     def _check_json(self, who: str, channel: str, payload: bytes) -> None:
-        """Check an answer on `chosen`, on `rejected` or on a reply channel."""
+        """Check a response on `chosen`, on `rejected` or on a reply channel."""
         reply = channel.removeprefix(self._reply_prefix) if channel.startswith(self._reply_prefix) else ""
         if channel == self._rejected_channel or (reply and "reason" in msgspec.json.decode(payload)):
             self._invariants.requests.appends.check_rejected(who, reply, _rejected_decoder.decode(payload))
@@ -173,14 +173,14 @@ class MessageChecker:
             self._check_chosen_text(who, reply, payload)
 
     def _check_chosen_text(self, who: str, reply: str, payload: bytes) -> None:
-        """Check that a published entry is in its log or decree, and answers the request with this reply name."""
+        """Check that a published entry is in its log or decree, and matches the request with this reply name."""
         text = _chosen_decoder.decode(payload)
         entry = Entry(text.revision, text.slot, text.ballot, text.id or "", bytes(text.value), text.count)
         self._invariants.requests.check_entry(f"{who} on the JSON channel", text.group, entry, answers_id=True)
         self._invariants.requests.appends.check_committed(who, reply, entry, is_repeated=text.repeated)
 
     def _check_message(self, envelope: Envelope, group: str, message: WireMessage) -> None:
-        """Compare one message of a node with the facts. Kinds that state nothing about the facts pass unchecked."""
+        """Check one message from a node against the facts. Message types that assert no facts are ignored."""
         match message:
             case Accepted() | Promise() | Nack() | StoreRegistered() | VotesPage():
                 self._check_durable(envelope, group, message)
@@ -199,7 +199,7 @@ class MessageChecker:
                 self.leader = max(self.leader, message.ballot)
                 self._check_chosen_through(envelope, group, message.chosen_through)
             case LeaderConfirmed():
-                # Equal confirmations form a quorum too, which may rely on an old copy of a disk; see _check_promise().
+                # Equal confirmations form a quorum too, which may rely on a stale store; see _check_promise().
                 self._invariants.answered(envelope.store_id, group, message.ballot, message)
             case ProbeReply():
                 self._check_chosen_through(envelope, group, message.chosen_through)
@@ -218,7 +218,7 @@ class MessageChecker:
     def _check_durable(
         self, envelope: Envelope, group: str, message: Accepted | Promise | Nack | StoreRegistered | VotesPage
     ) -> None:
-        """Check that an acceptor has on disk what it says that it promised, voted for or registered."""
+        """Check that the promise, vote or registration that an acceptor reports is durable."""
         match message:
             case Accepted():
                 self._check_accepted(envelope, group, message)
@@ -241,10 +241,10 @@ class MessageChecker:
                 assert_never(message)
 
     def _check_catch_up(self, envelope: Envelope, message: AskChosen | AskVotes) -> None:
-        """Check that a learner asks the acceptors in the end, if other nodes do not send a missing slot."""
+        """Check that a learner eventually queries the acceptors if other nodes do not send a missing slot."""
         asked = envelope.store_id, envelope.incarnation, message.first_slot
-        # AskChosen asks another node and is counted. AskVotes asks the acceptors and resets the count. Frames count,
-        # not messages, because a starting node holds its messages back for a while and then sends many at once.
+        # AskChosen queries another node and is counted. AskVotes queries the acceptors and resets the count. Frames are
+        # counted instead of messages, because a starting node buffers its messages and then sends many together.
         frames = self._asking_frames[asked] | {envelope.sequence} if isinstance(message, AskChosen) else set()
         self._asking_frames[asked] = frames
         if len(frames) > _MOST_ASKS:
@@ -253,7 +253,7 @@ class MessageChecker:
             )
 
     def _check_results(self, who: str, channel: str, message: Results) -> None:
-        """Check the results that a node sends to the client whose channel this is."""
+        """Check the results that a node sends to the client on this channel."""
         for result in message.results:
             self._invariants.requests.check_result(who, self._receiver(channel), result)
 
@@ -266,7 +266,7 @@ class MessageChecker:
         )
 
     def _check_accepted(self, envelope: Envelope, group: str, message: Accepted) -> None:
-        """Check that the acceptor has a vote on disk for each slot that it names."""
+        """Check that the acceptor has a durable vote for each slot in the message."""
         all_votes = self._invariants.acceptor(envelope.store_id, group).all_votes
         for slot in range(message.first_slot, message.last_slot + 1):
             if (slot, message.ballot) not in all_votes:
@@ -294,9 +294,8 @@ class MessageChecker:
 
     def _check_promise(self, envelope: Envelope, group: str, message: Promise) -> None:
         """Check that the promise and its votes are on disk, and that no vote below the ballot is missing."""
-        # Tell the facts that this acceptor is part of a quorum of promises, so that they can find quorums that relied
-        # on an old copy of a disk. The last argument only groups the answers; all promises at one ballot form one
-        # group.
+        # Record that this acceptor takes part in a quorum of promises, to detect quorums that relied on a stale store.
+        # The last argument only groups the responses; all promises at one ballot form one group.
         self._invariants.answered(envelope.store_id, group, message.ballot, Promise)
         facts = self._invariants.acceptor(envelope.store_id, group)
         if facts.promised < message.ballot:
@@ -318,7 +317,7 @@ class MessageChecker:
                 )
 
     def _check_votes_page(self, envelope: Envelope, group: str, message: VotesPage) -> None:
-        """Check that the acceptor has each vote on disk that it reports."""
+        """Check that every vote that the acceptor reports is durable."""
         all_votes = self._invariants.acceptor(envelope.store_id, group).all_votes
         for vote in message.votes:
             if (vote.slot, vote.ballot) not in all_votes:
@@ -327,7 +326,7 @@ class MessageChecker:
                 )
 
     def _check_chosen_through(self, envelope: Envelope, group: str, chosen_through: int) -> None:
-        """Check that the slots below `chosen_through` are chosen, as the sender says."""
+        """Check the sender's assertion that all slots below `chosen_through` are chosen."""
         if chosen_through > self._invariants.group(group).chosen_through:
             self._invariants.fail(
                 "agreement", f"{envelope.source} says that all slots below {chosen_through} of {group} are chosen"
@@ -346,7 +345,7 @@ class MessageChecker:
                 )
 
     def _check_page(self, envelope: Envelope, group: str, message: LogPage) -> None:
-        """Check that a page for a reader has the log's entries, without a gap."""
+        """Check that a page for a reader contains consecutive entries of the log."""
         for offset, entry in enumerate(message.entries):
             self._invariants.requests.check_entry(envelope.source, group, entry)
             if entry.revision != message.entries[0].revision + offset:

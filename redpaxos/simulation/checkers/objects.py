@@ -1,6 +1,6 @@
 """Find where two objects of a replicated class differ.
 
-This does not use the runner's own comparison, so it also sees what the runner overlooks.
+This is independent of the runner's own comparison, so it also finds differences that the runner misses.
 """
 
 from collections import OrderedDict, deque
@@ -45,7 +45,7 @@ def _attributes(owner: object) -> dict[str, object]:
 
 
 def _contents(value: Any, path: str, ancestors: tuple[int, ...]) -> Iterator[tuple[str, str]]:
-    """Yield a path and a text for the value and its parts. An opaque object, such as a lock, has only a type."""
+    """Yield the path and text of a value and of each nested value. For opaque objects, the text is the type."""
     if type(value) is Unreadable:
         yield path, "unreadable"
         return
@@ -62,7 +62,7 @@ def _contents(value: Any, path: str, ancestors: tuple[int, ...]) -> Iterator[tup
 
 
 def _parts(value: Any, ancestors: tuple[int, ...]) -> Iterator[tuple[str, object]]:
-    """Yield what a value holds, each part with its step of the path."""
+    """Yield the direct children of a value, each with its path segment."""
     if is_dataclass(value) or isinstance(value, Struct) or hasattr(type(value), "__attrs_attrs__"):
         yield from ((f".{name}", part) for name, part in _attributes(value).items())
     elif isinstance(value, dict):

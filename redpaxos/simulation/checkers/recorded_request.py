@@ -8,27 +8,27 @@ from redpaxos.simulation.scenarios.plan import Request
 
 
 class RecordedRequest(Struct):
-    """One request and its result. The outcome is None until the request has ended."""
+    """One request and its result. The outcome is None while the request is in flight."""
 
     client: str
     request: Request
-    # Numbers of `World.moment`, for the order of events.
+    # Logical timestamps from `World.moment`.
     invoked: int
     responded: int = 0
     outcome: OutcomeKind | None = None
     entries: tuple[Entry, ...] = ()
-    # The answer of a state machine.
+    # The result from a state machine.
     body: bytes = b""
     # How many slots of the log were chosen when the request ended.
     chosen_through: int = 0
-    # The first revision that did not exist, by the answer to "end".
+    # For "end": the first revision that did not exist yet.
     end_revision: int = 0
-    # The log's last revision, by the answer to an append that met a conflict.
+    # For an append that failed with a conflict: the log's last revision.
     last_revision: int = 0
 
 
 class Inconsistency(Struct, frozen=True):
-    """What is wrong with the answers of a run; `about` is the wrong answer, if it is a single one."""
+    """An inconsistency in the responses of a run. `about` is the offending request, if there is a single one."""
 
     text: str
     about: RecordedRequest | None = None

@@ -1,7 +1,7 @@
-"""Execute the chosen slots as every replica must, to compare the replicas with the result.
+"""Execute the chosen slots independently, to compute the state that every replica must have.
 
-This module shares no code with paxos/replica/sessions.py and paxos/replica/executor.py, which it checks. It uses the
-same state machines, so the histories of clients check those.
+This module shares no code with paxos/replica/sessions.py and paxos/replica/executor.py, which it checks. It does use
+the same state machines, so those are checked by the client histories instead.
 """
 
 import math
@@ -51,13 +51,13 @@ from redpaxos.paxos.values import (
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import PREFIX
 
 Machines = Mapping[str, Callable[[], Machine]]
-"""A function for each state machine of a replica, by name, which makes it."""
+"""A factory for each state machine of a replica, by name."""
 
 
 def raised_body(type_name: str) -> bytes:
-    """Return what the checkers take for the result of a command that raised.
+    """Return the placeholder result that the checkers use for a command that raised.
 
-    The text is left out, since replicas may differ in it.
+    The exception's message is omitted, because it may differ between replicas.
     """
     return f"raised {type_name}".encode()
 
@@ -65,8 +65,8 @@ def raised_body(type_name: str) -> bytes:
 class Write(Struct):
     """The last write to a key.
 
-    `session` is 0 unless the key is ephemeral, and `ttl` is 0 unless it has a time to live. A write that keeps the
-    key's time changes only `session`.
+    `session` is 0 unless the key is ephemeral, and `ttl` is 0 unless it has a TTL. A write that keeps the
+    key's TTL changes only `session`.
     """
 
     command: bytes
@@ -77,28 +77,28 @@ class Write(Struct):
 
 
 class EphemeralKeys:
-    """Know which keys must exist of those that end with their last writer's session, or with a time to live.
+    """Tracks which ephemeral keys and keys with a TTL must exist.
 
-    No transaction writes them.
+    Transactions never write these keys.
     """
 
     def __init__(self) -> None:
         self._writes: dict[str, Write] = {}
-        # The writes whose time has ended since LeaseChecker last read this, and how many there were in all.
+        # The writes that have expired since LeaseChecker last read this list, and the total number so far.
         self.expired: list[Write] = []
         self.expired_count = 0
-        # What is wrong with a command that was executed as in another release than the log named; empty if none was.
+        # Describes a command whose result does not match the cluster version; empty if there was none.
         self.wrong_release = ""
-        # What is wrong with a time left that a command was told; empty if nothing was.
+        # Describes a command that returned a wrong remaining TTL; empty if there was none.
         self.wrong_time = ""
 
     @property
     def names(self) -> tuple[str, ...]:
-        """Return all these keys, sorted."""
+        """Return the tracked keys in sorted order."""
         return tuple(sorted(self._writes))
 
     def note(self, session: int, machine: str, command: bytes, body: bytes, *, release: int, clock: int) -> None:
-        """Record a command that a session had executed in this release and at this time, and its result."""
+        """Record an executed command and its result, given the cluster version and log clock at its execution."""
         if machine != KEY_VALUE:
             return
         asked = command_decoder.decode(command)
@@ -115,7 +115,7 @@ class EphemeralKeys:
         elif isinstance(asked, GetTtl):
             self._check_release(asked, body, release, KEEP_RELEASE)
             self._check_time(asked.key, body, clock)
-        # Simulated clients give PREFIX to all keys that may end by themselves, and to no others.
+        # Simulated clients use PREFIX for all keys that may expire, and for no others.
         if not isinstance(asked, Put | CompareAndSet | Delete) or not asked.key.startswith(PREFIX):
             return
         result = decode_result(body)
@@ -126,7 +126,7 @@ class EphemeralKeys:
             self._writes[asked.key] = replace(write, session=session if asked.ephemeral else 0)
 
     def _check_release(self, asked: object, body: bytes, release: int, first_release: int) -> None:
-        """Check that a command is refused before its first release, and from then on only for a quota."""
+        """Check that a command is rejected before its first release, and afterwards only because of a quota."""
         told = decode_result(body)
         is_refused = isinstance(told, Malformed) and not told.reason.startswith(NO_ROOM)
         must_be_refused = release < first_release
@@ -134,14 +134,14 @@ class EphemeralKeys:
             self.wrong_release = f"{asked} has the result {told}, while the log names release {release}"
 
     def _check_time(self, key: str, body: bytes, clock: int) -> None:
-        """Check the time left that a command was told."""
+        """Check the remaining TTL that a command returned."""
         told = decode_result(body)
         right = self._seconds_left(key, clock)
         if isinstance(told, TimeLeft) and told.ttl != right:
             self.wrong_time = f"key {key} has {right} s left, but a command was told {told.ttl} s"
 
     def _seconds_left(self, key: str, clock: int) -> float | None:
-        """Return what GetTtl has to tell at this time of the log's clock."""
+        """Return the TTL that GetTtl must report at this time of the log's clock."""
         write = self._writes.get(key)
         if write is None:
             return None
@@ -155,14 +155,14 @@ class EphemeralKeys:
         self._writes = {key: write for key, write in self._writes.items() if write.session != session}
 
     def tick(self, revision: int, clock: int) -> None:
-        """Start the times to live of the writes up to this revision, and delete the keys whose time is over.
+        """Start the TTLs of the writes up to this revision, and delete the expired keys.
 
-        A *tick* is an action in the log, by which the leader has all replicas do that at the same slot. It names the
-        revision that the leader has executed, so a time never starts before the leader has seen the write.
+        A *tick* is a log action that makes all replicas do this at the same slot. It carries the revision that the
+        leader has executed, so a TTL never starts before the leader has seen the write.
         """
         for key, write in list(self._writes.items()):
             if write.started_at is None:
-                # A write without a time to live never starts, and a later write waits for a later tick.
+                # A write without a TTL never starts, and a later write waits for a later tick.
                 write.started_at = clock if write.ttl and write.revision <= revision else None
             # The clock counts whole milliseconds, so one more makes sure that the whole time has passed.
             elif clock - write.started_at >= write.ttl * 1000 + 1:
@@ -186,12 +186,12 @@ class _Session(Struct):
     expiry_milliseconds: int
     ends_at: int
     first_unanswered: int = 0
-    # The results that the client has not settled.
+    # The results that the client has not yet acknowledged.
     results: dict[int, bytes] = {}
 
 
 class ReferenceReplica:
-    """Hold the state that every replica must reach."""
+    """Holds the state that every replica must reach."""
 
     def __init__(self, machines: Machines) -> None:
         # Every executed operation, by session and number.
@@ -200,7 +200,7 @@ class ReferenceReplica:
         self.opened: dict[tuple[str, int], list[int]] = {}
         self.opened_count = 0
         self.release = 1
-        # How many changes of replicated classes did nothing, because their calls had run on another state.
+        # The number of replicated class changes that were discarded because they were computed from another state.
         self.stale_count = 0
         # How long each session lasts without an operation, including ended sessions.
         self.expiry_seconds: dict[int, float] = {}
@@ -209,7 +209,7 @@ class ReferenceReplica:
         store = self.machines.get(KEY_VALUE)
         if isinstance(store, KeyValue):
             store.log_clock = lambda: self._clock
-        # The quota of the store, which the replicated classes share.
+        # The store's quota, shared with the replicated classes.
         self._quota = (store if isinstance(store, KeyValue) else KeyValue()).quota
         for machine in self.machines.values():
             if isinstance(machine, StoredClass):
@@ -248,7 +248,7 @@ class ReferenceReplica:
                     self._end(session)
                 case ExpireSession(session, ends_at) if not is_late:
                     state = self._sessions.get(session)
-                    # Another end means that an operation has extended the session since the leader proposed this.
+                    # A different deadline means that an operation has extended the session since this was proposed.
                     if state is not None and state.ends_at == ends_at:
                         self._end(session)
                         self.expired.append(session)
@@ -256,7 +256,7 @@ class ReferenceReplica:
                     self._extend(action.session, is_late=is_late)
                     for number, command in enumerate(action.bodies, action.number):
                         executed += self._execute_operation(slot, action, number, command)
-                # Without a body, no client has called: the leader converts the old state of a replicated class.
+                # A change without a body is not a client call: the leader is converting a replicated class's old state.
                 case ClassChange(call) if not call.bodies:
                     self.has_changed = True
                     self._apply(cast(StoredClass, self.machines[call.machine]), action)
@@ -278,7 +278,7 @@ class ReferenceReplica:
         return executed
 
     def _tend(self, action: Tick | Compact) -> None:
-        """Let the key-value store start and end the times to live of its keys, or forget old changes."""
+        """Apply a Tick, which starts and expires TTLs, or a Compact, which discards old changes."""
         store = self.machines.get(KEY_VALUE)
         if not isinstance(store, KeyValue):
             return
@@ -298,7 +298,7 @@ class ReferenceReplica:
         return self._checksums[slot] if slot < len(self._checksums) else None
 
     def _end(self, session: int) -> None:
-        """End a session if it is open, and tell the state machines."""
+        """End a session if it is open, and notify the state machines."""
         if self._sessions.pop(session, None) is not None:
             self.has_changed = True
             self.ephemeral.end(session)
@@ -313,7 +313,7 @@ class ReferenceReplica:
     def _extend(self, session: int, *, is_late: bool) -> None:
         """Extend a session.
 
-        After a late batch its end changes at least by 1, so that an ExpireSession proposed before is void.
+        A late batch moves the deadline by at least 1, which invalidates any ExpireSession proposed earlier.
         """
         if (state := self._sessions.get(session)) is not None:
             state.ends_at = max(self._clock + state.expiry_milliseconds, state.ends_at + (1 if is_late else 0))
@@ -321,17 +321,17 @@ class ReferenceReplica:
     def _execute_operation(
         self, slot: int, run: Operations, number: int, command: bytes, change: ClassChange | None = None
     ) -> tuple[ExecutedOperation, ...]:
-        """Execute one of these operations.
+        """Execute one operation of `run`.
 
-        For a replicated class, `change` has what the call has changed on the leader.
+        For a replicated class, `change` holds the changes that the call made on the leader.
 
-        Return nothing if the operation was executed or settled before, or its session has ended. Also return nothing
-        if its change is stale, or if the class needs a change and there is none: then the operation stays open.
+        Return an empty tuple if the operation was already executed or acknowledged, or if its session has ended. Also
+        do so if its change is stale or missing; the operation then stays pending.
         """
         state = self._sessions.get(run.session)
         if state is None:
             return ()
-        # The client has got all results below `first_unanswered`. Those operations are *settled*, and are dropped.
+        # The client has acknowledged all results below `first_unanswered`, so they are dropped.
         state.first_unanswered = max(state.first_unanswered, run.first_unanswered)
         state.results = {earlier: body for earlier, body in state.results.items() if earlier >= state.first_unanswered}
         if number < state.first_unanswered or number in state.results:
@@ -367,12 +367,12 @@ class ReferenceReplica:
         return raised_body(result.type_name) if isinstance(result, Raised) else result
 
     def _result(self, machine: Machine, command: bytes) -> bytes:
-        """Execute a command. An exception at which nodes stop ends the run."""
+        """Execute a command. An exception that is fatal for nodes ends the run."""
         try:
             return machine.execute(command)
         except (Exception, SystemExit) as error:
-            # Nodes stop at a fault of their computer, and at an error of a machine that promises never to raise. Before
-            # RAISED_RELEASE they stop at every exception; from then on, any other one is the command's result.
+            # Host errors are fatal, and so are errors of a machine that declares `never_raises`. Before RAISED_RELEASE
+            # every exception is fatal; from then on, any other exception becomes the command's result.
             is_fatal = isinstance(error, MemoryError | OSError) or getattr(machine, "never_raises", False)
             if is_fatal or self.release < RAISED_RELEASE:
                 raise

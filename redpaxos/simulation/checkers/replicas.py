@@ -27,11 +27,11 @@ class ReplicaChecker:
     def __init__(self, reference: ReferenceReplica, fail: Fail) -> None:
         self._reference = reference
         self._fail = fail
-        # The nodes that got another version of a class. Such a version need not restore the class's old state.
+        # The nodes that run a different version of a class. That version may fail to restore the class's old state.
         self.changed_nodes: set[str] = set()
         # The first digest of all results before each slot, and the node that had it.
         self._result_digests: dict[int, tuple[int, str]] = {}
-        # The same for the digest of the whole state, which only slots with a digest request have.
+        # The same for the digest of the whole state, which exists only for slots with a digest request.
         self._state_digests: dict[int, tuple[int, str]] = {}
 
     def executed(self, node: str, replica: Replica) -> None:
@@ -65,7 +65,7 @@ class ReplicaChecker:
         return self._check_ephemeral(node, slot, executor.machines.get(KEY_VALUE))
 
     def _has_own_old_state(self, node: str, replica: Replica) -> bool:
-        """Return whether another version of a class has run the old calls again. The conversion replaces that state."""
+        """Return whether a different class version has replayed the old calls. The conversion replaces that state."""
         return node in self.changed_nodes and any(stored.has_old_state for stored in replica.executor.classes.values())
 
     def _check_ephemeral(self, node: str, slot: int, store: Machine | None) -> None:

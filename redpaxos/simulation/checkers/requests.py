@@ -1,4 +1,4 @@
-"""Check the requests of clients: the log executes only what clients sent, and nodes tell clients the truth.
+"""Check the requests of clients: the log executes only what clients sent, and responses are correct.
 
 These are the invariants "validity", "fencing" and "outcomes" of invariants.py.
 """
@@ -30,7 +30,7 @@ from redpaxos.simulation.world.trace import render
 
 
 class _RequestCounts:
-    """Count the requests for one command, and those that were answered with NOT_DONE."""
+    """Counts the requests for one command, and how many of them failed with NOT_DONE."""
 
     def __init__(self) -> None:
         self.request_count = 0
@@ -38,7 +38,7 @@ class _RequestCounts:
 
 
 class RequestChecker:
-    """Compare what the log executes, and what nodes answer, with what the clients have sent."""
+    """Compares the executed commands and the nodes' responses with what the clients have sent."""
 
     def __init__(self, group: Callable[[str], Group], machines: Machines, leases: LeaseChecker, fail: Fail) -> None:
         """`group` returns the facts of the group with a given name."""
@@ -56,7 +56,7 @@ class RequestChecker:
         self._last_revision = 0
 
     def check_executed(self, group: Group, commands: list[Append], operations: list[ExecutedOperation]) -> None:
-        """Check that clients have sent the commands and operations of newly chosen slots, conditions included."""
+        """Check that every newly executed command and operation was sent by a client, with the same conditions."""
         for command in commands:
             was_proposed = command in self._proposed.get(group.name, ())
             # The nodes themselves propose the cluster's id.
@@ -126,7 +126,7 @@ class RequestChecker:
                 pass
 
     def note_not_done(self, group: str, command_id: str) -> None:
-        """Record that a client was told NOT_DONE for this command."""
+        """Record that a client received NOT_DONE for this command."""
         self._request_counts[group, command_id].not_done_count += 1
         if command_id in self._group(group).revisions:
             self._check_not_done(self._group(group), command_id)
@@ -134,7 +134,8 @@ class RequestChecker:
     def check_entry(self, who: str, group: str, entry: Entry, *, answers_id: bool = False) -> None:
         """Check an entry that a node reports as part of the log.
 
-        With `answers_id` the entry answers a command's id. Then it may be trimmed, and have a digest for its value.
+        If `answers_id` is set, the entry is the response to a command. It may then be trimmed, and carry a digest
+        instead of its value.
         """
         known = self._group(group).entries
         right = known[entry.revision - 1] if 0 < entry.revision <= len(known) else None
@@ -147,7 +148,7 @@ class RequestChecker:
             self._fail("outcomes", f"{told}, expected {render(right)}")
 
     def _check_not_done(self, group: Group, command_id: str) -> None:
-        """Check a command that was executed: it is a violation if every request for it was answered with NOT_DONE."""
+        """Report a violation if every request for an executed command failed with NOT_DONE."""
         counts = self._request_counts.get((group.name, command_id))
         if counts is not None and counts.not_done_count >= counts.request_count:
             self._fail("outcomes", f"all clients were told that {command_id} is not done, but {group.name} has it")

@@ -1,7 +1,7 @@
 """Check the runners of replicated classes after each job: the invariant "whole change".
 
 A runner compares only the entries that a method was seen to use. This checker compares everything. A change that the
-runner has missed would be in no slot, so it would be lost at the next change of leader.
+runner has missed would not be in the log, and would be lost at the next failover.
 """
 
 import logging
@@ -20,7 +20,7 @@ _log = logging.getLogger(__name__)
 
 
 class RunnerChecker:
-    """Compare each runner's object with its stored state, and note what the runners have answered."""
+    """Compares each runner's object with its stored state, and records the runners' query results."""
 
     def __init__(self, log: Group, fail: Fail) -> None:
         self._log = log
@@ -29,7 +29,7 @@ class RunnerChecker:
 
     def job_done(self, node: str, runner: Runner, job: RunnerJob, done: JobDone) -> None:
         """Check a runner that has just finished this job."""
-        # A runner may answer only the first reads of a job. Its answers are kept for the check of clients' histories.
+        # A runner may process only the first reads of a job. The results are kept to check the client histories.
         for question, answer in zip(job.reads, done.answers, strict=False):
             self._log.runner_answers.setdefault((done.machine, job.version, question), set()).add(answer)
         for reason in runner.warnings:
@@ -44,7 +44,7 @@ class RunnerChecker:
             )
 
     def reloaded(self, runner: Runner, former: object, outcome: bytes) -> None:
-        """Compare the object that a call has left, or None if it was undone, with the one that was loaded since."""
+        """Compare the object after a call with its reloaded version. `former` is None if the call was undone."""
         if runner.problem:
             self._fail("whole change", f"the object cannot be reloaded: {runner.problem}")
         elif reason := _why_not_stored(outcome):

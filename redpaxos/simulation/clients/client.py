@@ -1,15 +1,15 @@
 """Send a simulated client's requests through the engine of the real client (redpaxos/rpc/engine.py), on virtual time.
 
-A client has `lane_count` callers, which stand for its threads. Each caller sends one request after the other. The
+A client has `lane_count` callers, which stand for its threads. Each caller sends one request at a time. The
 requests and their results become the history that is checked at the end of the run.
 
     propose, decide, query      a request to the log or to a decree
     append                      a request to the log that may have a list of values, and conditions
     members                     a request to decide on a membership; `key` is its number
-    read                        a page of the log, from any node that answers
+    read                        a page of the log, from any node that responds
     end                         the end of the log, as a quorum confirms it
     call, ask, ask-stale, watch an operation on a state machine, or a query; `key` is the state machine
-    door, door-decree, door-ask a message on the JSON channel, without waiting for the answer
+    door, door-decree, door-ask a message on the JSON channel, without waiting for the response
     door-append                 the same for an append
     garbage                     a malformed payload
 """
@@ -57,11 +57,11 @@ from redpaxos.transport.base import TransportError
 JSON_CHANNEL_VERBS = ("door", "door-decree", "door-ask", "door-append", "garbage")
 
 _PAUSE_SECONDS = 0.05
-# A client may send one request this often at once.
+# The number of times that a client may send one request without pausing.
 _BURST_ASK_COUNT = 8
-# And this often in each second for which it waits.
+# The number of additional sends allowed per second of waiting.
 _ASKS_A_SECOND = 10
-# The first that fits counts. A request that finds its decree forgotten may be the one that was decided.
+# The first match wins. A request that finds its decree forgotten may be the one that was decided.
 _OUTCOMES = (
     (UndecidedError, OutcomeKind.UNDECIDED),
     (ForgottenError | OutcomeUnknownError, OutcomeKind.UNKNOWN),
@@ -84,18 +84,18 @@ class SimulatedClient:
         self._endpoint = network.endpoint(plan.name)
         settings = CallSettings(first_resend_seconds=plan.patience_seconds)
         chance = world.stream(f"client {plan.name}")
-        name = CLIENT_PREFIX + plan.name  # By the prefix a node knows a client from which it has not heard yet.
+        name = CLIENT_PREFIX + plan.name  # The prefix lets a node recognize a client that it has not seen yet.
         self.engine = Engine(
             self._endpoint, CLUSTER, name, codec=codec, random=chance, only_node=plan.node, settings=settings
         )
         self.engine.loop.on_failure = partial(report_failure, invariants, plan.name)
         self._endpoint.subscribe(self.engine.connection.channel, self._deliver)
         self._callers: list[Reply[None]] = []
-        self._due = math.inf  # When the next pass is planned.
+        self._due = math.inf  # When the next loop iteration is scheduled.
         self._ask_counts: Counter[tuple[str, str]] = Counter()  # By group and id.
         # The `if_last_revision` of each append that was sent with an offset.
         self._conditions: dict[tuple[Append, int], int] = {}
-        # All that the engine sends goes through `_count_and_send`.
+        # Route everything that the engine sends through `_count_and_send`.
         self._send = self.engine.connection.send
         self.engine.connection.send = self._count_and_send  # type: ignore[method-assign]
         if sum(plan.name.encode()) % 2:
@@ -105,7 +105,7 @@ class SimulatedClient:
 
     @property
     def is_done(self) -> bool:
-        """Return whether all requests have ended."""
+        """Return whether all requests have completed."""
         return all(caller.done() for caller in self._callers)
 
     def start(self) -> None:
@@ -117,9 +117,9 @@ class SimulatedClient:
         self._run_pass()
 
     def cut_off_unless_protected(self) -> None:
-        """Lose all that the client sends from now on, unless its requests carry the id of its cluster.
+        """Drop all further messages from this client, unless its requests carry its cluster id.
 
-        This precedes the emptying of all disks. Only by that id can the next cluster refuse the client's requests.
+        This is called before all disks are wiped. The next cluster can reject the client's requests only by that id.
         """
         if not self.engine.connection.cluster_id:
             # The network drops what an endpoint sends after its death.
@@ -129,7 +129,7 @@ class SimulatedClient:
         self._run_pass(partial(self.engine.connection.hear, channel, payload))
 
     def _run_pass(self, *acts: Callable[[], object]) -> None:
-        """Run the engine, and plan its next pass. Close it when the last caller is done."""
+        """Run one iteration of the engine's loop and schedule the next. Close the engine when all callers are done."""
         due = self.engine.run_pass(self._world.now, acts)
         # Emptying `_callers` makes sure that the engine is closed only once.
         if self._callers and self.is_done:
@@ -140,13 +140,13 @@ class SimulatedClient:
             self._world.at(due, partial(self._run_planned_pass, due))
 
     def _run_planned_pass(self, due: float) -> None:
-        """Run a planned pass, unless an earlier one has replaced it."""
+        """Run a scheduled iteration, unless an earlier one has superseded it."""
         if due == self._due:
             self._due = math.inf
             self._run_pass()
 
     def _count_and_send(self, target: str, group: str, message: WireMessage) -> bool:
-        """Send a message for the engine, and count its requests, because a client that never pauses is a fault."""
+        """Send a message for the engine, and count requests to detect a client that retries without backoff."""
         is_sent = self._send(target, group, message)
         # _check_pauses() compares this count with the time that the request took.
         if is_sent and isinstance(message, Submit | SubmitAppend | Query):
@@ -154,14 +154,14 @@ class SimulatedClient:
         return is_sent
 
     async def _run_caller(self, requests: tuple[Request, ...]) -> None:
-        """Send these requests one after the other, none before its time. Repeat those that are `until_done`."""
+        """Send these requests sequentially, each no earlier than its scheduled time. Retry those with `until_done`."""
         for request in requests:
             await self.engine.loop.sleep(request.at)
             while await self._serve(request) is not OutcomeKind.DONE and request.until_done:
                 await self.engine.loop.sleep(self._world.now + _PAUSE_SECONDS)
 
     async def _serve(self, request: Request) -> OutcomeKind | None:
-        """Send a request once, and record its result. Return None on the JSON channel, where no answer is awaited."""
+        """Send a request once and record its result. Return None for the JSON channel, where no reply is awaited."""
         record = RecordedRequest(self.name, request, self._world.moment())
         began = self._world.now
         former_ask_count = self._ask_counts[group_of(request), request.id]
@@ -176,7 +176,7 @@ class SimulatedClient:
             outcome = OutcomeKind.DONE
         except CommandRaisedError as error:
             outcome = OutcomeKind.DONE
-            # The command was executed. The checkers take the type of its exception for its result.
+            # The command was executed. The checkers treat the exception's type as its result.
             record.body = raised_body(error.type_name)
         except RedpaxosError as error:
             outcome = next(outcome for kind, outcome in _OUTCOMES if isinstance(error, kind))
@@ -196,7 +196,7 @@ class SimulatedClient:
         return outcome
 
     def _command(self, request: Request) -> LogCommand:
-        """Return what a request proposes, if its verb proposes anything."""
+        """Return the command that a request proposes. The result is meaningless for other verbs."""
         if request.verb not in APPEND_VERBS or not (
             request.values or request.after or request.revision_offset is not None
         ):
@@ -211,7 +211,7 @@ class SimulatedClient:
         )
 
     def _check_pauses(self, record: RecordedRequest, ask_count: int, seconds: float) -> None:
-        """Check that a request's id was not sent too often while the request lasted. Callers may share an id."""
+        """Check that a request was not resent too often for its duration. Several callers may share an id."""
         key = (group_of(record.request), record.request.id)
         namesakes = (other for other in self.told if (group_of(other.request), other.request.id) == key)
         calls = (other for other in namesakes if other.request.verb not in JSON_CHANNEL_VERBS)
@@ -220,7 +220,7 @@ class SimulatedClient:
             self.invariants.fail("progress", f"{self.name} asked {ask_count} times in {seconds:.3f} s without a pause")
 
     async def _carry_out(self, request: Request, command: LogCommand, record: RecordedRequest) -> None:
-        """Send a request through the engine, and put its answer into the record."""
+        """Send a request through the engine, and store the response in the record."""
         engine = self.engine
         group = group_of(request)
         timeout = request.timeout
@@ -252,7 +252,7 @@ class SimulatedClient:
                 )
             case "watch":
                 if (body := await engine.reads.watch(request.key, request.value, request.node, timeout)) is None:
-                    # Nothing has changed within the time.
+                    # Nothing changed before the timeout.
                     raise NotDoneError
                 record.body = body
             case _ if isinstance(command, Append):
@@ -286,7 +286,7 @@ class SimulatedClient:
 
 
 def report_failure(invariants: Invariants, client: str, error: BaseException) -> None:
-    """End the run at an exception that a client has not expected. A real client only logs it."""
+    """Fail the run on an unexpected exception in a client. A real client only logs it."""
     if not isinstance(error, Exception):
         raise error  # Ctrl-C stops the simulator.
     invariants.fail("no client fails by itself", f"{client}: {type(error).__name__}: {error}{place_of(error)}")
@@ -309,7 +309,7 @@ def _append_payload(command: LogCommand, reply: str) -> bytes:
 
 
 def _json_payload(request: Request) -> bytes:
-    """Return the JSON text that a person would publish, or the malformed payload."""
+    """Return the JSON text that a user would publish, or the malformed payload."""
     if request.verb == "garbage":
         return request.value
     fields = []

@@ -21,7 +21,7 @@ _TIMEOUT_SECONDS = 3.0
 
 
 class MembershipChanger:
-    """Have the cluster decide on new members, and start a new member afterwards."""
+    """Proposes membership changes, and starts a new member once its change is decided."""
 
     def __init__(
         self, world: World, network: Network, codec: Codec, invariants: Invariants, nodes: Mapping[str, SimulatedNode]
@@ -36,12 +36,12 @@ class MembershipChanger:
     def add_member(
         self, node: SimulatedNode, lost: str, members: Membership, then: Callable[[], None] = lambda: None
     ) -> None:
-        """Let a node join the members, or replace the member `lost`, and call `then` afterwards.
+        """Add a node as a member, replacing `lost` if given, and then call `then`.
 
-        `members` may be outdated. So this calls itself with each decided membership, until one has the node's store.
+        `members` may be outdated, so this retries with each decided membership until one includes the node's store.
         """
         store_id = node.disk(ACCEPTOR_STORE).store_id
-        # A membership names the acceptor's store of each member that came later. So here the change is decided.
+        # A membership records the acceptor store of each added member, so a match means that the change is decided.
         if members.store_of(node.name) == store_id:
             self._world.note(node.name, f"becomes a member; the members are {members.shown}")
             node.become_member(members)
@@ -49,7 +49,7 @@ class MembershipChanger:
             return
         joined = members.joined(node.name, store_id, members.number + 1, lost=lost)
         voting = [name for name in joined.members if self._nodes[name].is_up and self._nodes[name].is_admitted]
-        # A new member has to copy the votes of so many others, so the change waits until they are there.
+        # A new member must copy the votes of `transfer_count` others, so wait until that many are available.
         if len(voting) < joined.transfer_count:
             self._world.after(_LOOK_SECONDS, lambda: self.add_member(node, lost, members, then))
         else:
@@ -58,7 +58,7 @@ class MembershipChanger:
             )
 
     def remove_member(self, name: str, members: Membership, proposers: Sequence[str], then: Callable[[], None]) -> None:
-        """Propose the members without `name` until any node has a later membership, and then call `then`."""
+        """Propose removing `name` until any node has a newer membership, and then call `then`."""
         if any(node.membership.number > members.number for node in self._nodes.values()):
             then()
             return
@@ -72,9 +72,9 @@ class MembershipChanger:
         )
 
     def _propose(self, wanted: Membership, leaving: str, proposer: str, then: Callable[[Membership], None]) -> None:
-        """Propose a membership through a new client, and call `then` with the decided one, which may be another.
+        """Propose a membership through a new client, and call `then` with the decided one, which may differ.
 
-        `leaving` is the member that goes, if any. `proposer` is the node to ask, or empty for the leader.
+        `leaving` is the departing member, if any. `proposer` is the node to contact, or empty for the leader.
         """
         name = f"seat-{next(self._numbers)}"
         request = Request(
@@ -93,14 +93,14 @@ class MembershipChanger:
         client.start()
 
         def look() -> None:
-            """Call `then` if the membership is decided, and otherwise look again soon."""
+            """Call `then` if the membership is decided, and otherwise poll again."""
             told = client.told[-1] if client.told else None
             if told is not None and told.outcome is OutcomeKind.DONE:
                 decided = decode_members(told.entries[0].value)
                 if decided:
                     then(decided)
                     return
-            # The change needs a later release, so ask the leader to switch to it without the leaving member.
+            # The change needs a later release, so ask the leader to finalize it without the departing member.
             if wanted.needed_release > self._invariants.group(LOG).reference.release:
                 client.engine.connection.send(PROPOSERS, LOG, FindLeader(wanted.needed_release, (leaving,)))
             self._world.after(_LOOK_SECONDS, look)

@@ -2,8 +2,8 @@
 
 A history is linearizable if its operations fit an order that the model allows, and in which an operation that ended
 before another one began comes first. So each operation seems to take effect at one instant between its invocation and
-its response. Keys are independent, so each is judged alone (Herlihy and Wing, "Linearizability: a correctness condition
-for concurrent objects", 1990, section 3.1: locality).
+its response. Keys are independent, so each is checked separately (Herlihy and Wing, "Linearizability: a correctness
+condition for concurrent objects", 1990, section 3.1: locality).
 
     verdict = check(read_history(open("history.jsonl")), KeyValueModel())
 
@@ -19,7 +19,7 @@ from redpaxos.simulation.linearizability.models.base import Model, heard
 from redpaxos.simulation.linearizability.search import Budget, Ordered, OutOfSteps, Search, Stuck
 from redpaxos.simulation.linearizability.shrinking import Broken, look_nearby, shrink
 
-# Steps of the model for one key. They take about 10 s on one core.
+# The maximum number of model steps for one key. They take about 10 s on one core.
 STEP_BUDGET = 5_000_000
 # After this many steps without progress, the search looks for a contradiction around the culprit.
 _PATIENCE = 50_000
@@ -35,7 +35,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Linearizable:
-    """The verdict with an order for each key. Unknown operations that are not in the order took no effect."""
+    """A positive verdict, with an order for each key. Unknown operations that are not listed had no effect."""
 
     orders: Mapping[str, tuple[Operation, ...]]
 
@@ -46,12 +46,12 @@ class Linearizable:
 
 @dataclass(frozen=True)
 class NotLinearizable:
-    """The verdict that these few operations of one key, and so the whole history, fit no order."""
+    """A negative verdict, with a small set of operations on one key that have no valid order."""
 
     model: str
     key: str
-    # The operations of the key that the contradiction needs, by invocation. An operation that ended after the culprit
-    # is unknown here.
+    # The operations involved in the contradiction, sorted by invocation. An operation that completed after the culprit
+    # appears as unknown.
     region: tuple[Operation, ...]
     # The first state of the object, or "anything" if the earlier operations do not matter.
     initial: str
@@ -78,7 +78,7 @@ class NotLinearizable:
 
 @dataclass(frozen=True)
 class Inconclusive:
-    """The verdict that no contradiction was found, but the search did not finish for these keys."""
+    """The verdict when no contradiction was found, but the search ran out of steps for these keys."""
 
     keys: tuple[str, ...]
     step_budget: int
@@ -95,7 +95,7 @@ Verdict = Linearizable | NotLinearizable | Inconclusive
 
 
 def check(operations: Iterable[Operation], model: Model[Any], step_budget: int = STEP_BUDGET) -> Verdict:
-    """Judge a history against a model of one key. A single contradiction makes the history not linearizable."""
+    """Check a history against a single-key model. One contradiction makes the whole history non-linearizable."""
     orders: dict[str, tuple[Operation, ...]] = {}
     undecided: list[str] = []
     for key, part in _by_key(operations).items():
@@ -113,7 +113,7 @@ def _judge(model: Model[Any], part: list[Operation], step_budget: int) -> Ordere
     """Search for an order of one key's operations.
 
     Whenever the search makes no progress, check only the operations around the culprit. A contradiction among those is
-    found much sooner than by trying all orders of what came before.
+    found much sooner than by trying all orders of the earlier operations.
     """
     budget = Budget(step_budget)
     patience = _PATIENCE
@@ -125,8 +125,8 @@ def _judge(model: Model[Any], part: list[Operation], step_budget: int) -> Ordere
         nearby = look_nearby(model, part, result.culprit)
         if nearby is not None:
             return nearby
-        # Stuck means that every order was tried. Otherwise the search has only paused, and goes on while steps are
-        # left.
+        # Stuck means that every order was tried. Otherwise the search has only paused, and continues while steps
+        # remain.
         if isinstance(result, Stuck):
             return Broken(model, part, result.culprit)
         if budget.left < 0:
@@ -144,7 +144,7 @@ def _by_key(operations: Iterable[Operation]) -> dict[str, list[Operation]]:
 
 
 def _explain(broken: Broken, key: str, operation_count: int, step_budget: int) -> NotLinearizable:
-    """Shrink a history without an order to its contradiction, and return that as a verdict."""
+    """Shrink a non-linearizable history to its contradiction, and return the verdict."""
     contradiction = shrink(broken, step_budget)
     model = contradiction.model
     return NotLinearizable(

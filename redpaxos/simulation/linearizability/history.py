@@ -1,7 +1,7 @@
-"""Histories: the operations of clients, with their answers and times.
+"""Histories: the operations of clients, with their responses and times.
 
 A history is a list of operations, from a simulated run or from clients of real servers. A file has one operation on
-each line, as JSON. linearizability/check.py judges histories.
+each line, as JSON. linearizability/check.py checks histories.
 
 Times are integers of any unit, from one monotonic clock. Only their order counts. An operation comes before another one
 if its response is earlier than the other's invocation. If these times are equal, the two overlap.
@@ -20,7 +20,7 @@ Output = Scalar | tuple[Scalar, ...]
 
 
 class HistoryError(ValueError):
-    """A history cannot be judged: an operation contradicts itself, or its model does not have it."""
+    """A history is invalid: an operation is self-contradictory, or the model does not support it."""
 
 
 class RecordedOutcome(StrEnum):
@@ -34,14 +34,14 @@ class RecordedOutcome(StrEnum):
 
 
 class Operation(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """One operation of one client on one key: `input` is the verb with its arguments, `output` is the answer."""
+    """One client operation on one key. `input` is the verb with its arguments, and `output` is the result."""
 
     client: str
     key: str
     input: Input
     output: Output = None
     invoked: int = 0
-    # The time of the answer. None without an answer, as for every operation of unknown outcome.
+    # The time of the response. None without a response, as for every operation of unknown outcome.
     responded: int | None = None
     outcome: RecordedOutcome = RecordedOutcome.DONE
 
@@ -65,7 +65,7 @@ class Operation(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
             )
 
     def text(self) -> str:
-        """Return the operation as people write it: put("red") → 7."""
+        """Format the operation for display, as in put("red") → 7."""
         verb, *arguments = self.input
         call = f"{verb}({', '.join(text_of(argument) for argument in arguments)})"
         if self.outcome is not RecordedOutcome.DONE:
@@ -74,7 +74,7 @@ class Operation(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
 
 
 def text_of(value: object) -> str:
-    """Return a value as JSON, or as Python shows it if it has no JSON."""
+    """Return a value as JSON, or its repr if it cannot be encoded."""
     try:
         return msgspec.json.encode(value).decode()
     except TypeError:
@@ -87,7 +87,7 @@ def write_history(operations: Iterable[Operation]) -> bytes:
 
 
 def read_history(lines: Iterable[bytes | str]) -> list[Operation]:
-    """Return the operations of JSON lines or an open file.
+    """Parse operations from JSON lines or an open file.
 
     Skip empty lines. Raise HistoryError with the number of a bad line.
     """

@@ -1,4 +1,4 @@
-"""Draw histories as an HTML page, and show why one is not linearizable. The page is one file without references.
+"""Render histories as a self-contained HTML page, and show why one is not linearizable.
 
 Each client has a track, and each operation is a bar. Time runs to the right with one step for each event, so only
 overlaps matter. The dots show when operations take effect in the longest order that the model allows. The red bar is
@@ -19,7 +19,7 @@ from redpaxos.simulation.linearizability.history import Operation, RecordedOutco
 from redpaxos.simulation.linearizability.models.base import Model
 
 # All sizes are in pixels.
-_PAGE = 1070  # The least width of a drawing.
+_PAGE = 1070  # The minimum width of a drawing.
 _GUTTER = 96  # The space for the names of clients.
 _TOP = 14  # The space above the tracks.
 _ROW = 56  # The height of a row of bars.
@@ -37,7 +37,7 @@ _SHOWN_COUNT = 8
 _Event = tuple[float, bool]
 
 History = tuple[Model[Any], Sequence[Operation]]
-"""A model, and the operations on all its keys."""
+"""A model and the operations on all its keys."""
 
 
 def history_page(verdict: NotLinearizable) -> str:
@@ -56,9 +56,9 @@ def run_page(
 ) -> str:
     """Return the HTML page with all histories of a run. Those that are not linearizable come first.
 
-    `unordered` has operations without a model. `inconsistency` is a contradiction with the log although each key has an
-    order; `culprit` is the client and invocation of the wrong answer. `violation` is another invariant that the run
-    violated.
+    `unordered` holds the operations without a model. `inconsistency` describes a contradiction with the log in a run
+    where each key is linearizable; `culprit` is the client and invocation of the wrong response. `violation` is another
+    invariant that the run violated.
     """
     broken = []
     others = []
@@ -82,7 +82,7 @@ def run_page(
 
 
 def _introduction(is_broken: bool, inconsistency: str, violation: str) -> str:
-    """Return the introduction to the histories that have an order."""
+    """Return the introduction to the linearizable histories."""
     if is_broken:
         return '<h1 class="others">The other histories</h1>'
     if inconsistency:
@@ -145,7 +145,7 @@ def _key_section(
 
 
 def _contradiction_section(verdict: NotLinearizable) -> str:
-    """Return the section that shows why a key has no order."""
+    """Return the section that shows why a key is not linearizable."""
     count = f"{len(verdict.region)} of {verdict.operation_count}"
     order = [step.operation for step in verdict.longest_order]
     return f"""<p class="verdict">Not linearizable</p>
@@ -241,7 +241,7 @@ class _Bar:
 
 
 class _Drawing:
-    """Draw the tracks, the bars, and a line through them in the order of effect. The culprit is red."""
+    """Draws the tracks, the bars, and a line through them in linearization order. The culprit is red."""
 
     def __init__(self, operations: Sequence[Operation], order: Sequence[Operation], culprit: Operation | None) -> None:
         self._ordered = order
@@ -342,7 +342,7 @@ def _end(operation: Operation) -> _Event:
 
 
 def _instants(bars: Sequence[_Bar]) -> list[float]:
-    """Return an instant within each bar. They rise in the order of the bars, as evenly spaced as possible."""
+    """Return a linearization point within each bar, in increasing order and as evenly spaced as possible."""
     # An instant comes after the start of all earlier bars, and before the end of all later ones.
     earliest = [max(bar.left for bar in bars[: index + 1]) for index in range(len(bars))]
     latest = [min(bar.right for bar in bars[index:]) for index in range(len(bars))]
@@ -378,7 +378,7 @@ def _by_client(operation: Operation) -> tuple[list[tuple[int, str]], int]:
 
 
 def _is_same(one: Operation, other: Operation) -> bool:
-    """Return whether these are the same operation, even if one of them is shown as it was before it ended."""
+    """Return whether these are the same operation, even if one of them has had its response removed."""
     return (one.client, one.invoked, one.input) == (other.client, other.invoked, other.input)
 
 

@@ -1,17 +1,17 @@
 """Search for an order of the operations on one key that the model allows.
 
 The method is from Wing and Gong, "Testing and verifying concurrent objects" (1993), and Lowe, "Testing for
-linearizability" (2017). A walk passes the responses in the order of time, and places an operation in the order only
-when a response needs it. A node is a WalkPosition. Two walks at the same node have the same future, so only one
-continues.
+linearizability" (2017). The search walks through the responses in time order, and places an operation in the order only
+when a response requires it. A search node is a WalkPosition. Two paths that reach the same node have the same
+continuations, so only one is explored.
 
 Operations of unknown outcome have no response. These rules limit how often they are tried:
 - Equivalent operations, which the model cannot distinguish, are used in the order of their invocation.
 - If two nodes differ only in the unknown operations used, the one that used fewer can do everything that the other can.
-- If the model promises it, an unknown operation is placed only right before one that is impossible without it. Then
+- If the model allows it, an unknown operation is placed only right before one that is impossible without it. Then
   only operations that show what the impossible one needs are tried.
 
-An operation that only observes is placed as soon as its answer fits, because that never prevents a later operation.
+An operation that only observes is placed as soon as its response fits, because that never prevents a later operation.
 
 A *call* is an operation as a `Placeable`, and a *moment* is the index of a response. The model says what a call *needs*
 the object to show, such as the value that a read returned, and what the object shows after a call, such as the value
@@ -28,17 +28,17 @@ from typing import Any, NamedTuple
 from redpaxos.simulation.linearizability.history import Operation, RecordedOutcome
 from redpaxos.simulation.linearizability.models.base import ANYTHING, UNKNOWN, Model
 
-# How many responses ahead to look for needs. This ends useless walks early, but a larger number stops too far from the
-# contradiction.
+# How many responses to look ahead for needed values. This prunes dead ends early, but a larger number would stop the
+# search too far from the contradiction.
 _LOOKAHEAD_COUNT = 100
 
-# The calls placed so far as nested pairs, the latest first, so that nodes share their beginnings.
+# The calls placed so far as nested pairs, the latest first, so that nodes share their prefixes.
 Trail = tuple[Any, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Placeable:
-    """An operation in the form that the search uses."""
+    """An operation, prepared for the search."""
 
     operation: Operation
     # The canonical input of the model.
@@ -53,15 +53,15 @@ class Placeable:
     observes: bool
     needs: Hashable
     shows: Hashable
-    # The number in the answer, or None. Calls with a number take effect in rising order.
+    # The number in the response, or None. Calls with a number take effect in increasing order.
     number: int | None
     # The index of the first response after the invocation.
     first_moment: int
-    # The index of the own response or, for an unknown operation, the one after the last response.
+    # The index of its response. For an unknown operation, the index after the last response.
     last_moment: int
 
     def is_unplaced(self, moment: int, placed: int) -> bool:
-        """Return whether this call is not placed yet in a walk at this moment with these placed calls."""
+        """Return whether this call is still unplaced, given the current moment and the mask of placed calls."""
         return self.last_moment >= moment and (self.first_moment > moment or not placed & self.bit)
 
 
@@ -70,11 +70,11 @@ class Response:
     """The response of one call."""
 
     call: Placeable
-    # The calls that are running, with this one, in the order of their responses.
+    # The calls in flight, including this one, in the order of their responses.
     under_way: tuple[Placeable, ...]
     # The running calls that only observe.
     observers: tuple[Placeable, ...]
-    # The running calls with a number, in rising order.
+    # The running calls with a number, in increasing order.
     numbered: tuple[Placeable, ...]
     # How many unknown operations have been invoked.
     unknown_count: int
@@ -95,7 +95,7 @@ class EquivalentCalls:
         self._mask |= call.bit
 
     def next_unused(self, used: int, unknown_count: int) -> Placeable | None:
-        """Return the first call that has not taken effect, if it is among the `unknown_count` that have begun."""
+        """Return the first unused call, if it is among the `unknown_count` operations invoked so far."""
         # The calls are used in order, so the number of used ones is the index of the next.
         count = (used & self._mask).bit_count()
         # The nth unknown operation has the nth bit, so the shift leaves 0 if the call has begun.
@@ -122,7 +122,7 @@ class Timeline:
         self._groups_by_input: dict[str, EquivalentCalls] = {}
         # Calls by what they need, in the order of their responses.
         self._calls_by_need: dict[Hashable, list[Placeable]] = {}
-        # For everything that calls show, the first moments of these calls.
+        # For each value that calls show, the first moments of those calls.
         self._supplied_at: dict[Hashable, list[int]] = {}
         # A number for each canonical input and output. The key is text, because Python treats true as 1.
         self._kinds: dict[str, int] = {}
@@ -130,19 +130,19 @@ class Timeline:
         self._lay_out(operations)
 
     def groups_that_show(self, need: Hashable) -> Iterable[EquivalentCalls]:
-        """Return the groups of unknown operations that may show what is needed."""
+        """Return the groups of unknown operations that may produce the needed value."""
         return self._showing.get(need, []) + self._showing.get(ANYTHING, [])
 
     def needed_by(self, shown: Hashable, moment: int, placed: int) -> int | None:
-        """Return the first moment at which a call that is not placed yet needs this, or None."""
+        """Return the first moment at which an unplaced call needs this value, or None."""
         calls = self._calls_by_need.get(shown, [])
         start = bisect_left(calls, moment, key=_last_moment)
         return next((call.last_moment for call in islice(calls, start, None) if call.is_unplaced(moment, placed)), None)
 
     def is_supplied(self, need: Hashable, moment: int, placed: int, used: int, deadline: int) -> bool:
-        """Return whether an operation that is not placed yet may show `need` by the moment `deadline`.
+        """Return whether an unplaced operation may produce `need` by the moment `deadline`.
 
-        That may be a call that is running, one that is invoked in time, or an unknown operation that is not used yet.
+        Candidates are calls in flight, calls invoked before the deadline, and unused unknown operations.
         """
         if any(call.shows in (need, ANYTHING) and not placed & call.bit for call in self.moments[moment].under_way):
             return True
@@ -154,7 +154,7 @@ class Timeline:
         return any(group.next_unused(used, unknown_count) for group in self.groups_that_show(need))
 
     def _lay_out(self, operations: Sequence[Operation]) -> None:
-        """Go through all invocations and responses in order of time, and fill the moments and the tables of calls."""
+        """Process all invocations and responses in time order, and build the moments and the lookup tables."""
         events = _events(operations)
         responses = [index for _, is_response, index in events if is_response]
         last_moments = {index: moment for moment, index in enumerate(responses)}
@@ -174,11 +174,11 @@ class Timeline:
                 under_way[index] = call
                 self._supplied_at.setdefault(call.shows, []).append(call.first_moment)
             elif not self.model.observes(operation.input, UNKNOWN):
-                # An unknown operation that only observes has neither an answer nor an effect, and is left out.
+                # An unknown operation that only observes has neither a response nor an effect, and is left out.
                 self._add_unknown(self._call(operation, UNKNOWN, 1 << self._unknown_count, len(responses)))
 
     def _call(self, operation: Operation, output: Any, bit: int, last_moment: int) -> Placeable:
-        """Return an operation that is invoked now, with all that the model says about it."""
+        """Build the Placeable for an operation that is invoked at the current moment."""
         model = self.model
         model.validate(operation.input, output)
         canonical: Any = model.canonical(operation.input)
@@ -238,7 +238,7 @@ def _events(operations: Sequence[Operation]) -> list[tuple[int, bool, int]]:
 
 
 class WalkPosition(NamedTuple):
-    """The position of a walk: the next response, the placed operations, and the state of the object."""
+    """A search node: the next response, the placed operations, and the state of the object."""
 
     # The index of the next response. All operations with earlier responses are placed.
     moment: int
@@ -261,7 +261,7 @@ class Ordered(NamedTuple):
 class Stuck(NamedTuple):
     """The history is not linearizable.
 
-    This is the longest order, and the next operation to respond, which fits nowhere.
+    `order` is the longest valid order, and `culprit` is the next operation to respond, which cannot be placed.
     """
 
     order: list[Operation]
@@ -269,9 +269,9 @@ class Stuck(NamedTuple):
 
 
 class OutOfSteps(NamedTuple):
-    """The budget or the patience ended before the search."""
+    """The search stopped early, because it used up its budget or stopped making progress."""
 
-    # The next operation to respond in the walk that came furthest.
+    # The next operation to respond at the furthest node reached.
     culprit: Operation
 
 
@@ -288,7 +288,7 @@ def search(model: Model[Any], operations: Sequence[Operation], budget: Budget) -
 
 
 class Search:
-    """Search depth-first with an explicit stack. `run` may be called again after it ran out of patience."""
+    """A depth-first search with an explicit stack. `run` can resume a search that stopped for lack of progress."""
 
     def __init__(self, model: Model[Any], operations: Sequence[Operation], budget: Budget) -> None:
         self._model = model.for_history(operations)
@@ -299,7 +299,7 @@ class Search:
         start = WalkPosition(moment=0, placed=0, used=0, state=self._model.initial(), before=None, trail=())
         # The node with the latest response and, among these, with the most placed calls.
         self._furthest = start
-        # The stack: for each node of the present walk, its successors that are not tried yet.
+        # The stack: for each node of the current walk, its successors that are not tried yet.
         self._untried: list[Iterator[WalkPosition]] = [iter((start,))]
 
     def run(self, patience: int = sys.maxsize) -> Ordered | Stuck | OutOfSteps:
@@ -325,7 +325,7 @@ class Search:
         return Stuck(_order(self._furthest.trail), moments[self._furthest.moment].call.operation)
 
     def _advance(self, node: WalkPosition) -> WalkPosition:
-        """Place the observations that fit, and pass the responses of placed calls."""
+        """Place the reads that match the state, and advance past the responses of placed calls."""
         index, placed, used, state, before, trail = node
         moments = self._timeline.moments
         step = self._model.step
@@ -348,10 +348,10 @@ class Search:
         return WalkPosition(index, placed, used, state, before, trail)
 
     def _is_known(self, node: WalkPosition) -> bool:
-        """Return whether an earlier walk at this node could do as much. If not, remember this walk."""
+        """Return whether an earlier visit to this node subsumes this one. If not, record this visit."""
         passed = self._seen.setdefault((node.moment, node.placed, node.state), [])
         used = node.used
-        # An earlier walk could do as much if it had used no unknown operation that this walk has not used.
+        # An earlier visit subsumes this one if it used a subset of the unknown operations used here.
         if any(fewer & ~used == 0 for fewer in passed):
             return True
         passed.append(used)
@@ -366,7 +366,7 @@ class Search:
         due = moment.call
         lowest = _lowest_number(node, moment)
         after = self._model.step(node.state, due.input, due.output)
-        # Calls with a number take effect in rising order, so of those only the lowest may be placed now.
+        # Calls with a number take effect in increasing order, so of those only the lowest may be placed now.
         is_next = due.number is None or due.number == lowest
         if after is not None and is_next:
             yield from self._place(node, due, after)
@@ -397,7 +397,7 @@ class Search:
             yield from self._place_unknown(node, moment, stuck)
 
     def _place(self, node: WalkPosition, call: Placeable, after: Any) -> Iterator[WalkPosition]:
-        """Yield the node in which this call takes effect next, unless that cannot help."""
+        """Yield the node in which this call takes effect next, unless it can be pruned."""
         if self._is_justified(node, call, after):
             placed = WalkPosition(
                 node.moment, node.placed | call.bit, node.used, after, before=None, trail=(node.trail, call)
@@ -406,9 +406,9 @@ class Search:
                 yield placed
 
     def _is_dead_end(self, node: WalkPosition, after: WalkPosition) -> bool:
-        """Return whether the walk must fail.
+        """Return whether this node cannot lead to a valid order.
 
-        It must if an operation soon needs what the state no longer shows, and no other operation can restore that.
+        That is the case if an upcoming operation needs the overwritten value, and no other operation can restore it.
         """
         shown = self._model.shown(node.state)
         if shown is ANYTHING or shown == self._model.shown(after.state):
@@ -419,16 +419,16 @@ class Search:
         return not self._timeline.is_supplied(shown, after.moment, after.placed, after.used, deadline)
 
     def _is_justified(self, node: WalkPosition, call: Placeable, after: Any) -> bool:
-        """Return whether this call may be the one that needed the latest unknown operation.
+        """Return whether this call justifies placing the latest unknown operation before it.
 
-        It may if it would be impossible, or end in another state, without that operation. Otherwise the walk that
-        leaves the unknown operation for later does as well.
+        It does if, without that operation, it would be impossible or lead to a different state. Otherwise the unknown
+        operation can just as well be placed later.
         """
         if node.before is None:
             return True
         without = self._model.step(node.before, call.input, call.output)
-        # Such a model promises that an unknown operation is needed only to make a done call possible. So another
-        # resulting state is no reason.
+        # In such a model, an unknown operation is needed only to enable a completed call, so a different resulting
+        # state does not justify it.
         if self._model.unknown_only_enables and call.output is not UNKNOWN:
             return without is None
         return bool(without != after)
@@ -452,7 +452,7 @@ class Search:
     def _helpers(self, node: WalkPosition, moment: Response, stuck: list[Placeable]) -> Sequence[EquivalentCalls]:
         """Return the unknown operations that may make a stuck call possible, alone or in a chain."""
         timeline = self._timeline
-        # Without that promise of the model, any unknown operation may matter.
+        # Without that guarantee, any unknown operation may matter.
         if not self._model.unknown_only_enables:
             return timeline.unknown_groups
         helpers: dict[int, EquivalentCalls] = {}
@@ -468,7 +468,7 @@ class Search:
                 first = group.calls[0]
                 self._budget.left -= 1
                 if self._model.step(node.state, first.input, UNKNOWN) in (None, node.state):
-                    # This helper cannot change the state yet, so the loop goes on with what the helper needs.
+                    # This helper cannot change the state yet, so the loop continues with what the helper needs.
                     wanted.append(first.needs)
         return list(helpers.values())
 

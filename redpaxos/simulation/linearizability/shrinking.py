@@ -1,12 +1,12 @@
-"""Reduce a history without an order to the few operations that contradict each other.
+"""Reduce a non-linearizable history to the few operations that contradict each other.
 
 Removing an operation can create a new contradiction, such as a read without its write. So only these are removed:
 - Operations after a moment. Operations that are running at that moment become unknown.
 - Operations before a moment, if the model can start in an unknown state. Again, running operations become unknown.
 - Sets of operations that the model declares removable.
 
-So if the rest is not linearizable, the whole is not. The method is delta debugging, with ever smaller pieces: Zeller
-and Hildebrandt, "Simplifying and isolating failure-inducing input" (2002).
+Therefore, if the remainder is not linearizable, neither is the whole history. The method is delta debugging, with ever
+smaller pieces: Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input" (2002).
 
 A *region* is a part of a history.
 """
@@ -24,13 +24,13 @@ from redpaxos.simulation.linearizability.search import Budget, Ordered, Stuck, s
 
 # The model steps for one search around a culprit.
 _LOCAL_STEPS = 100_000
-# How many responses on each side of the culprit such searches include, one search after the other.
+# The number of responses on each side of the culprit that successive searches include.
 _LOCAL_WIDTHS = (4, 8, 16, 32, 64, 128, 256, 512)
 
 
 @dataclass(frozen=True)
 class Contradiction:
-    """A part of a history without an order, its longest possible order, and the operation that does not fit."""
+    """A non-linearizable part of a history, its longest valid order, and the operation that does not fit."""
 
     # The model of the history, or its variant that starts in an unknown state.
     model: Model[Any]
@@ -41,7 +41,7 @@ class Contradiction:
 
 @dataclass(frozen=True)
 class Broken:
-    """A part of a history without an order, and the operation at which the search was stuck."""
+    """A non-linearizable part of a history, and the operation at which the search got stuck."""
 
     model: Model[Any]
     operations: Sequence[Operation]
@@ -113,20 +113,20 @@ def _until(time: int, operations: Sequence[Operation]) -> list[Operation]:
 
 
 def _since(time: int, operations: Sequence[Operation]) -> list[Operation]:
-    """Return the operations that ended at this time or later. Those that had begun before become unknown."""
+    """Return the operations that ended at this time or later. Those that began earlier become unknown."""
     ongoing = [operation for operation in operations if operation.responded is None or operation.responded >= time]
     return [operation if operation.invoked >= time else _unended(operation) for operation in ongoing]
 
 
 def _unended(operation: Operation) -> Operation:
-    """Return the operation as it was before its response: without an answer, and of unknown outcome."""
+    """Return the operation as it was while in flight: without a response, and of unknown outcome."""
     return replace(operation, output=None, responded=None, outcome=RecordedOutcome.UNKNOWN)
 
 
 def _leave_out(model: Model[Any], region: list[Operation], budget: Budget) -> Broken | None:
-    """Remove as many removable sets as possible, first half of them at once, in the end one by one.
+    """Remove as many removable sets as possible, in chunks of decreasing size.
 
-    Return None if none can go.
+    Return None if none can be removed.
     """
     smaller: Broken | None = None
     left_out: frozenset[int] = frozenset()
@@ -146,14 +146,14 @@ def _leave_out(model: Model[Any], region: list[Operation], budget: Budget) -> Br
 
 
 def _name_culprit(model: Model[Any], region: list[Operation], step_budget: int) -> Contradiction:
-    """Return the contradiction with its culprit.
+    """Identify the culprit, and return the contradiction.
 
-    The culprit is one of the operations that respond last. The region has an order without it, or without its answer.
+    The culprit is one of the last operations to respond. The region is linearizable without it, or without its result.
     """
     last = max(region, key=lambda operation: -1 if operation.responded is None else operation.responded)
     for culprit in [operation for operation in region if operation.responded == last.responded]:
         others = [operation for operation in region if operation is not culprit]
-        # Other clients may have seen the culprit's effect. Then the region needs the operation, without its answer.
+        # Other clients may have seen the culprit's effect. Then the region needs the operation, without its response.
         for rest in (others, [*others, _unended(culprit)]):
             verdict = search(model, rest, Budget(step_budget))
             if isinstance(verdict, Ordered):

@@ -1,13 +1,13 @@
 """Run one simulation, or many.
 
 simulation       runs one plan, and returns the result
-fault_injection  causes the faults of a plan, and repairs the core at the end
-seat_changes     removes members, and lets nodes come back on empty disks
-copies           reverts disks to copies, starts clones, and empties all disks
-damage           flips bits in rows and keys, loses page writes, and checks that the nodes find them
+fault_injection  injects the faults of a plan, and restores the core at the end
+member_changes   removes members, and lets nodes rejoin on empty disks
+copies           reverts disks to copies, starts clones, and wipes all disks
+damage           flips bits in rows and keys, loses page writes, and checks that the nodes detect this
 rounds           the second scheduler: lossy synchronous rounds
-campaign         many runs on all cores, which can be stopped and continued
+campaign         many runs on all cores, which can be stopped and resumed
 minimize         reduces a failing run to the smallest one that fails
-drawing          draws a run as a message ladder
+drawing          draws a run as a sequence diagram
 trials           runs with your own state machine
 """

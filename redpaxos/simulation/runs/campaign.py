@@ -1,4 +1,4 @@
-"""Run many seeds on all cores, and sum up the results. A campaign can be stopped and continued."""
+"""Run many seeds on all cores and aggregate the results. A campaign can be stopped and resumed."""
 
 import gc
 import os
@@ -27,11 +27,11 @@ from redpaxos.support.text import read_file, to_utf8
 T = TypeVar("T")
 
 SEEDS_PER_PART = 10
-"""How many runs are summed up before the result is reported."""
+"""The number of runs that are aggregated into one reported result."""
 
 
 class Totals(Struct):
-    """The sums over many runs."""
+    """Aggregate statistics of many runs."""
 
     run_count: int = 0
     step_count: int = 0
@@ -44,7 +44,7 @@ class Totals(Struct):
     violations: dict[int, Violation] = {}
 
     def add(self, other: "Totals") -> None:
-        """Add the sums of other runs."""
+        """Merge the totals of other runs into these."""
         self.run_count += other.run_count
         self.step_count += other.step_count
         self.virtual_seconds += other.virtual_seconds
@@ -56,7 +56,7 @@ class Totals(Struct):
 
 
 class Campaign(Struct):
-    """A range of seeds, and the summary of the first ones, which have already run."""
+    """A range of seeds, and the totals of those that have already run."""
 
     first_seed: int
     run_count: int
@@ -74,13 +74,13 @@ class Campaign(Struct):
         return range(self.next_seed, self.first_seed + self.run_count)
 
     def go_on(self, jobs: int) -> Iterator[Totals]:
-        """Run the remaining seeds in `jobs` processes, in parts of a few seeds. Yield each part's sums once added."""
+        """Run the remaining seeds in small chunks in `jobs` processes. Yield each chunk's totals after merging them."""
         seeds = self.seeds
         parts = (
             partial(run_seeds, seeds[at : at + SEEDS_PER_PART], self.scheduler)
             for at in range(0, len(seeds), SEEDS_PER_PART)
         )
-        # The summary has no gaps, so a part that ends early waits here, under its first seed, for those before it.
+        # The summary must have no gaps, so chunks that finish early wait here, keyed by their first seed.
         early: dict[int, Totals] = {}
         with closing(side_by_side(parts, jobs)) as results:
             for index, result in results:
@@ -95,7 +95,7 @@ class Campaign(Struct):
 
     @classmethod
     def load(cls, path: Path) -> "Campaign":
-        """Read a campaign from a file. Raise ValueError with a text of one line if the file has none."""
+        """Read a campaign from a file. Raise ValueError with a one-line message if the file is invalid."""
         try:
             return struct_from_json(to_utf8(read_file(path)), cls, _counter)
         except ValueError as error:
@@ -106,7 +106,8 @@ def run_seeds(seeds: Iterable[int], scheduler: str = WALK) -> Totals:
     """Run the seeds one after the other, and return the summary."""
     total = Totals()
     was_collecting = gc.isenabled()
-    # The objects of a run are in cycles and are freed together, so one garbage collection for each part is enough.
+    # The objects of a run form reference cycles and are freed together, so one garbage collection for each part is
+    # enough.
     gc.disable()
     try:
         for seed in seeds:
@@ -134,9 +135,9 @@ def summarize(seed: int, result: Result) -> Totals:
 
 
 def side_by_side(parts: Iterable[Callable[[], T]], jobs: int) -> Generator[tuple[int, T]]:
-    """Do the parts in this many processes, and yield the index and result of each as it ends.
+    """Run the tasks in `jobs` processes, and yield the index and result of each as it finishes.
 
-    One job needs no other process.
+    With one job, they run in the current process.
     """
     left = enumerate(parts)
     if jobs <= 1:
@@ -160,14 +161,14 @@ def side_by_side(parts: Iterable[Callable[[], T]], jobs: int) -> Generator[tuple
 
 
 def write_whole(path: Path, content: bytes) -> None:
-    """Write a file whole or not at all."""
+    """Write a file atomically."""
     fresh = path.with_name(f"{path.name}.new")
     fresh.write_bytes(content)
     fresh.replace(path)
 
 
 def _counter(kind: type, found: dict[str, int]) -> Counter[str]:
-    """Make a Counter of the JSON object that msgspec has read."""
+    """Convert a JSON object decoded by msgspec to a Counter."""
     return Counter(found)
 
 
@@ -177,7 +178,7 @@ def core_count() -> int:
 
 
 def _start_worker() -> None:
-    """Leave Ctrl-C to the parent, which breaks off the worker's part with SIGTERM. End with a parent that is killed."""
+    """Set up a worker to leave Ctrl-C to its parent, and to exit on SIGTERM or when the parent dies."""
     # The handler does nothing on purpose. With SIG_IGN, the worker's own children would ignore Ctrl-C too.
     signal.signal(signal.SIGINT, lambda *_: None)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
@@ -187,7 +188,7 @@ def _start_worker() -> None:
 
 
 def _end_with_parent() -> None:
-    """Wait until the parent process has ended, and then end this worker at once."""
+    """Wait for the parent process to exit, and then exit immediately."""
     if (parent := parent_process()) is not None:
         parent.join()
         os._exit(1)

@@ -1,7 +1,7 @@
-"""Revert the disks of nodes to copies, start clones of nodes, and empty all disks.
+"""Revert the disks of nodes to copies, start clones of nodes, and wipe all disks.
 
-A copy is taken when its fault begins, and used after the fault's `seconds`. It waits until the cluster has turned to
-the release that knows old copies, and is dropped if the calm comes first.
+A copy is taken when its fault begins, and used after the fault's `seconds`. Its use is deferred until the cluster
+version supports rollback detection, and is skipped if the recovery phase begins first.
 """
 
 from collections.abc import Callable
@@ -31,7 +31,7 @@ _EMPTY_SECONDS = 0.2
 
 
 class Copies:
-    """Carry out the faults of COPIES, EMPTIED and FOUNDER."""
+    """Injects the faults COPIES, EMPTIED and FOUNDER."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class Copies:
         clients: list[SimulatedClient],
         begin_history: Callable[[], None],
     ) -> None:
-        """`begin_history` starts new checkers, for the cluster that is founded after all disks were emptied."""
+        """`begin_history` creates new checkers for the cluster that bootstraps after all disks are wiped."""
         self._calm_at = plan.chaos_seconds
         self._cluster = cluster
         self._world = cluster.world
@@ -50,7 +50,7 @@ class Copies:
         self._begin_history = begin_history
 
     def inject(self, fault: Fault) -> None:
-        """Take the copies that a fault needs, and plan their use."""
+        """Take the copies that a fault needs, and schedule their use."""
         # EMPTIED and FOUNDER need no copy.
         if fault.kind == EMPTIED:
             return self._once_turned(fault, partial(self._prepare_emptying, fault))
@@ -66,7 +66,7 @@ class Copies:
         """Copy a node's disks, and return the function that uses the copies."""
         if fault.kind == STOPPED_COPY:
             node.stop()
-        # LOG_REVERTED copies only the log's store, and leaves the acceptor's as it is.
+        # LOG_REVERTED copies only the log store, and leaves the acceptor's as it is.
         disks = {
             store: disk.copy() for store, disk in node.disks.items() if store == "log" or fault.kind != LOG_REVERTED
         }
@@ -80,9 +80,9 @@ class Copies:
         return partial(self._revert, node, disks, fault.amount, resume)
 
     def _once_turned(self, fault: Fault, act: Callable[[], None]) -> None:
-        """Call `act` as soon as all running nodes have turned to the release that detects old copies.
+        """Call `act` as soon as all running nodes have finalized the release with rollback detection.
 
-        If the calm begins first, the fault is dropped.
+        If the recovery phase begins first, the fault is dropped.
         """
         if self._world.now >= self._calm_at:
             return
@@ -98,50 +98,50 @@ class Copies:
     def _revert(
         self, node: SimulatedNode, disks: dict[str, Disk], down_seconds: float, resume: Callable[[], bool] | None
     ) -> None:
-        """Take a node back to the copies: with its memory if `resume` can do that, else with a crash and a restart."""
+        """Revert a node to the copies, with its memory if `resume` succeeds, and otherwise by a crash and restart."""
         if resume is not None and resume():
             self._world.fired["memory taken back"] += 1
-        # There are no copies if the fault wanted only the log's store, and the node has none.
+        # There are no copies if the fault wanted only the log store, and the node has none.
         elif disks:
             node.crash()
             node.put_back_disks(node.disks | disks)
             self._world.after(down_seconds, lambda: node.start() if self._world.now < self._calm_at else None)
 
     def _clone(self, node: SimulatedNode, disks: dict[str, Disk], life_seconds: float) -> None:
-        """Start a second process of the node on the copied disks, and crash it after this time or at the calm."""
+        """Start a clone on the copied disks. Crash it after `life_seconds`, or when the recovery phase begins."""
         clone = SimulatedNode(node.plan, self._cluster, is_clone=True)
         clone.disks = disks
         end = min(self._world.now + life_seconds, self._calm_at)
-        # An original that starts before this time may find its clone and stop, which is then no violation.
+        # An original that starts before this time may detect its clone and stop, which is not a violation.
         node.cloned_until = max(node.cloned_until, end)
         # This starts the clone.
         clone.become_member(node.membership)
         self._world.at(end, clone.crash)
 
     def _start_founder(self, fault: Fault) -> None:
-        """Start a node on empty disks that is its own only member. Whatever it decided would break the invariants."""
+        """Start a node that tries to bootstrap alone under the same cluster name. It must not decide anything."""
         founder = SimulatedNode(NodePlan("founder", release=RELEASE), self._cluster)
         # This starts the node.
         founder.become_member(first_members((founder.name,)))
         self._world.at(min(self._world.now + fault.seconds, self._calm_at), founder.crash)
 
     def _prepare_emptying(self, fault: Fault) -> None:
-        """Lose the frames that are on their way, and schedule the emptying of all disks.
+        """Drop the frames in flight, and schedule the wiping of all disks.
 
-        Those frames may not have the cluster's id yet, so the next cluster could not tell them from its own. What is
-        sent from now on may reach the next cluster.
+        Those frames may not carry the cluster id yet, so the next cluster could not distinguish them from its own.
+        Frames sent from now on may reach the next cluster.
         """
         # The network loses every frame that was sent up to `killed_at`.
         self._cluster.network.killed_at = self._world.now
         for client in self._clients:
             client.cut_off_unless_protected()
-        # The disks have to be emptied before the calm begins, so wait at most half of the time until then.
+        # The disks have to be wiped before the recovery phase begins, so wait at most half of the time until then.
         self._world.after(min(_EMPTY_SECONDS, self._calm_at - self._world.now) / 2, partial(self._empty, fault))
 
     def _empty(self, fault: Fault) -> None:
-        """Let all nodes found another cluster on empty disks.
+        """Wipe all disks, so that the nodes bootstrap a new cluster.
 
-        Frames of the former cluster that are on their way are lost, unless the fault has an `amount`.
+        In-flight frames of the previous cluster are dropped, unless the fault has an `amount`.
         """
         if not fault.amount:
             self._cluster.network.killed_at = self._world.now
@@ -154,9 +154,9 @@ class Copies:
             self._world.after(fault.seconds + _LOOK_SECONDS, partial(self._watch_first_start, fault, set()))
 
     def _watch_first_start(self, fault: Fault, admitted: set[str]) -> None:
-        """Empty all disks once more if a late frame keeps a member from founding, as its warning tells the operator.
+        """Wipe all disks again if a delayed frame blocks the bootstrap, as the node's warning advises an operator.
 
-        `admitted` has the members that were seen to vote. A quorum of them founds the cluster, and invites the others.
+        `admitted` holds the members seen to vote. A quorum of them bootstraps the cluster and invites the others.
         """
         quorum = self._cluster.quorum
         running = [self._nodes[name] for name in sorted(quorum.members) if self._nodes[name].is_up]

@@ -2,9 +2,9 @@
 
 - A flipped row is reported within `scrub_seconds`, and then repaired if a running node has learned its slot.
 - A node stops only for damage that it cannot repair: a lost write, or a vote in a slot that it does not know as chosen.
-- A node with a flipped key stops within ten times `audit_seconds`. No other replica, nor its next one, has the damage.
+- A node with a flipped key stops within ten times `audit_seconds`. The damage does not spread or survive a restart.
 
-A flipped row really has another value, and a lost one is really gone. So the other invariants show if either is served.
+The stored data is really altered or removed, so the other invariants fail if a node serves it.
 """
 
 from collections.abc import Callable
@@ -27,7 +27,7 @@ from redpaxos.simulation.world.world import World
 
 DAMAGE = "damage"
 
-# The pause between two checks of a replica's memory, in times `audit_seconds`.
+# The interval between two checks of a replica's memory, as a multiple of `audit_seconds`.
 _AUDIT_COUNT = 10
 # For the delays of messages and of slow nodes.
 _MARGIN_SECONDS = 0.3
@@ -36,7 +36,7 @@ _RESTART_SECONDS = 0.05
 
 
 class LatentDamage:
-    """Inject the damage of one plan, and judge what the nodes do about it."""
+    """Injects the damage of one plan, and checks how the nodes react."""
 
     def __init__(self, plan: Plan, world: World, nodes: dict[str, SimulatedNode], fail: Fail) -> None:
         self._plan = plan
@@ -50,7 +50,7 @@ class LatentDamage:
     # ---- faults ------------------------------------------------------------------------------------------------------
 
     def inject(self, fault: Fault) -> None:
-        """Damage each running target, if it has anything of that kind."""
+        """Damage each running target that has data of the affected kind."""
         causes = {ROW_FLIPPED: self._flip_row, KEY_FLIPPED: self._flip_key, PAGE_LOST: self._lose_page}
         for node in (self._nodes[name] for name in fault.targets):
             if not node.is_up:
@@ -66,7 +66,7 @@ class LatentDamage:
         return self._chance.choice(stores).flip_any_row(self._chance) if stores else None
 
     def _lose_page(self, node: SimulatedNode) -> str:
-        """Stop the node, so that all its writes have reached their pages, and put back an earlier page."""
+        """Stop the node, so that all its writes have reached their pages, and restore an earlier version of a page."""
         node.stop()
         return self._chance.choice(list(node.disks.values())).lose_page(self._chance)
 
@@ -91,7 +91,7 @@ class LatentDamage:
             self._fail(DAMAGE, f"{name} has got the damaged value {item.value!r} from a snapshot")
 
     def explains(self, name: str, error: BaseException) -> bool:
-        """Return whether damage justifies that a node stops with this error. If so, decide whether it starts again."""
+        """Return whether injected damage explains a node's fatal error. If so, restart the node or keep it down."""
         node = self._nodes[name]
         if isinstance(error, DamagedStateError) and self._flipped_keys.pop(name, None) is not None:
             self._world.fired[KEY_FOUND] += 1
@@ -108,7 +108,7 @@ class LatentDamage:
             node.is_absent = True
         return is_justified
 
-    # ---- checks in the calm ------------------------------------------------------------------------------------------
+    # ---- checks in the recovery phase --------------------------------------------------------------------------------
 
     def settle(self, run_until: Callable[[float, Callable[[], bool]], None]) -> None:
         """Let the idle cluster run until it has found and repaired all damage, and fail if that takes too long."""

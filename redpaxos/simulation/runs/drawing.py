@@ -1,12 +1,12 @@
-"""Draw a run as a message ladder, with its violation.
+"""Draw a run and its violation as a sequence diagram.
 
-A message that reached several receivers is one arrow, unless something else happened to them in between. Heartbeats and
-elections are only counted. So are repetitions in the calm, which is long if there is no progress.
+A message with several receivers is drawn as one arrow, unless they had other events in between. Heartbeats and election
+messages are only counted. So are repeated rows in the recovery phase, which is long if there is no progress.
 
-In the trace, `who` is "a -> b" for a delivery, "a -x b" for a lost message, "nemesis" for a fault, or a name for an
-event of that node or client.
+In the trace, `who` is "a -> b" for a delivery, "a -x b" for a lost message, "nemesis" for a fault, or the name of a
+node or client for a local event.
 
-*Chatter* is the messages that only find a node or a leader.
+`CHATTER` lists the discovery messages, which only locate a node or a leader.
 """
 
 from collections.abc import Iterator
@@ -29,7 +29,7 @@ _FIRST_START = "starts incarnation 1"
 
 
 def picture(result: Result, *, row_limit: int = 400) -> str:
-    """Return the ladder of all delivered messages, and the violation."""
+    """Return a sequence diagram of all delivered messages, followed by the violation."""
     builder = _LadderBuilder(_usual_group(result))
     for time, who, what in result.trace.notes:
         builder.add(time, who, what)
@@ -48,7 +48,7 @@ def page(result: Result, machines: Machines = MACHINES) -> str:
     """Return an HTML page with the histories of all clients, and with the violation, if there is one."""
     violation = result.violation
     has_wrong_answers = violation is not None and violation.invariant == LINEARIZABILITY
-    # The violation has only a text, so judge the answers again to find the wrong one, which the page marks.
+    # The violation has only a text, so check the responses again to find the wrong one, which the page marks.
     inconsistency = judge(result.told, result.log, machines) if has_wrong_answers else None
     about = inconsistency.about if inconsistency is not None else None
     culprit = (about.client, about.invoked) if about is not None else None
@@ -63,7 +63,7 @@ def page(result: Result, machines: Machines = MACHINES) -> str:
 
 
 class _LadderBuilder:
-    """Collect the rows of a ladder, and count what is not drawn."""
+    """Collects the rows of a sequence diagram, and counts the omitted ones."""
 
     def __init__(self, usual_group: str) -> None:
         self.rows: list[Row] = []
@@ -72,7 +72,7 @@ class _LadderBuilder:
         self._repeated_count = 0
         # The row of each message's arrow, by the id of its envelope and by its label.
         self._arrow_rows: dict[tuple[int, str], int] = {}
-        # The rows that were drawn in the calm.
+        # The rows that were drawn in the recovery phase.
         self._calm_rows: set[Row] = set()
         self._is_calm = False
 
@@ -115,7 +115,7 @@ class _LadderBuilder:
 
 
 def _usual_group(result: Result) -> str:
-    """Return the group that labels do not name: the only group in the drawing, or the log."""
+    """Return the default group, which labels omit: the only group in the diagram, or else the log."""
     envelopes = [what for _, who, what in result.trace.notes if isinstance(what, Envelope) and " -> " in who]
     groups = {
         group_message.group
@@ -132,7 +132,7 @@ def _rows(time: float, who: str, what: object, usual_group: str) -> Iterator[Row
     if who == "nemesis":
         yield Remark(f"{time:.3f} {render(what)}")
     elif not arrow:
-        # Every node has a first start, and whom it follows belongs to the elections, which are not drawn.
+        # Skip a node's first start and its changes of leader, since elections are not drawn.
         if what != _FIRST_START and "follows " not in str(what):
             yield ActorEvent(who, render(what).removeprefix(f"{who} ")[:_NOTE_CHARACTERS])
     elif isinstance(what, Envelope):

@@ -1,4 +1,4 @@
-"""Cause the faults of a plan, end them, and repair the core at the end of the chaos.
+"""Inject the faults of a plan, and restore the core at the end of the fault phase.
 
 `world.fired` counts how often each kind of fault took effect. A fault has no effect on a node that is already down.
 """
@@ -43,7 +43,7 @@ from redpaxos.transport.base import TransportError
 
 # How long flapping links stay cut, and then restored.
 _FLAP_SECONDS = 0.15
-# How often the calm looks whether the core is admitted.
+# How often the recovery phase checks whether the core is admitted.
 _STOP_OTHERS_SECONDS = 0.02
 # The longest time until a participant has subscribed again at a restarted server.
 _RESUBSCRIBE_SECONDS = 0.1
@@ -52,7 +52,7 @@ _REPLACE_SECONDS = 0.05
 
 
 class Nemesis:
-    """Inject the faults of one plan."""
+    """Injects the faults of one plan."""
 
     def __init__(self, plan: Plan, world: World, network: Network, nodes: dict[str, SimulatedNode]) -> None:
         self._plan = plan
@@ -60,11 +60,11 @@ class Nemesis:
         self._network = network
         self._nodes = nodes
         self._chance = world.stream("nemesis")
-        # Does not belong to the cluster, and publishes garbage.
+        # An endpoint outside the cluster that publishes garbage.
         self._foreign_endpoint = network.endpoint("evil")
-        # Whether the chaos is over.
+        # Whether the fault phase is over.
         self._is_calm = False
-        # Whether any disk was lost, damaged or replaced by an old copy.
+        # Whether any disk was lost, damaged or replaced by a stale copy.
         self._has_lost_disk = False
         # The nodes that have joined the members, or are about to.
         self._joined_names: set[str] = set()
@@ -108,16 +108,16 @@ class Nemesis:
         }
 
     def schedule_faults(self) -> None:
-        """Schedule the calm, and all faults but those of member_changes.py."""
+        """Schedule the recovery phase, and all faults except those of member_changes.py."""
         for fault in (fault for fault in self._plan.faults if fault.kind not in MEMBER_CHANGES):
             self._world.at(fault.at, partial(self._inject, fault))
         if self._plan.calm_seconds:
             self._world.at(self._plan.chaos_seconds, self.calm)
 
     def _inject(self, fault: Fault) -> None:
-        """Cause a fault now, on the present leader if it is aimed at the leader."""
+        """Inject a fault now, resolving the target LEADER to the current leader."""
         if LEADER in fault.targets:
-            # Before any node has led, the first one stands in.
+            # If there has been no leader yet, use the first node.
             leader = self.leader() or next(iter(self._nodes))
             # The leader comes first, because a partition centres on its first target.
             others = [name for name in fault.targets if name not in (LEADER, leader)]
@@ -130,7 +130,7 @@ class Nemesis:
         self._world.note("nemesis", f"{fault.kind} {' '.join(fault.targets)} {fault.seconds:.2f} s {fault.amount:.2f}")
 
     def _later(self, seconds: float, act: Callable[[], None]) -> None:
-        """Call `act` after this time, unless the calm has begun."""
+        """Call `act` after this time, unless the recovery phase has begun."""
         self._world.after(seconds, lambda: None if self._is_calm else act())
 
     # ---- nodes -------------------------------------------------------------------------------------------------------
@@ -149,7 +149,7 @@ class Nemesis:
         self._later(fault.seconds, node.start)
 
     def _crash(self, fault: Fault) -> None:
-        """Crash all running targets at once, and restart them later."""
+        """Crash all running targets simultaneously, and restart them later."""
         victims = self._running_targets(fault)
         if not victims:
             return
@@ -172,11 +172,11 @@ class Nemesis:
             self._restart_later(node, fault)
 
     def _disk_fault(self, fault: Fault) -> None:
-        """Let the next write of each target's disks fail, and restart the target later if that has stopped it."""
+        """Make the next write to each target's disks fail, and restart the target later if it has stopped."""
         for node in self._running_targets(fault):
             for disk in node.disks.values():
                 disk.next_fault = fault.kind
-                # The fault is counted only when a write meets it.
+                # The fault is counted only when a write triggers it.
                 disk.on_fault = lambda kind: self._world.fired.update((kind,))
             self._world.note("nemesis", f"{fault.kind} {node.name}")
             self._restart_later(node, fault)
@@ -190,17 +190,17 @@ class Nemesis:
             self._restart_later(node, fault)
 
     def _copy(self, fault: Fault) -> None:
-        """Pass the fault to `copy`, which is still a placeholder when the table of handlers is made."""
+        """Delegate to `copy`, which is assigned only after the handler table is built."""
         self.copy(fault)
 
     def _damage(self, fault: Fault) -> None:
-        """Pass the fault to `damage`, which is a placeholder at first too."""
+        """Delegate to `damage`, which is assigned only after the handler table is built."""
         self.damage(fault)
 
     def _show_wrong_disk(self, fault: Fault) -> None:
         """Restart each target on empty disks, and later on its own disks again.
 
-        If the faults end first, the node stays on the empty disks, as a node does that has lost its own.
+        If the faults end first, the node stays on the empty disks, as if it had lost its own.
         """
         for node in self._strike(fault):
             self._has_lost_disk = True
@@ -245,7 +245,7 @@ class Nemesis:
             disk.sync_seconds = seconds
 
     def _restart_again_and_again(self, fault: Fault) -> None:
-        """Keep the targets down and up for `amount` seconds each, until the fault's `seconds` are over."""
+        """Crash and restart the targets every `amount` seconds, for the fault's `seconds`."""
         until = self._world.now + fault.seconds
 
         def again(node: SimulatedNode) -> None:
@@ -265,10 +265,11 @@ class Nemesis:
             self._restart_later(node, fault)
 
     def _replace(self, fault: Fault) -> None:
-        """Replace a member by a new node, or add one.
+        """Replace a member with a new node, or add a member.
 
-        The last target is the new node, and one before it is the member that leaves. With an `amount`, that member
-        starts again later, unaware of the change. A replacement waits until all other members are up and admitted.
+        The last target is the new node, and the preceding target, if any, is the departing member. If the fault has an
+        `amount`, that member restarts later, unaware of the change. A replacement waits until all other members are up
+        and admitted.
         """
         *leaving, new_node = (self._nodes[name] for name in fault.targets)
         leaving_count = 1 if fault.kind == REPLACED else 0
@@ -278,7 +279,7 @@ class Nemesis:
         lost = leaving[0].name if leaving else ""
         latest = max((node.membership for node in self._nodes.values()), key=lambda members: members.number)
         others = [self._nodes[name] for name in latest.members if name != lost]
-        # Only one member may be missing at a time. So the others must all be there, and every earlier new node must
+        # Only one member may be missing at a time. So the others must all be available, and every earlier new node must
         # have become a member. A node that only joins need not wait, because no member leaves.
         is_whole = all(node.is_up and node.is_admitted and node.membership == latest for node in others)
         are_earlier_changes_over = self._joined_names <= {*latest.members} and lost in latest.members
@@ -293,7 +294,8 @@ class Nemesis:
             # An absent node ignores the start below.
             node.is_absent = not fault.amount
             self._later(fault.seconds + self._chance.random(), node.start)
-        # The change is made even if the calm has begun by then. It starts from the membership of a random other member.
+        # The change is made even if the recovery phase has begun by then. It starts from the membership of a random
+        # other member.
         self._world.after(
             fault.seconds, lambda: self.add_member(new_node, lost, self._chance.choice(others).membership)
         )
@@ -309,7 +311,7 @@ class Nemesis:
     # ---- the network -------------------------------------------------------------------------------------------------
 
     def _cut(self, fault: Fault) -> None:
-        """Cut the links of a partition, and plan how it changes and ends. fault_kinds.py describes the kinds."""
+        """Cut the links of a partition, and schedule its changes and its end. fault_kinds.py describes the kinds."""
         self._record_fault(fault)
         pairs = cut_links(fault)
         self._change(pairs, by=1)
@@ -323,7 +325,7 @@ class Nemesis:
             self._later(fault.seconds, partial(self._change, pairs, by=-1))
 
     def _change_to_star(self, pairs: list[Pair], fault: Fault) -> None:
-        """Let the node that was isolated reach all others, which do not reach each other."""
+        """Connect the previously isolated node to all others, and disconnect those from each other."""
         star = cut_links(replace(fault, kind="star"))
         self._change(pairs, by=-1)
         self._change(star, by=1)
@@ -340,7 +342,7 @@ class Nemesis:
         self._later(_FLAP_SECONDS, toggle)
 
     def _patch(self, cut: list[Pair], period_seconds: float, until: float) -> None:
-        """Restore the cut links after a period, and cut other random ones."""
+        """After each period, restore the cut links and cut a new random set."""
 
         def again() -> None:
             self._change(cut, by=-1)
@@ -352,12 +354,12 @@ class Nemesis:
         self._later(period_seconds, again)
 
     def _change(self, pairs: list[Pair], by: int) -> None:
-        """Cut these links once more (`by` is 1), or once less (-1). Several faults may cut the same link."""
+        """Increment (`by` is 1) or decrement (-1) the cut count of these links. Several faults may cut one link."""
         for pair in pairs:
             self._network.cuts[pair] += by
 
     def _burst(self, fault: Fault) -> None:
-        """Make the links worse for a while."""
+        """Degrade the links for the duration of the fault."""
         self._record_fault(fault)
         # BURSTS names the properties of the links that get worse, each with a factor for the fault's amount.
         changes = {name: share * fault.amount for name, share in BURSTS[fault.kind].items()}
@@ -384,7 +386,7 @@ class Nemesis:
         )
 
     def _server_fault(self, fault: Fault) -> None:
-        """Let one of several Redis servers fail, or freeze, stop or kill all of them."""
+        """Fail one of several Redis servers, or freeze, stop or kill all of them."""
         self._record_fault(fault)
         network = self._network
         now = self._world.now
@@ -399,13 +401,13 @@ class Nemesis:
             network.is_down = True
             self._later(fault.seconds, partial(setattr, network, "is_down", False))
         if fault.kind == "server killed":
-            # A killed server is down as above. It also loses the messages on their way, and all subscriptions.
+            # A killed server is down as above. It also loses the messages in flight, and all subscriptions.
             network.killed_at = now
             network.drop_subscriptions(
                 network.names, lambda: fault.seconds + self._chance.random() * _RESUBSCRIBE_SECONDS
             )
 
-    # ---- calm --------------------------------------------------------------------------------------------------------
+    # ---- recovery phase ----------------------------------------------------------------------------------------------
 
     @property
     def must_progress(self) -> bool:
@@ -427,7 +429,7 @@ class Nemesis:
         for node in self._nodes.values():
             node.runner.lag_seconds = node.plan.lag_seconds
             node.set_clock_rate(node.plan.clock_rate)
-            # No power cut is planned any longer.
+            # Cancel any scheduled power cut.
             node.endpoint.publishes_left = -1
             for disk in node.disks.values():
                 disk.next_fault = ""

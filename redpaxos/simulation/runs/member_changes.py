@@ -1,4 +1,4 @@
-"""Remove members, and let nodes take seats on empty disks, one change after the other, while other faults go on."""
+"""Remove members and let nodes rejoin on empty disks, one change at a time, concurrently with other faults."""
 
 from collections.abc import Callable
 from functools import partial
@@ -15,9 +15,9 @@ _LOOK_SECONDS = 0.05
 
 
 class MemberChanges:
-    """Carry out the faults REMOVED and RETURNED of a plan.
+    """Executes the REMOVED and RETURNED faults of a plan.
 
-    They go on in the calm, where they have to come to an end.
+    The changes continue in the recovery phase, where they must complete.
     """
 
     def __init__(
@@ -48,11 +48,11 @@ class MemberChanges:
             self._world.after(_LOOK_SECONDS, self._go_on)
 
     def _begin(self, fault: Fault, members: Membership) -> bool:
-        """Begin a change if enough others vote to go on without its node. Return whether it has begun, or never can."""
+        """Begin a change if enough other members can vote. Return True if it has begun or has been skipped."""
         node = self._nodes[fault.targets[0]]
         others = [self._nodes[name] for name in members.members if name != node.name]
         proposers = [each.name for each in self._nodes.values() if each is not node and _may_lead(each, members)]
-        # The node cannot vote on its own change if its disks are emptied, or if it is lost before (`amount`). Then the
+        # The node cannot vote on its own change if its disks are wiped, or if it is lost before (`amount`). Then the
         # others must be a whole quorum.
         needs_quorum_of_others = fault.kind == RETURNED or fault.amount
         is_possible = fault.kind == RETURNED or node.name in members.members
@@ -63,7 +63,7 @@ class MemberChanges:
             self._world.after(0.0, self._go_on)
             return True
         # The change can be made, but has to wait until enough of the others are up and may vote: a quorum of the
-        # present members or, if the node can still vote, a majority of those that stay.
+        # current members or, if the node can still vote, a majority of those that stay.
         needed_count = members.quorum.accept_count if needs_quorum_of_others else len(others) // 2 + 1
         voting = [other for other in others if other.is_up and other.is_admitted and other.has_state]
         if len(voting) < needed_count:
@@ -72,7 +72,7 @@ class MemberChanges:
         self._world.note("nemesis", f"{fault.kind} {node.name}")
         if fault.kind == RETURNED:
             self._empty(node, fault)
-            # A node that is still a member replaces itself. One that was removed joins anew.
+            # A node that is still a member replaces itself. One that was removed joins again.
             self._changer.add_member(node, node.name if node.name in members.members else "", members, self._go_on)
         else:
             self._remove(node, fault, partial(self._changer.remove_member, node.name, members, proposers, self._go_on))
@@ -94,7 +94,7 @@ class MemberChanges:
             self._world.after(fault.seconds, partial(old.become_member, old.membership))
 
     def _remove(self, node: SimulatedNode, fault: Fault, decide: Callable[[], None]) -> None:
-        """Have a node removed by calling `decide`. The node runs meanwhile, unless the fault has an `amount`.
+        """Remove a node by calling `decide`. The node keeps running, unless the fault has an `amount`.
 
         With an `amount`, the node crashes first, and starts again after `seconds`.
         """
@@ -110,7 +110,7 @@ class MemberChanges:
 
 
 def _may_lead(node: SimulatedNode, members: Membership) -> bool:
-    """Return whether a node is a proposer with a priority, and has not lost its seat as an acceptor."""
+    """Return whether a node is a proposer with nonzero priority, and is still a member if it is an acceptor."""
     if "proposer" not in node.plan.roles or node.plan.priority <= 0:
         return False
     return node.name in members.members or "acceptor" not in node.plan.roles

@@ -5,12 +5,12 @@ invariant is violated. In the end all messages are lost except the necessary one
 and Hildebrandt, "Simplifying and isolating failure-inducing input" (2002). Each link has its own random stream, so
 removing a part hardly changes the rest of a run.
 
-A plain cluster has one node or three, all with all roles, admitted acceptors and production settings. Its links have a
-little of each kind of trouble. It has one or two clients with one request each, or those of the failing plan. Most
-mistakes also show there, with another seed, and take far fewer messages.
+A *plain* cluster has one or three nodes with all roles, admitted acceptors and production settings. Its links have a
+low rate of each kind of fault. It has one or two clients with one request each, or those of the failing plan. Most bugs
+also reproduce there with another seed, and need far fewer messages.
 
-A *pass* tries to remove one sort of thing, such as faults or nodes. The passes call `fails` for its effect: it keeps a
-plan that still fails as `best`.
+A *pass* tries to remove one kind of element, such as faults or nodes. The passes call `fails` for its effect: it keeps
+a plan that still fails as `best`.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
@@ -38,7 +38,7 @@ _CANDIDATE_COUNT = 4
 _FINALIST_COUNT = 2
 # For each plain plan, stop after this many failing runs.
 _FAILURE_COUNT = 2
-# Each plain plan may use the budget divided by this.
+# Each plain plan may use 1/N of the budget.
 _BUDGET_PART = 75
 
 _UNITS: tuple[Callable[[Delivery], Hashable], ...] = (lambda one: one[2], lambda one: one[:2], lambda one: one[:3])
@@ -59,7 +59,7 @@ _CRASHES = tuple(
 
 
 class Minimizer:
-    """Find the run with the fewest messages that violates the same invariant, within a budget of runs."""
+    """Finds the run with the fewest messages that violates the same invariant, within a budget of runs."""
 
     def __init__(
         self, failing: Result, actors: Actors = PRODUCTION, run_count: int = 6000, machines: Machines = MACHINES
@@ -76,7 +76,7 @@ class Minimizer:
     def minimize(self) -> Result:
         """Return the smallest failing run that was found."""
         failing = self.best
-        # Only missing progress needs the calm to show.
+        # Only a liveness violation needs the recovery phase.
         plan = failing.plan if self._invariant == "progress" else replace(failing.plan, calm_seconds=0.0)
         # This is lazy: runs are made only until enough of them have failed.
         plain = (
@@ -84,7 +84,7 @@ class Minimizer:
             for plain in plain_plans(plan)
             for result in self._failing(plain, max(1, self._limit // _BUDGET_PART))
         )
-        # Begin with a few plain clusters that fail alike or, if none does, with the failing plan itself.
+        # Begin with a few plain clusters that fail in the same way or, if none does, with the failing plan itself.
         starts = list(islice(plain, _CANDIDATE_COUNT)) or [self._simplify_plan(failing)]
         # A run that is small after one round of passes usually becomes the smallest.
         begun = sorted((self._run_passes(start) for start in sorted(starts, key=size)), key=size)
@@ -101,7 +101,7 @@ class Minimizer:
     def _simplify_plan(self, failing: Result) -> Result:
         """Apply each change to the failing plan, unless the violation disappears."""
         for change in CHANGES:
-            # A changed plan is another run, so try it with several seeds. If none fails, do without this change.
+            # A changed plan is another run, so try it with several seeds. If none fails, skip this change.
             failing = next(self._failing(change(failing.plan), max(1, self._limit // _BUDGET_PART // 2)), failing)
         return failing
 
@@ -129,7 +129,10 @@ class Minimizer:
         return self.best
 
     def fails(self, plan: Plan | None) -> bool:
-        """Return whether the plan violates the same invariant with no more messages. If so, it becomes the best one."""
+        """Run a plan, and keep it as `best` if it violates the same invariant with no more messages.
+
+        Return whether it was kept.
+        """
         result = None if plan is None else self._try(plan)
         if result is None or size(result) > size(self.best):
             return False
@@ -142,23 +145,23 @@ class Minimizer:
             return None
         self.run_count += 1
         self._tried.add(plan)
-        # `has_witnesses` promises that members have heard enough to recognise old copies of disks. With fewer messages
-        # or requests, they may not have.
+        # `has_witnesses` asserts that members have received enough to detect stale stores. With fewer messages or
+        # requests, that may no longer hold.
         result = run(plan=replace(plan, has_witnesses=False), actors=self._actors, machines=self._machines)
         return result if result.violation is not None and result.violation.invariant == self._invariant else None
 
     def _drop_calm(self) -> None:
-        """Remove the calm, unless the violation is missing progress."""
+        """Remove the recovery phase, unless the violation is a lack of progress."""
         if self._invariant != "progress":
             self.fails(replace(self.best.plan, calm_seconds=0.0))
 
     def _drop_kinds(self) -> None:
-        """Lose all messages of a kind, or on a link, that the violation does not need."""
+        """Drop all messages of a kind, or on a link, that are not needed to reproduce the violation."""
         for unit in _UNITS:
             self._drop_units(unit)
 
     def _drop_units(self, unit: Callable[[Delivery], Hashable]) -> None:
-        """Group the deliveries by `unit`, and lose each group that the violation does not need."""
+        """Group the deliveries by `unit`, and drop each group that is not needed to reproduce the violation."""
         plan = self.best.plan
         carried = self.best.carried
         units = list(dict.fromkeys(map(unit, carried)))
@@ -168,7 +171,7 @@ class Minimizer:
         )
 
     def _drop_deliveries(self) -> None:
-        """Lose every message that the violation does not need."""
+        """Drop every message that is not needed to reproduce the violation."""
         plan = self.best.plan
         minimal_subset(self.best.carried, lambda kept: self.fails(replace(plan, heard=tuple(kept))))
 
@@ -206,12 +209,12 @@ class Minimizer:
 
 
 def size(result: Result) -> tuple[int, int]:
-    """Return the number of messages that a ladder shows, and of all messages."""
+    """Return the number of messages shown in a sequence diagram, and the total number of messages."""
     return sum(not is_chatter(kind) for _, _, kind, _ in result.carried), len(result.carried)
 
 
 def minimal_subset(items: Sequence[Item], fails: Callable[[list[Item]], bool]) -> list[Item]:
-    """Return a part of the items that still fails. Try to remove all, then halves, and in the end single items."""
+    """Return a minimal subset of the items that still fails, by removing chunks of decreasing size."""
     kept = list(items)
     size = len(kept)
     while size:
@@ -247,7 +250,7 @@ def plain_plans(plan: Plan) -> Iterator[Plan]:
     for faults, clients, names in product(((), _CRASHES), asking, (_NAMES[:1], _NAMES)):
         yield Plan(
             seed=plan.seed,
-            # A cluster that is founded before the run has the latest release, so its nodes must have that too.
+            # A cluster that is bootstrapped before the run has the latest release, so its nodes must have that too.
             nodes=tuple(NodePlan(name, release=RELEASE if plan.is_founded else 1) for name in names),
             members=names,
             links=_NOISE,
@@ -262,7 +265,7 @@ def plain_plans(plan: Plan) -> Iterator[Plan]:
 
 
 def _simple_clients(verb: str, key: str) -> Iterator[tuple[ClientPlan, ...]]:
-    """Yield one client with one request, then two clients that ask at the same time."""
+    """Yield one client with one request, then two clients with concurrent requests."""
     clients = tuple(
         ClientPlan(f"c{value}", (Request(0.1, verb, key, f"id{value}", b"%d" % value),)) for value in (1, 2)
     )
@@ -279,7 +282,7 @@ def _readers(plan: Plan) -> Iterator[tuple[ClientPlan, ...]]:
 
 
 def as_in_production(plan: Plan) -> Plan:
-    """Return the plan with production settings, and with a calm that is long enough for them, if it has one."""
+    """Return the plan with production settings, and extend its recovery phase, if any, to match."""
     return replace(
         plan, settings=Settings(), calm_seconds=max(plan.calm_seconds, _CALM_SECONDS) if plan.calm_seconds else 0.0
     )
@@ -328,6 +331,6 @@ def _without_missing_targets(fault: Fault, names: Collection[str]) -> Fault | No
 
 
 def _without_missing_nodes(client: ClientPlan, names: Collection[str]) -> ClientPlan:
-    """Return the client with no preferred node where that node does not exist."""
+    """Return the client without its references to nodes that do not exist."""
     requests = tuple(request if request.node in names else replace(request, node="") for request in client.requests)
     return replace(client, requests=requests, node=client.node if client.node in names else "")

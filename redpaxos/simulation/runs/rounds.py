@@ -21,19 +21,19 @@ from redpaxos.simulation.world.world import World
 from redpaxos.transport.base import Deliver
 
 _ROUND_SECONDS = 0.02
-# A client waits at least this many rounds for an answer.
+# A client waits at least this many rounds for a response.
 _PATIENT_ROUNDS = 20
 # A pre-vote, its reply, a Prepare and its Promise take a round each. A candidate with a shorter timeout interrupts
 # itself repeatedly.
 _ELECTION_ROUNDS = 4
-# With such a timeout, the calm is this many times as long.
+# With such a timeout, the recovery phase is extended by this factor.
 _HASTY_CALM = 4
 # Messages arrive in this first part of a round. Actors process them in the middle of it.
 _ARRIVAL_SHARE = 0.4
 
 
 class RoundNetwork(Network):
-    """Deliver the messages of one round at the beginning of the next. Only some nodes receive a sender in a round."""
+    """Delivers each round's messages at the start of the next round, to a random subset of the nodes."""
 
     def __init__(
         self, world: World, rounds: RoundPlan, nodes: Iterable[str], heard: Iterable[Delivery] | None = None
@@ -45,7 +45,7 @@ class RoundNetwork(Network):
         self._hearers: dict[tuple[int, str], frozenset[str]] = {}
 
     def _carry(self, packet: Packet, target: Endpoint, deliver: Deliver) -> None:
-        """Deliver a packet early in the next round, unless its target does not hear the sender in this round."""
+        """Deliver a packet early in the next round, unless its target is not among this round's receivers."""
         source = packet.source.name
         link, delivery = self._next_delivery(source, target.name, packet.kind)
         # From 0 to 1: how late in the next round's first part the packet arrives. So packets come in any order.
@@ -106,7 +106,7 @@ def draw_rounds(seed: int) -> Plan:
 
 
 def _patient(client: ClientPlan) -> ClientPlan:
-    """Return the client with longer timeouts and at least four callers, so that one wait does not hold up all."""
+    """Return the client with longer timeouts and at least four callers, so that one wait blocks no others."""
     requests = tuple(
         replace(request, timeout=max(request.timeout, _PATIENT_ROUNDS * _ROUND_SECONDS)) for request in client.requests
     )
@@ -114,7 +114,7 @@ def _patient(client: ClientPlan) -> ClientPlan:
 
 
 def _crash(chance: Random, name: str, number: int) -> Fault:
-    """Return a fault that keeps a node down for some rounds, from the round of this number on.
+    """Return a fault that keeps a node down for some rounds, starting at round `number`.
 
     For a power cut, `amount` is how many publishes still succeed.
     """
@@ -129,7 +129,7 @@ def _crash(chance: Random, name: str, number: int) -> Fault:
 
 
 def _settings(settings: Settings, chance: Random) -> Settings:
-    """Draw settings whose times are a few rounds."""
+    """Draw settings whose timeouts are a few rounds long."""
     heartbeat = chance.choice((1, 2, 4))
     seconds = _ROUND_SECONDS
     return replace(

@@ -3,13 +3,9 @@
     result = run(seed=7)
     assert result.violation is None, result.report()
 
-A run has two parts. In the chaos all faults may happen, and every step checks every invariant. In the calm a quorum of
-acceptors and a proposer are up and well connected, and all other nodes are down. This core must make progress within a
-bound of virtual time.
-
-The *prober* is the client whose requests, the *probes*, show that progress.
-
-A *change of seats* removes a member, or lets one come back on empty disks.
+A run has two phases. In the fault phase any fault may occur, and all invariants are checked at every step. In the
+recovery phase a quorum of acceptors and a proposer are up and well connected, and all other nodes are down. This core
+must make progress within a bounded virtual time. A client called the *prober* sends requests to verify that.
 """
 
 from collections import Counter
@@ -60,12 +56,12 @@ from redpaxos.simulation.world.world import World
 MACHINES: Machines = dict(STANDARD_MACHINES)
 
 LINEARIZABILITY = "linearizability"
-"""The invariant that is checked at the end of a run, with the answers that clients got."""
+"""The invariant that is checked at the end of a run, against the responses that clients received."""
 
 _PROBER = "prober"
-# A run with more events counts as one that never ends.
+# A run with more events than this is considered a livelock.
 _STEP_LIMIT = 200_000
-# How long a run goes on after progress, so that the checkers see the last messages too.
+# How long a run continues after progress, so that the checkers see the last messages too.
 _FINAL_SECONDS = 0.3
 
 
@@ -80,11 +76,11 @@ class Result(Struct):
     outcomes: Counter[str]
     step_count: int
     virtual_seconds: float
-    # From the beginning of the calm to progress.
+    # From the beginning of the recovery phase to progress.
     recovery_seconds: float
     chosen_count: int
     trace: Trace
-    # Every delivery before the calm that was not lost, in the order of sending.
+    # Every delivery before the recovery phase that was not lost, in the order of sending.
     carried: list[Delivery]
     # Every request with its result.
     told: list[RecordedRequest]
@@ -92,7 +88,7 @@ class Result(Struct):
     log: Group
 
     def report(self) -> str:
-        """Return the result as one line. It names the seed alone only if the plan is the one drawn from it."""
+        """Return a one-line summary. It says "custom plan" unless the seed alone reproduces the plan."""
         seed = self.plan.seed
         scheduler = WALK if self.plan.rounds is None else ROUNDS
         name = f"seed {seed}" if self.plan == plan_of(seed, scheduler) else f"custom plan, seed {seed}"
@@ -101,7 +97,7 @@ class Result(Struct):
 
 
 class Simulation:
-    """Build a simulated cluster with its clients and checkers, and run it."""
+    """Builds and runs a simulated cluster with its clients and checkers."""
 
     def __init__(self, plan: Plan, actors: Actors = PRODUCTION, machines: Machines = MACHINES) -> None:
         self.plan = plan
@@ -139,7 +135,7 @@ class Simulation:
         self.prober = SimulatedClient(self._probe(), self.world, self.network, self.cluster.codec, self.invariants)
 
     def _watch(self) -> None:
-        """Make new checkers, and hook them into the disks, the replicas and the network."""
+        """Create new checkers, and attach them to the disks, the replicas and the network."""
         cluster = self.cluster
         self.invariants = Invariants(
             cluster.quorum, self._machines, lambda: self.world.now, shortest_second_of(self.plan)
@@ -161,16 +157,16 @@ class Simulation:
         self.invariants.replicas.executed(node, replica)
 
     def _begin_history(self) -> None:
-        """Start new checkers for the cluster that is founded after all disks were emptied.
+        """Create new checkers for the cluster that bootstraps after all disks are wiped.
 
-        The clients so far belong to the former cluster, and must leave no trace in the new one.
+        The existing clients belong to the previous cluster, and must have no effect on the new one.
         """
         former = self.invariants
         self._watch()
         self.invariants.former_ids = former.former_ids + former.cluster_ids
         # Those clients keep the former checkers, whose violations have to end this run too.
         former.fail = self.invariants.fail  # type: ignore[method-assign]
-        # The prober begins only in the calm, so it belongs to the new cluster.
+        # The prober begins only in the recovery phase, so it belongs to the new cluster.
         self.prober.invariants = self.invariants
 
     def run(self) -> Result:
@@ -185,7 +181,7 @@ class Simulation:
             return self._run()
 
     def _run(self) -> Result:
-        """Run the chaos and then the calm, each with its lowered limits, and check the answers that clients got."""
+        """Run the fault phase and the recovery phase, each with its lowered limits, and check the client histories."""
         with overridden(self.plan.limits):
             self._begin()
             self._until(self.plan.chaos_seconds, is_over=lambda: False)
@@ -195,10 +191,10 @@ class Simulation:
         return self._result(recovery_seconds)
 
     def _recover(self) -> float:
-        """Run the calm until the core has made progress, and return how long that took."""
+        """Run the recovery phase until the core has made progress, and return how long that took."""
         self.prober.start()
         deadline = self.plan.chaos_seconds + self.plan.calm_seconds
-        # A node that has taken the id of the cluster before the emptied disks may block all progress.
+        # A node that has adopted the previous cluster's id may block all progress.
         self._until(deadline, lambda: self._has_progressed() or self.invariants.has_heard_former)
         # After a violation no progress is required. The failed node may have closed its stores.
         must_progress = (
@@ -241,7 +237,7 @@ class Simulation:
                 )
 
     def _probe(self) -> ClientPlan:
-        """Return the requests that must succeed in the calm."""
+        """Return the plan of the prober, whose requests must succeed in the recovery phase."""
         at = self.plan.chaos_seconds
         timeout = self.plan.calm_seconds
         requests = [
@@ -250,16 +246,16 @@ class Simulation:
             Request(at, "call", id="probe-session", timeout=timeout, until_done=True),
         ]
         if KEY_VALUE in self._machines:
-            # This comes last, because a later write could make a node answer a query that it had forgotten, and hide
-            # that mistake.
+            # This comes last, because a later write could make a node answer a query that it had forgotten, which would
+            # hide that bug.
             requests.append(Request(at, "ask", KEY_VALUE, "probe-read", encode(Get("probe")), timeout, until_done=True))
         return ClientPlan(_PROBER, tuple(requests))
 
     def _has_progressed(self) -> bool:
-        """Return whether all probes and changes of members succeeded, and the core has learned the whole log."""
+        """Return whether all probes and membership changes succeeded, and the core has learned the whole log."""
         if not self._seat_changes.is_over or not self.prober.is_done:
             return False
-        # The probes go one after the other, and each is repeated until it is done. So the last one stands for all.
+        # The probes run sequentially, and each is retried until it succeeds, so checking the last one is enough.
         if self.prober.told[-1].outcome is not OutcomeKind.DONE:
             return False
         return all(self._is_complete(self.nodes[name]) for name in self.plan.core)
@@ -267,7 +263,7 @@ class Simulation:
     def _is_complete(self, node: SimulatedNode) -> bool:
         """Return whether a node has learned every chosen slot of the log; True if the node keeps no log."""
         store = node.stores.get("log")
-        # An absent node is no member, and so need not learn anything.
+        # An absent node is not a member, and so need not learn anything.
         if node.is_absent or store is None:
             return True
         if not node.is_up or not node.has_state:
@@ -276,7 +272,7 @@ class Simulation:
         return store.learned_end(LOG)[0] >= self.invariants.group(LOG).chosen_through
 
     def _missing_progress(self) -> str:
-        """Describe the probes, and the nodes of the core that are behind."""
+        """Describe the state of the probes, and the core nodes that lag behind."""
         told = ", ".join(
             f"{one.request.id} {one.outcome.name if one.outcome is not None else 'waits'}" for one in self.prober.told
         )
@@ -291,16 +287,16 @@ class Simulation:
         )
 
     def judge(self) -> None:
-        """Check the answers of all clients for linearizability, unless another invariant is violated."""
+        """Check the responses of all clients for linearizability, unless another invariant is violated."""
         clients = (*self.clients, self.prober)
-        # If all disks were emptied, the run had several clusters. Each has its own checkers and clients.
+        # If all disks were wiped, the run had several clusters. Each has its own checkers and clients.
         for history in dict.fromkeys(client.invariants for client in clients):
             told = [one for client in clients if client.invariants is history for one in client.told]
             if self.invariants.violation is not None:
                 break
             if inconsistency := judge(told, history.group(LOG), self._machines):
                 self.invariants.fail(LINEARIZABILITY, inconsistency.text)
-        # This plan promises that each quorum has a witness: a member that can recognise an old copy of a disk.
+        # This plan asserts that each quorum has a witness: a member that can detect a stale store.
         if self.plan.has_witnesses and self.invariants.lives.is_unwitnessed:
             self.invariants.fail(
                 "witnesses", "a copy that is behind met a quorum in which no member had recorded its later incarnation"
@@ -312,8 +308,8 @@ class Simulation:
     def _result(self, recovery_seconds: float) -> Result:
         """Collect the result of the run.
 
-        A violation is excused if an old copy of a disk had met a quorum without a witness, a member that could
-        recognise it. The guarantees do not cover that.
+        A violation is excused if a stale store has met a quorum without a witness, because the guarantees do not cover
+        that case.
         """
         told = self._requests()
         is_excused = self.invariants.is_excused and not self.plan.has_witnesses

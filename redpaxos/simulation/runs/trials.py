@@ -1,10 +1,10 @@
 """Test your own state machine: replicate it in simulated clusters under all faults, and check everything.
 
-paxos/machines/port.py has the requirements. A trial finds replicas with different results, snapshots that restore
-another state, and answers that no order of the commands explains. A replicated class is reloaded from its stored form
-after each call, which finds changes that a restart would lose.
+paxos/machines/port.py has the requirements. The simulation finds replicas with different results, snapshots that
+restore another state, and answers that no order of the commands explains. A replicated class is reloaded from its
+stored form after each call, which finds changes that a restart would lose.
 
-The error has the seed, and a drawing of the smallest failing run.
+The error contains the seed and a diagram of the smallest failing run.
 """
 
 from collections.abc import Callable, Iterable
@@ -30,7 +30,7 @@ MACHINE = "machine"
 """The name of the tested state machine in requests."""
 
 Request = bytes | Callable[[Any], object]
-"""A command or question; for a replicated class, a function such as `lambda account: account.deposit(5)`."""
+"""A command or query; for a replicated class, a function such as `lambda account: account.deposit(5)`."""
 
 
 class TrialError(AssertionError):
@@ -98,8 +98,9 @@ class Simulate:
         *,
         scheduler: str = WALK,
     ) -> Result:
-        """Run one seed, and return the result even if it has a violation; `result.told` has every request with its
-        answer.
+        """Run one seed, and return the result even if it has a violation.
+
+        `result.told` lists every request with its response.
         """
         plan = self.plan(
             seed,
@@ -111,7 +112,7 @@ class Simulate:
 
     @staticmethod
     def plan(seed: int, calls: Iterable[bytes], questions: Iterable[bytes] = (), *, scheduler: str = WALK) -> Plan:
-        """Return the cluster and faults of this seed, with nodes of this release and clients of the state machine."""
+        """Return this seed's cluster and faults, with nodes of the current release and clients of the state machine."""
         work = MachineWork(MACHINE, tuple(calls), tuple(questions))
         if not work.calls:
             raise ValueError("calls is empty: pass at least one command")
@@ -121,8 +122,8 @@ class Simulate:
         plan = plan_of(seed, scheduler)
         chance = Random(f"trial {seed}")
         clients = draw_machine_clients(chance, plan.chaos_seconds, plan.nodes, work)
-        # `has_witnesses` promises that the members can recognise old copies of disks. That rested on the writes of the
-        # plan's own clients, which are replaced here.
+        # `has_witnesses` asserts that the members can detect stale stores. That depended on the writes of the plan's
+        # own clients, which are replaced here.
         return replace(
             upgraded(plan),
             clients=clients,
@@ -148,9 +149,9 @@ def _machines(make: Callable[[], object]) -> dict[str, Callable[[], Machine]]:
 
 
 def _encoded(make: Callable[[], object], requests: Iterable[Request], *, is_read: bool) -> list[bytes]:
-    """Return the requests as bytes. A function is called with a proxy, which only encodes the calls of its methods.
+    """Encode the requests as bytes. A function is called with a proxy that only encodes its method calls.
 
-    Raises ValueError if a method that reads is among the commands, or one that writes among the questions.
+    Raises ValueError if a read method is among the commands, or a write method among the queries.
     """
     bodies: list[bytes] = []
 

@@ -1,8 +1,8 @@
-"""Name and describe every fault and consequence that a run counts, and say which links each partition cuts.
+"""Define the faults and consequences that a run counts, and the links that each partition cuts.
 
 The last partitions are from Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (2023),
-section 2. In these, no node reaches all others, or the only node that does has an old log. Still at least one node has
-a quorum.
+section 2. In these, no node reaches all others, or the only node that does has an outdated log. Still at least one node
+has a quorum.
 """
 
 from itertools import pairwise
@@ -20,12 +20,12 @@ LOST = "unsynced writes lost"
 TORN = "unsynced writes torn"
 REORDERED = "unsynced writes reordered"
 
-# A flipped bit in a file, and whether the store refuses to open or has lost nothing.
+# A flipped bit in a file, and its two outcomes: the store fails to open, or has lost nothing.
 FLIPPED = "flipped bit"
 FLIP_REFUSED = "flipped bit refused"
 FLIP_HARMLESS = "flipped bit harmless"
 
-# Damage that no error reports when it happens, and what the nodes do about it.
+# Silent corruption, and the nodes' reactions to it.
 ROW_FLIPPED = "flipped bit in a row"
 KEY_FLIPPED = "flipped bit in a key"
 PAGE_LOST = "lost page write"
@@ -37,7 +37,7 @@ STOPPED_BY_DAMAGE = "node stopped by damage"
 SNAPSHOT_LOST = "snapshot lost"
 """The loss of a replica's snapshot, when the log may be truncated."""
 
-# Changes of the members.
+# Membership changes.
 REPLACED = "member replaced"
 JOINED = "member added"
 REMOVED = "member removed"
@@ -71,7 +71,7 @@ BURSTS = {
     "reordering burst": {"reorders": 1.0, "spread_seconds": 0.5},
     "frame corrupted": {"corruption": 1.0},
 }
-"""Each kind of burst with the fields of `LinkPlan` that it changes, and the factor for the fault's amount."""
+"""For each kind of burst, the `LinkPlan` fields that it changes and their multipliers for the fault's amount."""
 
 ONE_CUT_OFF = "one server cut off"
 OUTAGES: dict[str, dict[str, float]] = {
@@ -80,7 +80,7 @@ OUTAGES: dict[str, dict[str, float]] = {
     "one server slow": {"delay_seconds": 0.15, "noticed_seconds": 3600.0},
     ONE_CUT_OFF: {},
 }
-"""Each fault of one among several servers, with the fields of its `Outage`."""
+"""The faults that affect one of several servers, each with the fields of its `Outage`."""
 
 FAULTS = {
     # ---- nodes
@@ -209,7 +209,7 @@ LINKS = ("one way", "isolated", "split", "flapping", "patchwork", "ring", "star"
 
 `targets` has the nodes in order. For a split, `amount` is the number of nodes on one side. For a patchwork, other
 random links are cut every `amount` seconds, so that each message reaches other nodes. In a constrained partition the
-first node is isolated for half of the time. Then its log is old, and it is the only node that the others reach.
+first node is isolated for half of the time. Then its log is outdated, and it is the only node that the others reach.
 """
 
 

@@ -28,12 +28,12 @@ _SMALL_VALUES = {
 _MOVED_MODULES = {"redpaxos.actors.base": "redpaxos.actors.cycle"}
 
 # These two may prevent progress. A learner drops votes beyond its horizon, so with a low one the leader has to send its
-# proposals again. An actor that takes one message in each cycle cannot keep up, if a cycle takes time.
+# proposals again. An actor that takes one message in each cycle cannot keep up if a cycle takes time.
 _ONLY_IN_CHAOS = {"_HORIZON_SLOTS", "_CYCLE_MESSAGE_COUNT"}
 
 
 def draw_limits(chance: Random) -> tuple[Limit, ...]:
-    """Return low limits: none in half of the runs, else each one with a chance of one half."""
+    """Draw lowered limits. Half of the runs have none; in the others, each is lowered with probability 0.5."""
     if chance.random() < 0.5:
         return ()
     return tuple(
@@ -44,13 +44,13 @@ def draw_limits(chance: Random) -> tuple[Limit, ...]:
 
 
 def limits_in_calm(limits: Iterable[Limit]) -> tuple[Limit, ...]:
-    """Return the limits that also hold in the calm, because nodes can still make progress with them."""
+    """Return the limits that stay lowered in the recovery phase, because they do not prevent progress."""
     return tuple(limit for limit in limits if limit[1] not in _ONLY_IN_CHAOS)
 
 
 @contextlib.contextmanager
 def overridden(limits: Iterable[tuple[str, str, Any]]) -> Iterator[None]:
-    """Replace these names of modules inside the `with`, and restore them afterwards."""
+    """Override these module attributes for the duration of the `with` block."""
     before = []
     try:
         for module_name, name, value in limits:

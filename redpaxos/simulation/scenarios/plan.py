@@ -24,10 +24,10 @@ APPEND_VERBS = ("append", "door-append")
 """Requests with these verbs may have a list of values, and conditions."""
 
 Delivery = tuple[str, str, str, int]
-"""The name of a delivery: sender, receiver, kind of message, and its number among those on this link."""
+"""Identifies a delivery by sender, receiver, message kind, and sequence number for that kind on the link."""
 
 CATCH_UP_ASKS = 8
-"""The calm gives a learner so many times `fetch_backoff_seconds`, on its own clock, to get the slots that it lacks."""
+"""The time that a learner gets to catch up in the recovery phase, in multiples of `fetch_backoff_seconds` on its own clock."""
 
 
 class NodePlan(Struct, frozen=True):
@@ -48,19 +48,19 @@ class NodePlan(Struct, frozen=True):
 
 
 class LinkPlan(Struct, frozen=True):
-    """The quality of all links. Chances are from 0 to 1."""
+    """The quality of all links. Probabilities are from 0 to 1."""
 
     loss: float = 0.0
     duplication: float = 0.0
     delay_seconds: float = 0.001
     spread_seconds: float = 0.0
-    # The chance that a message takes up to `late_seconds` longer than others.
+    # The probability that a message takes up to `late_seconds` longer than others.
     late_chance: float = 0.0
     late_seconds: float = 0.0
     reorders: bool = False
-    # The chance that publishing raises an error although the message is delivered.
+    # The probability that publishing raises an error although the message is delivered.
     error_delivered: float = 0.0
-    # The chance that publishing raises an error and the message is lost.
+    # The probability that publishing raises an error and the message is lost.
     error_lost: float = 0.0
     corruption: float = 0.0
     # How many Redis servers carry the messages.
@@ -71,7 +71,7 @@ class RoundPlan(Struct, frozen=True):
     """Synchronous rounds instead of links; see redpaxos/simulation/runs/rounds.py."""
 
     seconds: float
-    # The chance that a participant receives the messages of a node in a round.
+    # The probability that a participant receives the messages of a node in a round.
     heard: float
     # The same for the messages of a client.
     heard_clients: float
@@ -79,9 +79,9 @@ class RoundPlan(Struct, frozen=True):
 
 LEADER = "leader"
 CLONE = "'"
-"""Follows a node's name in the name of its clone's machine, such as n1'.
+"""The suffix that distinguishes a clone's machine from the original's, as in n1'.
 
-Faults that cut links may name that machine.
+Faults that cut links may target that machine.
 """
 
 
@@ -124,7 +124,7 @@ class Request(Struct, frozen=True):
 
 
 class ClientPlan(Struct, frozen=True):
-    """One client and its requests. `lane_count` callers share the requests, and each sends one after the other."""
+    """One client and its requests. `lane_count` concurrent callers share the requests, and each sends one at a time."""
 
     name: str
     requests: tuple[Request, ...] = ()
@@ -133,12 +133,12 @@ class ClientPlan(Struct, frozen=True):
     lane_count: int = 1
     # The session expires after this time without an operation.
     expiry_seconds: float = 60.0
-    # The client repeats an operation after this time without an answer.
+    # The client repeats an operation after this time without a response.
     patience_seconds: float = 0.25
 
 
 class Plan(Struct, frozen=True):
-    """A whole run: first chaos with faults, then a calm, in which a connected core of nodes must make progress."""
+    """A complete run: a fault phase, then a recovery phase in which a connected core of nodes must make progress."""
 
     seed: int
     nodes: tuple[NodePlan, ...]
@@ -148,12 +148,12 @@ class Plan(Struct, frozen=True):
     clients: tuple[ClientPlan, ...] = ()
     faults: tuple[Fault, ...] = ()
     chaos_seconds: float = 3.0
-    # The nodes that run and are connected in the calm: a quorum of acceptors and at least one proposer. All others are
-    # stopped.
+    # The nodes that run and are connected in the recovery phase: a quorum of acceptors and at least one proposer. All
+    # others are stopped.
     core: tuple[str, ...] = ()
-    # The longest time until progress. 0 ends the run with the chaos, and no progress is required.
+    # The time limit of the recovery phase. If 0, the run ends after the fault phase and requires no progress.
     calm_seconds: float = 30.0
-    # The shortest delay of a message in the calm.
+    # The shortest delay of a message in the recovery phase.
     calm_delay_seconds: float = 0.001
     # Synchronous rounds, or None to deliver each message after a random delay.
     rounds: RoundPlan | None = None
@@ -163,27 +163,26 @@ class Plan(Struct, frozen=True):
     limits: tuple[Limit, ...] = ()
     # Whether all acceptors are admitted before the run begins: they know each other's stores, and may vote.
     is_admitted: bool = False
-    # The only deliveries in the chaos that are not lost, or None for all. Only shrunk plans have this.
+    # The only deliveries in the fault phase that are not lost, or None for all. Only shrunk plans have this.
     heard: tuple[Delivery, ...] | None = None
     # Whether the nodes have production stores on real files; see redpaxos/simulation/world/real_stores.py.
     has_real_stores: bool = False
-    # Whether every quorum has a witness: a member that can recognise each old copy of a disk. Otherwise a violation
-    # that such a copy causes is excused.
+    # Whether every quorum has a witness: a member that can detect each stale store. Otherwise a violation caused by a
+    # stale store is excused.
     has_witnesses: bool = False
-    # Whether the cluster has its id before the run begins, and has turned to this release. Its acceptors have to be
-    # admitted.
+    # Whether the cluster is already bootstrapped at the current release. Its acceptors must be admitted.
     is_founded: bool = False
-    # Whether the transport offers a frame that comes alone to its actor's fast path, bypassing the mailbox. A user's
-    # transport does not.
+    # Whether the transport offers single frames to an actor's fast path, bypassing the mailbox. A custom transport does
+    # not.
     offers_frames: bool = True
-    # The chance that an actor is busy when a frame comes, so that the frame has to wait in the mailbox.
+    # The probability that an actor is busy when a frame comes, so that the frame has to wait in the mailbox.
     busy_chance: float = 0.0
     # Whether the object of a replicated class is reloaded from its stored form after each call.
     reloads_classes: bool = False
 
 
 def shortest_second_of(plan: Plan) -> float:
-    """Return the least time that elapses while any node's clock counts one second; 0 if a clock may jump."""
+    """Return the virtual duration of one second on the fastest clock, or 0 if a clock may jump."""
     if any(fault.kind == "clock jump" for fault in plan.faults):
         return 0.0
     return min(

@@ -1,9 +1,9 @@
 """Draw the whole plan of a run from a seed.
 
 Each run first draws which kinds of fault it has, then how often they happen. Runs with fewer kinds of fault find
-mistakes that runs with all kinds hide. Groce and others, "Swarm Testing" (2012).
+bugs that runs with all kinds hide. Groce and others, "Swarm Testing" (2012).
 
-A *sequential caller* sends each operation after the answer to the last one. *Copies* are the faults that revert or
+A *sequential caller* waits for each response before it sends the next operation. The faults in `COPIES` revert or
 clone a node from a copy of its disks.
 """
 
@@ -58,7 +58,7 @@ _NODE_FAULTS = (
 _SERVER_FAULTS = (*BURSTS, "server down", "server killed", "server frozen", "subscriptions lost")
 _PARTICIPANT_FAULTS = ("garbage frame", "subscriber cut off")
 
-# Each of these returns the plan as it is, or adds one more kind of situation.
+# Each of these returns the plan unchanged, or adds one more kind of scenario.
 _ADDITIONS = (
     with_fresh_values,
     with_ephemeral_keys,
@@ -83,7 +83,7 @@ def draw(seed: int) -> Plan:
     """Return the plan of this seed. One plan in five has a sequential caller."""
     chance = Random(f"one caller {seed}")
     drawn = chance.random()
-    # Each threshold ends one share of the seeds. The first two shares get no additions.
+    # Each threshold is the upper bound of one share of the seeds. The first two shares get no additions.
     if drawn < 0.03:
         plan = draw_copy_under_caller(seed, chance)
     elif drawn < 0.1:
@@ -102,23 +102,24 @@ def _with_additions(plan: Plan) -> Plan:
 
 
 def draw_sequential(seed: int, *, has_copies: bool = False) -> Plan:
-    """Draw a cluster with one sequential caller and any faults, and with copies if it can tolerate them.
+    """Draw a cluster with one sequential caller and random faults, including disk copies if it tolerates them.
 
-    Either way, the caller begins once the cluster has probably switched to the latest release.
+    In either case, the caller starts once the cluster has probably finalized the latest release.
     """
     chance = Random(f"sequential {seed}")
     nodes = draw_sequential_nodes(chance)
     members = tuple(node.name for node in nodes)
     plan = sequential(_draw_for(chance, seed, nodes, members), chance)
     with_copy = copying(plan, chance) if has_copies else plan
-    # copying() puts off the requests itself, unless it returns the plan unchanged.
+    # copying() defers the requests itself, unless it returns the plan unchanged.
     return after_finalization(plan) if with_copy is plan else with_copy
 
 
 def _draw_kind(seed: int) -> Plan:
     """Draw a random cluster, or a plan for a situation that random clusters rarely reach."""
     chance = Random(f"plan {seed}")
-    # Each threshold below ends one plan's share of the seeds. From 0.7 to 0.97 the random cluster stays as it is.
+    # Each threshold below is the upper bound of one plan's share of the seeds. From 0.7 to 0.97 the random cluster
+    # stays as it is.
     kind = chance.random()
     plan = draw_any(chance, seed)
     if kind < 0.2:
@@ -156,20 +157,21 @@ def with_priorities(plan: Plan, chance: Random) -> Plan:
 
 
 def draw_any(chance: Random, seed: int) -> Plan:
-    """Draw any cluster with any faults and requests."""
+    """Draw a random cluster with random faults and requests."""
     nodes, members = _draw_nodes(chance)
     return _draw_for(chance, seed, nodes, members)
 
 
 def _draw_for(chance: Random, seed: int, nodes: tuple[NodePlan, ...], members: tuple[str, ...]) -> Plan:
-    """Draw any faults and requests for these nodes."""
+    """Draw random faults and requests for these nodes."""
     core = _draw_core(chance, nodes, members)
     # Most runs are short, because many short runs find more than a few long ones. Some faults need a long run to do
     # harm.
     chaos_seconds = chance.uniform(0.4, 1.2) if chance.random() < 0.75 else chance.uniform(1.5, 3.0)
     settings = _draw_settings(chance, seed)
-    # The calm is long enough for some election timeouts, and for clients and messages still on their way. A learner on
-    # the slowest clock may ask several times for missing slots, because the first nodes are down or do not know them.
+    # The recovery phase is long enough for some election timeouts, and for clients and messages still in flight. A
+    # learner on the slowest clock may ask several times for missing slots, because the first nodes are down or do not
+    # know them.
     election_seconds = settings.election_timeout_seconds + settings.election_jitter_seconds
     catch_up_seconds = CATCH_UP_ASKS * settings.fetch_backoff_seconds * max(node.clock_rate for node in nodes)
     return Plan(
@@ -253,13 +255,13 @@ def _draw_settings(chance: Random, seed: int) -> Settings:
         # Replicas compare their digests many times in a run, or never. This and the next setting have random streams of
         # their own, which leave all other draws unchanged.
         audit_seconds=Random(f"audits {seed}").choice((0.05, 0.2, 3600.0, 3600.0)),
-        # Behind snapshots, almost none of the log is kept, or everything.
+        # Retain either almost none of the log behind a snapshot, or all of it.
         kept_log_bytes=Random(f"truncation {seed}").choice((1, 200, 2000, 64 * 1024 * 1024, 64 * 1024 * 1024)),
     )
 
 
 def _draw_links(chance: Random) -> LinkPlan:
-    """Draw the quality of the links. `some` draws one of its levels, or none of that trouble."""
+    """Draw the quality of the links. `some` picks one of the given levels, or 0."""
 
     def some(*levels: float) -> float:
         return chance.choice((0.0, *levels))

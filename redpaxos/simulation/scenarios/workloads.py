@@ -1,7 +1,7 @@
 """Draw the requests of the clients of a run.
 
 Clients propose entries and decrees, use the key-value store, and send garbage. Most values written to the store are
-different and have no order. Each proposal gets a random value of its own too, which reveals code that keeps the first,
+distinct and unordered. Each proposal gets a random value of its own too, which reveals code that keeps the first,
 latest or greatest value instead of the chosen one. Drawn plans have small numbers, which repeat. Requests with the same
 id and value count as one proposal and keep a common value.
 
@@ -41,7 +41,7 @@ _PROPOSING_VERBS = ("propose", "decide", "door", "door-decree")
 # Fresh values have two digits, unless a plan has more proposals than that allows.
 _FIRST_VALUE = 10
 _LAST_VALUE = 99
-# Few logs get this long, so a read from here on asks for the end instead.
+# Few logs get this long, so a read at or above this revision queries the log's end instead.
 _END_REVISION = 5
 _OPERATIONS_A_SECOND = 120
 _MOST_OPERATIONS = 100
@@ -131,7 +131,7 @@ def _draw_garbage(chance: Random) -> tuple[str, str, bytes]:
 
 
 class MachineWork(Struct, frozen=True):
-    """Commands and queries for one state machine."""
+    """The commands and queries for one state machine."""
 
     machine: str
     calls: tuple[bytes, ...]
@@ -159,7 +159,7 @@ def draw_machine_clients(
 
 
 def _with_session(chance: Random, name: str, requests: list[Request]) -> ClientPlan:
-    """Return a client with a random number of callers, and a session with random expiry and patience."""
+    """Return a client with a random number of callers, session expiry and retry timeout."""
     lane_count = chance.choice((1, 1, 3))
     expiry = chance.choice((0.5, 2.0, 60.0))
     patience = chance.choice((0.02, 0.25))
@@ -170,7 +170,7 @@ def _with_session(chance: Random, name: str, requests: list[Request]) -> ClientP
 
 
 def draw_store_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...]) -> tuple[ClientPlan, ...]:
-    """Draw clients of the key-value store, which differ in expiry, patience and callers, and query any replica."""
+    """Draw key-value clients that query any replica, and differ in session expiry, retry timeout and callers."""
     readers = [node.name for node in nodes if {"proposer", "learner"} & set(node.roles)]
     commands = [command for command in _COMMANDS if chance.random() < 0.6] or ["put"]
     keys = [f"k{number}" for number in range(chance.choice((1, 2, 3)))]
@@ -199,7 +199,7 @@ def draw_store_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePl
 
 
 def draw_sequential_caller(chance: Random, start: float, end: float) -> ClientPlan:
-    """Draw a client that sends one operation after the other, in bursts between two times. Nearly all are writes."""
+    """Draw a client that sends sequential operations, mostly writes, in bursts between `start` and `end`."""
     count = min(round((end - start) * _OPERATIONS_A_SECOND), _MOST_OPERATIONS)
     burst_count = chance.choice((1, 4, 10))
     timeout = chance.choice((0.3, 1.0))
@@ -222,7 +222,7 @@ def draw_sequential_caller(chance: Random, start: float, end: float) -> ClientPl
 
 
 def _draw_command(chance: Random, command: str, keys: list[str], value: bytes) -> KeyValueCommand:
-    """Draw the command of the store that this word of `_COMMANDS` stands for. All keys begin with `k`."""
+    """Draw the key-value command for this entry of `_COMMANDS`. All keys begin with `k`."""
     key = chance.choice(keys)
     match command:
         case "get":
@@ -247,7 +247,7 @@ def _draw_command(chance: Random, command: str, keys: list[str], value: bytes) -
 
 
 def _draw_question(chance: Random, keys: list[str], readers: list[str]) -> tuple[str, bytes, str]:
-    """Draw a verb, a query and the only node to ask. The query is fresh, stale or a watch, for one key or all."""
+    """Draw a verb, a query and the node to ask. The query is a linearizable read, a stale read or a watch."""
     verb = chance.choice(("ask", "ask", "ask", "ask-stale", "watch"))
     question: KeyValueQuestion = Range("k") if chance.random() < 0.3 else Get(chance.choice(keys))
     if verb == "watch":
@@ -278,7 +278,7 @@ def with_fresh_values(plan: Plan) -> Plan:
 
 
 def _proposal_key(request: Request, place: str) -> tuple[str, ...]:
-    """Return the same key for requests that make one proposal, and an empty one for requests that propose nothing."""
+    """Return a key that is equal for all requests of one proposal, and empty for requests that propose nothing."""
     if request.verb not in _PROPOSING_VERBS:
         return ()
     return request.key, request.id or place, request.value.decode()

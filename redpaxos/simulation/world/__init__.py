@@ -8,12 +8,13 @@ cluster          the objects that all nodes share
 network          links that lose, repeat, delay and reorder messages
 servers          several Redis servers, and their outages
 disks            disks that lose unsynced writes
-memory           saves the memory of a running node, and puts it back
+memory           saves the memory of a running node, and restores it
 real_stores      disks with production stores on real files
 file_system      which sectors of a file survive a power failure
 store_patches    replacements for the syncs, threads and random numbers of a production store
 clocks           the clock of a node, which may be fast, slow or jump
 trace            one line for each event of a run
 
-A *delivery* is one payload on one link. `world.fired` counts faults for the run's statistics.
+A *delivery* is one payload on one link. `world.fired` counts faults for the run's statistics. A store's *guard* is the
+file that detects a stale store (actors/storage/guard.py).
 """

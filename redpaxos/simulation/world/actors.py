@@ -1,6 +1,6 @@
-"""Run the production cycles of a simulated node, and let frames into them as a real node does.
+"""Run the production cycles of a simulated node, and deliver frames to them as a real node does.
 
-Inline calls (actors/fast_path/) happen in the middle of the caller's step, so a power cut there ends both actors.
+Inline calls (actors/fast_path/) happen in the middle of the caller's step, so a power cut there crashes both actors.
 """
 
 from collections.abc import Callable
@@ -24,7 +24,7 @@ from redpaxos.simulation.world.network import Endpoint, PowerCutError
 
 @cache
 def exposing_roles(kind: type[Cycle]) -> type[Cycle]:
-    """Return a subclass of this actor that exposes two roles of its log, as `log_replica` and `log_partners`."""
+    """Return a subclass of this actor that exposes the log's replica and thrifty quorum roles as attributes."""
 
     def make_role_group(self: Any, group: str) -> RoleGroup:
         role_group = kind.make_role_group(self, group)
@@ -41,7 +41,7 @@ def exposing_roles(kind: type[Cycle]) -> type[Cycle]:
 
 
 class SimulatedActor:
-    """Hold an actor, and note how many slots its replica has executed."""
+    """Wraps an actor, and tracks how many slots its replica has executed."""
 
     def __init__(self, kind: type[Cycle], wiring: Wiring) -> None:
         self.actor: Any = exposing_roles(kind)(wiring)  # type: ignore[arg-type]  # A class is hashable.
@@ -60,12 +60,12 @@ class SimulatedActor:
 
     @property
     def lacks_state(self) -> bool:
-        """Return whether the actor has a replica of the log without the state of its machines."""
+        """Return whether the actor's log replica lacks the state of its machines."""
         return self.actor.log_replica is not None and self.actor.log_replica.is_without_state
 
 
 class Entrances:
-    """Pass frames between the actors of one machine, and count the fast paths that frames take."""
+    """Passes frames between the actors of one machine, and counts how often they take each fast path."""
 
     def __init__(self, cluster: SimulatedCluster, machine: str) -> None:
         self._cluster = cluster
@@ -73,11 +73,11 @@ class Entrances:
         self._chance = cluster.world.stream(f"busy {machine}")
 
     def is_busy(self) -> bool:
-        """Draw whether an actor's thread is not waiting just now, so that a frame has to queue."""
+        """Decide at random whether an actor's thread is busy, so that a frame has to be queued."""
         return self._chance.random() < self._cluster.busy_chance
 
     def connect(self, endpoint: Endpoint, sender: Wiring, receiver: SimulatedActor) -> None:
-        """Give one actor of a node the direct way to the other one."""
+        """Connect one actor of a node directly to the other."""
         sender.hand_over = partial(self._hand_over, endpoint, receiver)
         if receiver.actor.kind == "acceptor":
             sender.vote_inline = partial(self._vote_inline, endpoint, receiver)
@@ -90,7 +90,7 @@ class Entrances:
             self._count_calls(actor.fast_path, "take", ON_FAST_PATH, bool)
         if actor.entrance.inline_cycle is not None:
             self._count_calls(actor.entrance, "inline_cycle", VISIT, bool)
-        # A leader sends a lone proposal only to some acceptors, its partners, and to all if one stays silent.
+        # A leader sends a single proposal only to its thrifty quorum, and to all acceptors if a member stays silent.
         if actor.log_partners is not None:
             self._count_calls(actor.log_partners, "propose", THRIFTY_PROPOSAL, _sends_to_partners)
             self._count_calls(actor.log_partners, "handle", THRIFTY_TIMEOUT, _sends_to_all)
@@ -128,7 +128,7 @@ class Entrances:
         self._observe(endpoint, channel, encode(proposal, channel))
         answer: tuple[str, Envelope] | None = receiver.actor.entrance.vote_inline(channel, proposal)
         if answer is None:
-            # The acceptor has declined, so take back the line of the trace. The proposal is handed over next, and the
+            # The acceptor has declined, so remove the trace line. The proposal is handed over next, and the
             # trace shows it then.
             self._world.trace.notes.pop()
             return None
@@ -144,7 +144,7 @@ class Entrances:
 
 
 class _RunningNode(Protocol):
-    """What an ActorRunner needs of its node."""
+    """The interface of a node that ActorRunner uses."""
 
     name: str
     machine: str
@@ -155,10 +155,10 @@ class _RunningNode(Protocol):
 
 
 class ActorRunner:
-    """Stand in for the threads of a node: decide when each actor runs, and run it."""
+    """Replaces the threads of a node: schedules and runs its actors."""
 
     def __init__(self, node: _RunningNode, cluster: SimulatedCluster, chance: Random, lag_seconds: float) -> None:
-        # The actors of the present incarnation.
+        # The actors of the current incarnation.
         self.actors: list[SimulatedActor] = []
         # The longest time until an actor processes a message that has arrived.
         self.lag_seconds = lag_seconds
@@ -193,11 +193,11 @@ class ActorRunner:
         self.attach(simulated_actor, self._node.incarnation)
 
     def attach(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
-        """Run a cycle of the actor whenever one is due, even now."""
+        """Attach the actor's mailbox, so that a cycle runs whenever one is due, including now."""
         simulated_actor.wiring.mailbox.attach(partial(self._wake, simulated_actor, incarnation))
 
     def drop_actors(self) -> None:
-        """Forget the actors of an incarnation that has ended, and end its pause."""
+        """Drop the actors of an ended incarnation, and clear its paused state."""
         self._is_paused = False
         self.actors = []
         self._woken_while_paused = []
@@ -214,13 +214,13 @@ class ActorRunner:
             self._world.note(self._node.machine, "resumes")
             waiting = self._woken_while_paused
             self._woken_while_paused = []
-            # The first actor may lose the power. Then the incarnation is over, and the others must not run.
+            # The first actor may lose power. Then the incarnation is over, and the others must not run.
             incarnation = self._node.incarnation
             for simulated_actor in waiting:
                 self._process(simulated_actor, incarnation)
 
     def _offer(self, simulated_actor: SimulatedActor, channel: str, payload: bytes) -> None:
-        """Offer a payload to the fast path, if the actor would read it at once and alone. Otherwise queue it."""
+        """Offer a payload to the fast path if the actor could read it immediately. Otherwise queue it."""
         mailbox = simulated_actor.wiring.mailbox
         is_held_up = self._is_paused or self._node.endpoint.busy_until > self._world.now
         reads_late = self.lag_seconds or self._cluster.round_seconds
@@ -231,7 +231,7 @@ class ActorRunner:
             self._run(simulated_actor, partial(simulated_actor.actor.entrance.offer, channel, payload))
 
     def _wake(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
-        """Process a mailbox that has got a message. Do that later if the node is slow or its disk is busy."""
+        """Run a cycle for a mailbox that has received a message. Defer it if the node is slow or its disk is busy."""
         process = partial(self._process, simulated_actor, incarnation)
         now = self._world.now
         round_seconds = self._cluster.round_seconds
@@ -243,13 +243,13 @@ class ActorRunner:
         elif is_delayed and not self._is_paused:
             self._world.at(max(self._node.endpoint.busy_until, now + self.lag_seconds * self._chance.random()), process)
         elif self.is_running:
-            # A step of this node is under way, and cycles must not nest.
+            # A step of this node is in progress, and cycles must not nest.
             self._world.at(now, process)
         else:
             process()
 
     def _process(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
-        """Run one cycle of an actor, or put it off while the node is paused."""
+        """Run one cycle of an actor, or defer it while the node is paused."""
         # The node may have stopped or crashed since this cycle was scheduled, and then the actor is gone.
         if incarnation != self._node.incarnation:
             return
@@ -270,7 +270,7 @@ class ActorRunner:
             self.is_running = False
 
     def _run_supervised(self, simulated_actor: SimulatedActor, step: Callable[[], None]) -> None:
-        """Run a step. Tell the actor if the step raises, and the checkers if its replica has executed slots."""
+        """Run a step. Notify the actor if the step raises, and the checkers if its replica has executed slots."""
         try:
             step()
         except Exception as error:

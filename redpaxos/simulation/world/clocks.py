@@ -4,7 +4,7 @@ from redpaxos.simulation.world.world import World
 
 
 class NodeClock:
-    """Count the seconds since the run began, as this node measures them."""
+    """Measures the seconds since the start of the run, as seen by one node."""
 
     def __init__(self, world: World, rate: float) -> None:
         self._world = world

@@ -28,7 +28,7 @@ PRODUCTION: Actors = {"acceptor": AcceptorCycle, "proposer": ProposerCycle, "lea
 
 
 class CachingCodec(Codec):
-    """Decode each frame only once, however many endpoints receive it. Frames and envelopes never change."""
+    """Decodes each frame only once, however many endpoints receive it. Frames and envelopes are immutable."""
 
     def __init__(self, cluster: str, secret: bytes = b"") -> None:
         super().__init__(cluster, secret)
@@ -51,7 +51,7 @@ class CachingCodec(Codec):
 
 
 class SimulatedCluster:
-    """Hold what all nodes of a run share."""
+    """Holds the objects that all nodes of a run share."""
 
     def __init__(
         self, world: World, network: Network, members: tuple[str, ...], settings: Settings, secret: bytes = b""
@@ -66,13 +66,13 @@ class SimulatedCluster:
         # The length of a synchronous round; each actor processes its mailbox in the middle of it. 0 if the run has no
         # rounds.
         self.round_seconds = 0.0
-        # Whether the transport offers a frame that comes alone directly to its actor, instead of queuing it.
+        # Whether the transport offers a single frame directly to its actor, instead of queuing it.
         self.offers_frames = True
-        # The chance that an actor is busy when a frame comes, so that the frame has to queue.
+        # The probability that an actor is busy when a frame comes, so that the frame has to queue.
         self.busy_chance = 0.0
         # Whether the object of a replicated class is reloaded from its stored form after each call.
         self.reloads_classes = False
-        # Is called for everything that a node writes.
+        # Called for everything that a node writes.
         self.disk_observer: DiskObserver = NullObserver()
         # Makes the disk of a store on first use.
         self.make_disk: Callable[[str, str, str, str, DiskObserver], Disk] = Disk
@@ -90,16 +90,16 @@ class SimulatedCluster:
         self.on_replica_progress: Callable[[str, Replica], None] = lambda node, replica: None
         # Called when the runner of a replicated class on a node has finished a job.
         self.on_job_done: Callable[[str, Runner, RunnerJob, JobDone], None] = lambda node, runner, job, done: None
-        # Called after such a reload, with the object that the call has left and the call's encoded outcome.
+        # Called after a reload, with the object as the call left it and the call's encoded outcome.
         self.on_reloaded: Callable[[Runner, object, bytes], None] = lambda runner, former, outcome: None
-        # Returns whether a flipped bit or a lost write justifies that a node stops with this error.
+        # Returns whether a flipped bit or a lost write explains this fatal error of a node.
         self.is_explained_by_damage: Callable[[str, BaseException], bool] = lambda node, error: False
         # Called when a node fails and no injected fault explains it.
         self.on_unexplained_failure: Callable[[str, BaseException], None] = lambda node, error: None
 
 
 class NullObserver:
-    """Ignore all writes."""
+    """Ignores all writes."""
 
     def written(self, disk: Disk, records: Sequence[Record]) -> None:
         """Do nothing."""

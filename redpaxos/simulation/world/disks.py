@@ -1,6 +1,7 @@
 """Simulate disks that keep synced writes in a crash, may lose unsynced ones, and may fail to write.
 
-A disk is a journal of batches. Opening it replays the journal into a store, so the store has exactly what the disk has.
+A disk is a journal of batches. Opening it replays the journal into a store, so the store contains exactly what is on
+the disk.
 A crash may lose unsynced batches, the latest first, as actors/storage/base.py allows.
 """
 
@@ -22,26 +23,26 @@ from redpaxos.simulation.world.network import PowerCutError
 
 
 class DiskObserver(Protocol):
-    """Observe everything that is written."""
+    """Observes everything that is written."""
 
     def written(self, disk: "Disk", records: Sequence[Record]) -> None:
-        """These records were written in this order. A crash may still lose them."""
+        """Handle records that were written in this order. A crash may still lose them."""
         ...
 
     def durable(self, disk: "Disk", records: Sequence[Record]) -> None:
-        """These records, written before, are now on disk."""
+        """Handle previously written records that have become durable."""
         ...
 
 
 class Disk:
-    """Keep the batches of one store across crashes of its node."""
+    """Keeps the batches of one store across crashes of its node."""
 
     def __init__(self, cluster: str, node: str, store: str, store_id: str, disk_observer: DiskObserver) -> None:
         self.cluster = cluster
         self.node = node
         self.store = store
         self.store_id = store_id
-        # Tells this disk from its copies, which have the same store id.
+        # Distinguishes this disk from its copies, which have the same store id.
         self.key = store_id
         self._copy_count = 0
         self.boot_count = 0
@@ -53,15 +54,15 @@ class Disk:
         self.sync_seconds = 0.0
         # Called with `sync_seconds` after each sync that takes time. A placeholder, until the node opens the disk.
         self.on_slow_sync: Callable[[float], None] = lambda seconds: None
-        # The disk has an old copy of its content, and the guard beside it detects that.
+        # Whether the content is a stale copy that the guard detects.
         self.is_stale = False
-        # The disk has an old copy of its content and of the guard, so opening it does not detect that.
+        # Whether both the content and the guard are stale copies, so that opening the store detects nothing.
         self.is_rolled_back = False
-        # A fault since the last opening justifies it if the store reports an error.
+        # Whether a fault since the store was last opened can explain a storage error.
         self.is_bad = False
         # How the content differed from what was written when the disk was last opened; empty if it did not.
         self.inconsistency = ""
-        # How often it was opened. An old copy does not reset this, unlike the boot count.
+        # How often it was opened. A stale copy does not reset this, unlike the boot count.
         self.opening_count = 0
         # Called when `next_fault` has happened. A placeholder, until such a fault is planned.
         self.on_fault: Callable[[str], None] = lambda fault: None
@@ -89,7 +90,7 @@ class Disk:
         return storage
 
     def append(self, records: Sequence[Record], *, sync: bool) -> None:
-        """Add a batch to the journal, and let `next_fault` strike if one is planned.
+        """Add a batch to the journal, and trigger `next_fault` if it is set.
 
         BEFORE and AFTER cut the power before and after the write. FULL refuses the write, and ERROR fails its sync.
         """
@@ -117,10 +118,10 @@ class Disk:
             raise PowerCutError
 
     def _interrupt_write(self, records: Sequence[Record]) -> None:
-        """Let a subclass write a part of the batch during which the power fails. Here nothing is written."""
+        """Hook for subclasses to write part of a batch when the power fails. This class writes nothing."""
 
     def _put(self, records: Sequence[Record], *, sync: bool) -> None:
-        """Let a subclass write a batch to real files. Here the journal is enough."""
+        """Hook for subclasses to write a batch to real files. This class needs only the journal."""
 
     def sync(self) -> None:
         """Make all batches durable."""
@@ -161,17 +162,17 @@ class Disk:
         self.snapshot_file = copy.deepcopy(self.snapshot_file)
 
     def restore_stale_copy(self) -> None:
-        """Pretend that the content was replaced by an old copy, which the guard detects at the next opening."""
+        """Simulate a stale store that the guard detects when it is next opened."""
         # A disk that was never written has no older state.
         self.is_stale = bool(self._batches)
         self.is_bad = self.is_stale
 
     def roll_back(self, chance: Random) -> None:
-        """Go back to a random earlier batch without the guard noticing, as with a backup of the whole directory."""
+        """Roll back to a random earlier batch undetected by the guard, as when a whole directory is restored."""
         self.is_rolled_back = True
         self._durable_count = chance.randint(0, len(self._batches))
         del self._batches[self._durable_count :]
-        # An old copy has counted fewer starts. Former snapshots are not kept here, so the copy gets none.
+        # A stale copy has counted fewer starts. Former snapshots are not kept here, so the copy gets none.
         self.boot_count = chance.randint(1, self.boot_count)
         self.snapshot_file = MemorySnapshotFile()
 
@@ -228,13 +229,13 @@ class SimulatedStorage(MemoryStorage):
         return sorted((row for row in self._flipped if row.slot in self._slots_of(row).by_slot), key=str)
 
     def intact_rows(self) -> list[Damage]:
-        """Name all votes and learned slots without a flipped bit."""
+        """Return all votes and learned slots that have no flipped bit."""
         votes = [Damage("vote", group, slot) for group, slots in self._votes.items() for slot in slots.by_slot]
         learned = [Damage("learned", group, slot) for group, slots in self._learned.items() for slot in slots.by_slot]
         return [row for row in (*votes, *learned) if row not in self._flipped]
 
     def flip_any_row(self, chance: Random) -> Damage | None:
-        """Flip a bit in the value of a row, and name that row. Most often it is one that can be repaired."""
+        """Flip a bit in the value of a random row, and return the row. Repairable rows are preferred."""
         rows = self.intact_rows()
         if chance.random() < 0.8:
             rows = [row for row in rows if not self._is_open_vote(row)]

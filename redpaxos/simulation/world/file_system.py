@@ -23,7 +23,7 @@ _TORN_CHANCE = 0.2
 
 
 class FileSystem:
-    """Know what is synced of each file in the directories of a run."""
+    """Tracks the synced content of each file in the directories of a run."""
 
     def __init__(self, path: Path, fired: Counter[str]) -> None:
         self.path = path
@@ -33,7 +33,7 @@ class FileSystem:
         self._synced: dict[int, bytes] = {}
 
     def sync(self, descriptor: int) -> None:
-        """Record that the present content of an open file is on disk."""
+        """Record that the current content of an open file is on disk."""
         status = os.fstat(descriptor)
         self._synced[status.st_ino] = os.pread(descriptor, status.st_size, 0)
 
@@ -57,7 +57,7 @@ class FileSystem:
             self.note_synced(path, content)
 
     def after_failure(self, directory: Path, chance: Random) -> Files:
-        """Return the files that a power failure leaves of a directory."""
+        """Return the files of a directory as they are after a power failure."""
         left: Files = {}
         kept = chance.choice((0.1, 0.5, 0.9))  # The share of the changed sectors that reach the disk.
         for name, content in read_files(directory).items():

@@ -1,7 +1,7 @@
 """Run the jobs of replicated classes on virtual time, in place of the threads of actors/class_threads.py.
 
-A job runs at once, and the actor learns its outcome later. So leaders change, and slots are executed, while a job is
-under way. A runner shares nothing with the actor, so the moment at which its methods run makes no difference.
+A job runs immediately, and the actor learns its outcome later. So leaders change, and slots are executed, while a job
+is in flight. A runner shares nothing with the actor, so the moment at which its methods run makes no difference.
 """
 
 from collections.abc import Callable
@@ -25,7 +25,7 @@ _LONGEST_SECONDS = (0.0, 0.0, 0.0, 0.002, 0.002, 0.02, 0.02, 0.3)
 
 
 class VirtualJobs(ClassThreads):
-    """Stands in for the threads of one actor's classes."""
+    """Replaces the threads that run one actor's replicated classes."""
 
     def __init__(self, wiring: Wiring, cluster: SimulatedCluster) -> None:
         super().__init__(wiring.context.node, wiring.mailbox, start_thread=None)
@@ -34,7 +34,7 @@ class VirtualJobs(ClassThreads):
         self._chance = cluster.world.stream(f"jobs {self._node} {wiring.context.incarnation}")
 
     def run(self, job: RunJob) -> None:
-        """Run the job, show it to the checkers, and put its outcome into the mailbox after a random time."""
+        """Run the job, report it to the checkers, and put its outcome into the mailbox after a random time."""
         # The work is a `partial`, and the checkers need two of its arguments: the runner, which holds the class's
         # object, and the runner's job.
         work = cast("partial[JobDone]", job.work)

@@ -1,4 +1,4 @@
-"""Save the memory of a running node and put it back later, as a hypervisor does with a snapshot of a machine.
+"""Save and restore the memory of a running node, like a virtual machine snapshot.
 
 The objects keep their identity and get their former content back, because closures and subscriptions refer to them.
 """
@@ -17,9 +17,9 @@ _UNCHANGING = (type, ModuleType, Enum, str, bytes, int, float)
 
 
 def save_memory(root: object, outside: tuple[type, ...]) -> Callable[[], None] | None:
-    """Return a function that restores all that `root` reaches, except objects of the types `outside`.
+    """Return a function that restores every object reachable from `root`, except instances of `outside`.
 
-    None if that cannot be done.
+    Return None if the objects cannot be saved.
     """
     restorers: list[Callable[[], object]] = []
     seen: dict[int, object] = {}
@@ -29,7 +29,7 @@ def save_memory(root: object, outside: tuple[type, ...]) -> Callable[[], None] |
         if id(found) in seen or isinstance(found, (*_UNCHANGING, *outside)):
             continue
         if isinstance(found, GeneratorType):
-            # Python cannot take a generator back.
+            # Python cannot rewind a generator.
             return None
         seen[id(found)] = found
         restorers += _restorers(found)
@@ -52,12 +52,13 @@ def _is_frozen_struct(found: object) -> bool:
 
 
 def _restorers(found: Any) -> Iterator[Callable[[], object]]:
-    """Yield the calls that give one object its present content again.
+    """Yield the calls that restore one object to its current content.
 
-    Attributes in a `__dict__` come back with that dictionary.
+    Attributes in a `__dict__` are restored with that dictionary.
     """
     if isinstance(found, NotingDict):
-        # This dict is a field of a replicated class, and its own methods would note each change as made by that class.
+        # This dict is a field of a replicated class, and its own methods would record each change as made by that
+        # class.
         # So use the methods of `dict`.
         yield from (partial(dict.clear, found), partial(dict.update, found, list(dict.items(found))))
     elif isinstance(found, dict | set):

@@ -2,7 +2,7 @@
 
 The network keeps the contract of transport/base.py, and is as unreliable as that allows. A plan may also have payloads
 corrupted, which receivers must detect. Each direction between two endpoints is a link with its own random stream. A cut
-link loses what is sent during the cut; payloads already on their way arrive. If the receiver has restarted meanwhile,
+link loses what is sent during the cut; payloads already in flight arrive. If the receiver has restarted meanwhile,
 its next incarnation gets them.
 """
 
@@ -23,7 +23,7 @@ from redpaxos.transport.base import Deliver, TransportClosedError, TransportDown
 from redpaxos.transport.paths import Paths
 
 Inspect = Callable[["Endpoint", str, bytes], object]
-"""Called for every published payload; returns what the trace shows of it."""
+"""Called for every published payload; returns its representation for the trace."""
 
 
 Corrupt = Callable[[str, bytes, float], bytes]
@@ -31,7 +31,7 @@ Corrupt = Callable[[str, bytes, float], bytes]
 
 
 class PowerCutError(BaseException):
-    """The node loses its power at this instruction. Only the simulation may catch this."""
+    """Simulates a power failure at the current instruction. Only the simulation may catch this."""
 
 
 class _Link(Struct):
@@ -45,12 +45,12 @@ class _Link(Struct):
 
 
 class Packet(Struct):
-    """One payload on its way."""
+    """One payload in flight."""
 
     source: "Endpoint"
     channel: str
     payload: bytes
-    # What the trace shows of the payload.
+    # The payload's representation in the trace.
     traced: object
     # The kind of its message.
     kind: str
@@ -63,7 +63,7 @@ class Packet(Struct):
 
 
 class LinkQuality:
-    """Know how good the links are now: as the plan says, or worse while bursts of faults last."""
+    """Tracks the current link quality, which follows the plan but is degraded during fault bursts."""
 
     def __init__(self, links: LinkPlan) -> None:
         # The quality of the links now.
@@ -80,7 +80,7 @@ class LinkQuality:
         self.plan = links
 
     def worsen(self, changes: dict[str, float]) -> Callable[[], None]:
-        """Make the links worse in these respects, and return the function that ends it."""
+        """Degrade these link properties, and return a function that ends the degradation."""
         self._bursts.append(changes)
         self._apply_bursts()
 
@@ -100,7 +100,7 @@ class LinkQuality:
 
 
 class Network:
-    """Connect all endpoints, and know which links are cut."""
+    """Connects all endpoints, and tracks which links are cut."""
 
     def __init__(self, world: World, links: LinkPlan, heard: Iterable[Delivery] | None = None) -> None:
         self.world = world
@@ -110,7 +110,7 @@ class Network:
         self._server_count = links.server_count
         # The faults of single servers, if there are several. All other faults strike all servers alike.
         self.outages: list[Outage] = []
-        # Whether the Redis server is down. Then publishing fails at once, and the payload is not delivered.
+        # Whether the Redis server is down. Then publishing fails immediately, and the payload is not delivered.
         self.is_down = False
         # When a frozen Redis server continues. Payloads that are published during the freeze leave the server then.
         self.frozen_until = 0.0
@@ -118,11 +118,11 @@ class Network:
         self.corrupt: Corrupt = lambda channel, payload, drawn: payload[: int(len(payload) * drawn)]
         # The server was killed then: payloads sent before this time are lost unless they have arrived.
         self.killed_at = -1.0
-        # Every delivery before the calm that was not lost, in the order of sending.
+        # Every delivery before the recovery phase that was not lost, in the order of sending.
         self.carried: list[Delivery] = []
         # How many faults now cut each link.
         self.cuts: Counter[tuple[str, str]] = Counter()
-        # The only deliveries that may arrive before the calm, or None for all.
+        # The only deliveries that may arrive before the recovery phase, or None for all.
         self._heard = None if heard is None else frozenset(heard)
         self._is_calm = False
         # Until this time at least one endpoint has no subscriptions.
@@ -142,7 +142,7 @@ class Network:
         return endpoint
 
     def calm(self, delay_seconds: float) -> None:
-        """Make all links reliable from now on, with about this delay. Payloads already on their way are not changed."""
+        """Make all links reliable from now on, with about this delay. Payloads in flight are not affected."""
         self._is_calm = True
         self._heard = None
         self.outages.clear()
@@ -162,7 +162,7 @@ class Network:
         return [endpoint.name for endpoint in self._endpoints]
 
     def update_routes(self) -> None:
-        """Look up the receivers again, after subscriptions have changed."""
+        """Invalidate the cached routes after subscriptions have changed."""
         self._routes.clear()
         self._endpoints = [endpoint for endpoint in self._endpoints if not endpoint.is_closed]
 
@@ -194,14 +194,14 @@ class Network:
         connections.review_later(partial(self._publish_again, packet.source))
 
     def _publish_again(self, source: "Endpoint", server: int, channel: str, payload: bytes) -> None:
-        """Send a payload over another server, because the server that carried it first is in doubt."""
+        """Resend a payload over another server, because the first server is suspected to have failed."""
         if not (source.is_closed or self.is_down):
             self.world.fired["sent over another server"] += 1
             packet = source.published[channel, payload]
             self._carry_over(server, replace(packet, sent=max(packet.sent, self.world.now)))
 
     def _carry_over(self, server: int, packet: Packet) -> None:
-        """Carry a packet to each subscriber over one of several servers."""
+        """Send a packet to each subscriber over one of several servers."""
         # Both ends have to reach the server, so the worse of their two connections counts. An infinite delay is a loss.
         for target, deliver in self._route(packet.channel):
             delay_seconds = max(
@@ -214,7 +214,7 @@ class Network:
                 self._carry(replace(packet, server=server, delay_seconds=delay_seconds), target, deliver)
 
     def _fate(self) -> str:
-        """Return "down", "delivered" or "lost" if publishing raises an error, else an empty string."""
+        """Decide whether publishing fails. Return "down", "delivered" or "lost" if so, and otherwise ""."""
         if self.is_down:
             self.world.fired["publish while the server is down"] += 1
             return "down"
@@ -246,7 +246,7 @@ class Network:
         return route
 
     def _carry(self, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
-        """Deliver, lose, corrupt or repeat one payload on one link."""
+        """Deliver, drop, corrupt or duplicate one payload on one link."""
         plan = self.quality.plan
         source = packet.source.name
         heard_by = target.name
@@ -255,7 +255,7 @@ class Network:
         # Further decisions use their later digits: `number * prime % 1` is another number from 0 to 1.
         fate = link.chance()
         pace = link.chance()
-        # These cheap tests only spare most deliveries the call of _is_lost(), which decides.
+        # These cheap tests only avoid calling _is_lost() for most deliveries.
         has_link_faults = self.cuts or self._unsubscribed_until > self.world.now
         may_be_lost = has_link_faults or fate < plan.loss or self._heard is not None
         if may_be_lost and self._is_lost(target, delivery, fate):
@@ -272,7 +272,7 @@ class Network:
             self._send(link, pace * 10_007 % 1, packet, target, deliver)
 
     def _next_delivery(self, source: str, target: str, kind: str) -> tuple[_Link, Delivery]:
-        """Return the link, made on first use, and the name of its next delivery of this kind."""
+        """Return the link, creating it on first use, and the id of its next delivery of this kind."""
         link = self._links.get((source, target))
         if link is None:
             link = _Link(self.world.stream(f"link {source} {target}").random, Counter())
@@ -300,7 +300,7 @@ class Network:
     def _send(self, link: _Link, drawn: float, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
         """Schedule the arrival of a payload after a random delay.
 
-        The random number `drawn` decides all. Times a prime and modulo 1, it gives a further number from 0 to 1.
+        All choices derive from `drawn`: multiplying it by a prime, modulo 1, gives another number from 0 to 1.
         """
         world = self.world
         plan = self.quality.plan
@@ -320,7 +320,7 @@ class Network:
         self._arrive_at(due + packet.delay_seconds, packet, target, deliver)
 
     def _arrive_at(self, due: float, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
-        """Hand a packet to its receiver at this time, unless its server or its sender has died with it."""
+        """Deliver a packet at this time, unless it is lost in a crash of its server or sender."""
         world = self.world
 
         def arrive() -> None:
@@ -338,16 +338,16 @@ class Network:
         world.at(due, arrive)
 
     def _is_new(self, paths: Paths, packet: Packet, deliver: Deliver) -> bool:
-        """Return False if the subscriber has got this packet over another server already.
+        """Return False if the subscriber has received this packet over another server already.
 
         A node's actors share `paths` here. The id of `deliver` keeps them apart, so that each gets the packet once.
         """
         return paths.is_new(packet.server, packet.channel, b"%d:%b" % (id(deliver), packet.payload), self.world.now)
 
     def _deliver_to_next_incarnation(self, packet: Packet, name: str) -> None:
-        """Deliver a packet whose receiver has ended to the present endpoint of that name, if that is subscribed.
+        """Deliver a packet for a closed endpoint to the current endpoint of the same name, if it is subscribed.
 
-        To the restarted node it looks like a message of a slow sender.
+        To the restarted node, it looks like a delayed message.
         """
         for endpoint, deliver in self._route(packet.channel):
             if endpoint.name == name and endpoint.unsubscribed_until <= self.world.now:
@@ -380,7 +380,7 @@ class Endpoint:
         self._network = network
 
     def reaches_server(self) -> bool:
-        """Return False if there are several servers, and the endpoint knows that it reaches none of them."""
+        """Return False if there are several servers and the endpoint knows that all are unreachable."""
         return self.connections is None or self.connections.is_connected()
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
@@ -408,7 +408,7 @@ class Endpoint:
         self._offers[deliver] = offer
 
     def close(self) -> None:
-        """Receive and send nothing from now on. May be called again."""
+        """Stop sending and receiving. This is idempotent."""
         self.is_closed = True
         self.died_at = min(self.died_at, self._network.world.now)
         self._network.update_routes()

@@ -1,7 +1,7 @@
 """Run production stores on real files in a simulated run, and lose, tear and reorder their unsynced writes.
 
-Such a disk also keeps every batch, to check the store whenever it is opened. The store must have the first batches
-without a gap, and at least all synced ones. It may refuse to open only if a fault has damaged it.
+Such a disk also keeps every batch, to check the store whenever it is opened. The store must contain a prefix of the
+batches that includes all synced ones. It may refuse to open only if a fault has damaged it.
 """
 
 import contextlib
@@ -41,9 +41,9 @@ from redpaxos.simulation.world.world import World
 _PAGE_BYTES = 4096
 _RAM = Path("/dev/shm")
 _JOURNAL_BYTES = 16 * 1024
-# The chance that a store is opened without a journal.
+# The probability that a store is opened without a journal.
 _PLAIN_CHANCE = 0.3
-# The chance that the files are copied after a write, for the faults that bring back an old copy.
+# The probability that the files are copied after a write, for the faults that bring back a stale copy.
 _BACKUP_CHANCE = 0.05
 
 
@@ -87,7 +87,7 @@ class _Journaled(_InterceptedStore, JournalStorage):
 
 
 class RealStoreDisk(Disk):
-    """Keep the directory of one store across crashes of its node."""
+    """Keeps the directory of one store across crashes of its node."""
 
     def __init__(
         self,
@@ -147,7 +147,7 @@ class RealStoreDisk(Disk):
         return storage
 
     def closed(self) -> None:
-        """Record that the store was closed in order, so all writes are on disk."""
+        """Record that the store was closed cleanly, so all writes are on disk."""
         self._storage = None
         self.sync()
 
@@ -170,7 +170,7 @@ class RealStoreDisk(Disk):
             self._storage = None
 
     def _kill_process(self) -> None:
-        """If the store is still open, close it but keep the files as they were before, as when a process is killed."""
+        """Simulate a killed process: close the store if it is open, but keep its files as they were before closing."""
         if self._storage is not None:
             self._replace_files(read_files(self._path.parent))
 
@@ -195,12 +195,12 @@ class RealStoreDisk(Disk):
         self._undo.callback(self.abandon)
 
     def restore_stale_copy(self) -> None:
-        """Put the backup's files beside the newer guard, which detects that they are old."""
+        """Restore the backup's files next to the newer guard, which detects that they are stale."""
         self.is_bad = True
         self._replace_files(self._backup[0] | {beside(self._path, "-guard").name: self._guard})
 
     def roll_back(self, chance: Random) -> None:
-        """Put back the backup's files with their guard, so that opening the store detects nothing."""
+        """Restore the backup's files with their guard, so that opening the store detects nothing."""
         self.is_rolled_back = True
         files, self._durable_count = self._backup
         del self._batches[self._durable_count :]
@@ -224,7 +224,7 @@ class RealStoreDisk(Disk):
         return True
 
     def lose_page(self, chance: Random) -> str:
-        """Put back what a changed page of the database had in the backup, and describe it; empty if none changed."""
+        """Revert one changed database page to its backup. Return a description, or "" if no page has changed."""
         self._kill_process()
         files = read_files(self._path.parent)
         earlier = self._backup[0].get(self._path.name, b"")
@@ -242,7 +242,7 @@ class RealStoreDisk(Disk):
     # ---- writing -----------------------------------------------------------------------------------------------------
 
     def _put(self, records: Sequence[Record], *, sync: bool) -> None:
-        """Write a batch to the files, note the queries that will check it, and sometimes take a backup."""
+        """Write a batch to the files, record the queries that will check it, and sometimes take a backup."""
         assert self._storage is not None
         self._storage.write_through(records, sync=sync)
         self._queries.update(dict.fromkeys(_queries(records)))
@@ -251,18 +251,18 @@ class RealStoreDisk(Disk):
             self._backup = read_files(self._path.parent), len(self._batches) + 1
 
     def _interrupt_write(self, records: Sequence[Record]) -> None:
-        """Lose the power between the write and its sync."""
+        """Simulate a power failure between the write and its sync."""
         self._put(records, sync=False)
         self._batches.append(tuple(records))
 
     # ---- checks ------------------------------------------------------------------------------------------------------
 
     def _check_contents(self, storage: Storage) -> None:
-        """Check that the store has a prefix of the batches with all synced ones, and drop the lost batches."""
+        """Check that the store has a prefix of the batches that includes all synced ones, and drop the lost batches."""
         found = [_answer(storage, query) for query in self._queries]
         count = self._matching_count(found, damaged=())
         if count is None and (self.is_bad or self.has_fatal_damage):
-            # A store opens with damaged copies of chosen values, and then answers as a model with the same damage.
+            # A store can open with damaged chosen values. It must then match a model with the same damage.
             count = self._matching_count(found, _damaged_rows(storage))
         if count is None:
             written = f"{len(self._batches)} writes, {self._durable_count} of them synced"
@@ -274,8 +274,8 @@ class RealStoreDisk(Disk):
         self.sync()
 
     def _matching_count(self, found: list[object], damaged: Sequence[Damage]) -> int | None:
-        """Return how many batches give these answers, or None if no number does that includes all synced ones."""
-        # A store in memory gets the synced batches, and then one more at a time, until it answers as the real one.
+        """Return the length of the batch prefix that yields these results and includes all synced batches, or None."""
+        # Apply the synced batches to an in-memory model, then one more at a time, until it matches the real store.
         model = MemoryStorage(self.cluster, self.node, self.store_id)
         for records in self._batches[: self._durable_count]:
             model.write(records, sync=True)
@@ -290,7 +290,7 @@ class RealStoreDisk(Disk):
 
 
 def _queries(records: Iterable[Record]) -> Iterator[tuple[str, ...]]:
-    """Yield the queries that show everything that these records may have changed in a store."""
+    """Yield the queries that cover everything that these records may have changed in a store."""
     for record in records:
         match record:
             case Promised() | Voted() | KnownChosen():
@@ -310,7 +310,7 @@ def _queries(records: Iterable[Record]) -> Iterator[tuple[str, ...]]:
 
 
 def _damaged_rows(storage: Storage) -> list[Damage]:
-    """Return the rows that one whole pass of the store's check reports; none if it finds worse damage."""
+    """Return the damaged rows found by a full scrub of the store, or an empty list if the scrub fails."""
     rows: list[Damage] = []
     with contextlib.suppress(StorageError):
         while not (step := storage.check_next(END_SLOT)).is_complete:
@@ -320,7 +320,7 @@ def _damaged_rows(storage: Storage) -> list[Damage]:
 
 
 def _answer(storage: Storage, query: tuple[str, ...]) -> object:
-    """Return what a store says to one of the queries of `_queries`, or the damaged row that keeps it from answering."""
+    """Return a store's result for a query from `_queries`, or the damaged row that prevents reading it."""
     try:
         return _read(storage, query)
     except DamagedValueError as error:

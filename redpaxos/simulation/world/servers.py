@@ -1,6 +1,6 @@
 """Simulate several Redis servers, among which each endpoint chooses with the production code of transport/paths.py.
 
-An endpoint's `paths` is that code's object: it knows which servers are up, and which payloads to send again.
+An endpoint's `paths` object tracks which servers are up, and which payloads to send again.
 """
 
 import math
@@ -14,13 +14,13 @@ from redpaxos.transport.redis.heartbeat import SILENCE_SECONDS
 
 
 class Outage(Struct, frozen=True):
-    """One server is slow or away for some time, for these endpoints or, if there are none, for all."""
+    """A period in which one server is slow or unreachable for the named endpoints, or for all if none are named."""
 
     server: int
     names: tuple[str, ...]
     start: float
     end: float
-    # How late payloads are, but no later than the end. They are lost if this is infinite.
+    # The extra delay of payloads, capped at the end of the outage. If it is infinite, they are lost.
     delay_seconds: float = math.inf
     # After this time the endpoints know that they have no connection.
     noticed_seconds: float = SILENCE_SECONDS
@@ -34,13 +34,13 @@ class Connections:
         self._name = name
         self._servers = range(server_count)
         self._outages = outages
-        # The servers that `paths` was last told are connected.
+        # The servers last reported to `paths` as connected.
         self._up: list[int] = []
         self._is_review_due = False
         self.paths = Paths(server_count)
 
     def is_connected(self) -> bool:
-        """Return whether the endpoint believes that it reaches any server, and tell its paths of a change."""
+        """Return whether the endpoint believes that any server is reachable, and report changes to `paths`."""
         gone = {
             outage.server
             for outage in self._present_outages()
@@ -63,10 +63,9 @@ class Connections:
         return max((delay if math.isinf(delay) else min(delay, left) for delay, left in delays), default=0.0)
 
     def review_later(self, publish: Callable[[int, str, bytes], None]) -> None:
-        """Publish again what comes into doubt, as the thread of a transport does.
+        """Republish payloads whose server may have failed, as a transport's thread does.
 
-        A payload is in doubt if the server that carried it may have failed. One review at a time is scheduled, for as
-        long as `paths` needs any.
+        One review is scheduled at a time, for as long as `paths` needs any.
         """
 
         def review() -> None:

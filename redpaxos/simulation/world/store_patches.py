@@ -25,12 +25,12 @@ from redpaxos.simulation.world.file_system import FileSystem
 _LOG_HEADER_BYTES = 32
 # What `PRAGMA synchronous` returns for FULL.
 _FULL = 2
-# The size of the store's Bloom filter. One of the usual size takes longer to make than its entries.
+# The size of the store's Bloom filter. Creating one of the default size takes longer than filling it.
 _FILTER_BITS = 1 << 13
 
 
 def reporting_syncs(file_system: FileSystem) -> contextlib.AbstractContextManager[None]:
-    """Report every sync to this file system, and run the work of threads at once."""
+    """Report every sync to this file system, and run background work synchronously."""
     return overridden(
         (
             ("redpaxos.actors.storage.journal", "sync_content", file_system.sync),
@@ -45,7 +45,7 @@ def reporting_syncs(file_system: FileSystem) -> contextlib.AbstractContextManage
 
 
 def seeded_secrets(chance: Random, store_id: str) -> contextlib.AbstractContextManager[None]:
-    """Replace the random numbers of the stores, and give this id to a store that is created."""
+    """Seed the random numbers of the stores, and give this id to a newly created store."""
     secrets = _Secrets(chance, store_id)
     return overridden(
         (f"redpaxos.actors.storage.{module}", "secrets", secrets) for module in ("opening", "journal", "sqlite")
@@ -67,7 +67,7 @@ class _SyncReportingDatabase(Database):
         super().commit(records, owner, sync=sync)
         content = self.path.read_bytes()
         log = self._log.read_bytes()
-        # SQLite does not tell when it syncs, so derive that from the files, by the rules at the top of this file.
+        # SQLite does not report when it syncs, so derive that from the files, by the rules at the top of this file.
         if not self._file_system.is_synced(self.path, content):
             # The database file has changed, so there was a checkpoint.
             self._file_system.note_synced(self.path, content)
@@ -87,7 +87,7 @@ class _SyncReportingDatabase(Database):
 
 
 class SynchronousExecutor:
-    """Do the work of an executor at once, without a thread."""
+    """An executor that runs its work synchronously, without a thread."""
 
     def __init__(self, *_: object, **__: object) -> None:
         """Accept and ignore the arguments of a real executor."""
@@ -106,7 +106,7 @@ class SynchronousExecutor:
 
 
 class _Secrets:
-    """Replace the part of the module `secrets` that a store uses."""
+    """Replaces the functions of the `secrets` module that a store uses."""
 
     def __init__(self, chance: Random, store_id: str) -> None:
         self._store_id = store_id

@@ -17,11 +17,11 @@ _VALUE_CHARACTERS = 60
 CHATTER = frozenset(
     ("Heartbeat", "Echo", "Probe", "ProbeReply", "FindLeader", "LeaderInfo", "AskReport", "Report", "AskOriginal")
 )
-"""Messages that neither promise, vote nor learn; they only find a node or a leader."""
+"""Discovery messages: they only locate a node or a leader, and carry no promises, votes or decisions."""
 
 
 class Trace:
-    """Keep the events of a run as (virtual time, who, what)."""
+    """Stores the events of a run as (virtual time, who, what)."""
 
     def __init__(self) -> None:
         self.notes: list[tuple[float, str, object]] = []
@@ -33,7 +33,7 @@ class Trace:
 
 
 def render(what: object) -> str:
-    """Return the text of a recorded object, in the words of the protocol."""
+    """Format a recorded object for the trace."""
     match what:
         case Envelope():
             messages = "; ".join(

@@ -17,7 +17,7 @@ Act = Callable[[], None]
 
 
 class World:
-    """Keep the virtual time, the random streams and the trace of one run."""
+    """Holds the virtual time, the random streams and the trace of one run."""
 
     def __init__(self, seed: int) -> None:
         self.now = 0.0
@@ -58,7 +58,7 @@ class World:
         act()
 
     def moment(self) -> int:
-        """Return a number that is greater than all numbers returned before."""
+        """Return the next logical timestamp, which is greater than all earlier ones."""
         self._moment_count += 1
         return self._moment_count
 

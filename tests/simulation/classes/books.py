@@ -1,6 +1,7 @@
 """Three versions of a replicated class: a book of payments, in which each call leaves one line with its own token.
 
-Every answer has a checksum of all lines so far. So the lines at the end of a run show whether it has stayed true.
+Every response has a checksum of all lines so far. So the lines at the end of a run show whether each response is still
+correct.
 """
 
 import zlib
@@ -56,14 +57,14 @@ class FirstBook:
         self.accounts = {}
 
     def pay(self, token: str, account: str) -> Receipt:
-        """Pay 1. Only this method is the same everywhere and always, as release 4 needs it."""
+        """Pay 1. This is the only method that is deterministic and equal in all versions, as release 4 requires."""
         return self._enter(token, account, 1)
 
     def gamble(self, token: str, account: str) -> Receipt:
         return self._enter(token, account, self._draw())
 
     def fail(self, token: str, account: str) -> Receipt:
-        """Enter a line, which stays, and then raise what would stop a node if a replica ran this."""
+        """Add a line, which is kept, and then raise an error that would stop a node if a replica ran this."""
         self._enter(token, account, self._draw())
         raise DICE.choice((OSError(5, "no disk"), MemoryError(), SystemExit(), KeyboardInterrupt(), KeyError(token)))
 
@@ -99,7 +100,7 @@ class FirstBook:
 
 
 class SecondBook(FirstBook):
-    """Has another rule, and a new method, field and attribute. The other versions must keep what they do not know."""
+    """Changes a rule and adds a method, a field and an attribute. Other versions must preserve unknown data."""
 
     accounts: dict[str, TippedAccount]
     tip_count: int = 0

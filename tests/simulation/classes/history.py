@@ -1,4 +1,4 @@
-"""Check what callers were told against the book at the end of the run.
+"""Check the callers' responses against the book at the end of the run.
 
 The other checkers follow the changes in the log. This one knows only what the methods mean, so it also finds a change
 that was applied to a state on which its call never ran.
@@ -19,7 +19,7 @@ from tests.simulation.classes.plans import BOOK, question_of
 
 
 def untruths(told: list[RecordedRequest], book: Machine) -> Iterator[str]:
-    """Yield what is wrong with the answers or the book, which is a replica's state machine with the second version."""
+    """Yield the errors in the responses or in the book, a replica's state machine with the second version."""
     everything = decode(book.query(question_of("everything")), type=Answer)
     if isinstance(everything, NoResult):
         yield f"the book cannot be read: {everything.reason}"
@@ -37,7 +37,7 @@ def has_raised(one: RecordedRequest) -> bool:
 
 
 def answer_to(one: RecordedRequest) -> Receipt | NoResult | None:
-    """Return a request's receipt, or why its method had none. None if the request has raised, or has no answer."""
+    """Return a request's receipt, or why its method had none. None if the request has raised, or has no response."""
     if one.outcome is not OutcomeKind.DONE or has_raised(one):
         return None
     answer = decode(one.body, type=Answer)
@@ -45,7 +45,7 @@ def answer_to(one: RecordedRequest) -> Receipt | NoResult | None:
 
 
 def _allowed_counts(call: RecordedRequest) -> tuple[int, ...]:
-    """Return how many lines a call may have in the book, after what its caller was told."""
+    """Return how many lines a call may have in the book, given the response that its caller received."""
     if call.outcome in (None, OutcomeKind.UNKNOWN):
         return 0, 1
     has_run = call.outcome is OutcomeKind.DONE and not isinstance(answer_to(call), NoResult)

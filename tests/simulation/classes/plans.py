@@ -21,7 +21,7 @@ _VERSIONS = (*[FirstBook] * 4, *[SecondBook] * 5, MisfitBook)
 
 
 class Deployment(Struct, frozen=True):
-    """A node gets a version of the class. Unless that is at time 0, a fault of the plan restarts the node then."""
+    """The deployment of a class version on a node. Unless it is at time 0, a fault of the plan restarts the node."""
 
     at: float
     node: str
@@ -52,7 +52,7 @@ def draw(seed: int) -> tuple[Plan, list[Deployment]]:
         clients=tuple(_draw_caller(chance, f"c{number}", plan) for number in range(chance.randint(2, 4))),
         faults=tuple(sorted([*plan.faults, *restarts], key=lambda fault: fault.at)),
         settings=replace(plan.settings, value_bytes=1024),
-        # It was the former clients that gave the members something to witness.
+        # The witnesses depended on the writes of the replaced clients.
         has_witnesses=False,
         is_admitted=True,
     )
@@ -62,7 +62,7 @@ def draw(seed: int) -> tuple[Plan, list[Deployment]]:
 def _rotating(plan: Plan, chance: Random) -> Plan:
     """Return the plan with leaders that are cut off one after the other, and with a slot for each change.
 
-    A leader that is cut off still hears its clients, so it proposes changes that only its own acceptor knows.
+    A leader that is cut off still receives client requests, so it proposes changes that only its own acceptor knows.
     """
     names = tuple(node.name for node in plan.nodes)
     seconds = 2 * plan.settings.election_timeout_seconds + plan.settings.election_jitter_seconds
@@ -80,7 +80,7 @@ def _rotating(plan: Plan, chance: Random) -> Plan:
 def _upgrading(plan: Plan, chance: Random) -> Plan:
     """Return a longer plan with nodes of release 4, which are upgraded one by one after the first calls."""
     nodes = [replace(node, release=CHANGES_RELEASE - 1, upgraded_at=chance.uniform(0.3, 0.6)) for node in plan.nodes]
-    # The other faults come later, so that some of them meet the turn.
+    # The other faults come later, so that some of them coincide with the finalization.
     delay_seconds = chance.uniform(0.5, 0.9)
     faults = [replace(fault, at=fault.at + delay_seconds) for fault in plan.faults]
     faults += [_restart(chance, node.name, node.upgraded_at) for node in nodes]
@@ -102,7 +102,7 @@ def _draw_deployments(chance: Random, plan: Plan) -> list[Deployment]:
 def _draw_caller(chance: Random, name: str, plan: Plan) -> ClientPlan:
     """Draw a client whose calls all have different tokens. Many come at the same time, so that they share a job."""
     readers = [node.name for node in plan.nodes if {"proposer", "learner"} & set(node.roles)]
-    # The last requests are made in the calm.
+    # The last requests are made in the recovery phase.
     moments = [chance.uniform(0.0, plan.chaos_seconds + 0.1) for _ in range(8)]
     requests = []
     for number, at in enumerate(sorted(chance.choices(moments, k=chance.randint(6, 16)))):

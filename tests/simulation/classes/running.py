@@ -18,7 +18,7 @@ from tests.simulation.classes.history import answer_to, has_raised, untruths
 from tests.simulation.classes.plans import BOOK, Deployment, call_of, draw, question_of
 
 SITUATIONS = ("deployment", "old state converted", "stale change", "call raised", "call rejected", "receipt")
-"""What the runs have to reach, as `Result.fired` counts it."""
+"""The situations that the runs must reach, as named in `Result.fired`."""
 
 
 def _machines(version: type):
@@ -26,9 +26,9 @@ def _machines(version: type):
 
 
 class ClassSimulation(Simulation):
-    """A cluster whose users keep the rules of release 4 for as long as that may run their calls.
+    """A cluster whose users follow the rules of release 4 for as long as that release may execute their calls.
 
-    Until then all nodes have the first version, and callers only pay.
+    Until the upgrade, all nodes have the first version, and callers only pay.
     """
 
     def __init__(self, seed: int) -> None:
@@ -60,12 +60,12 @@ class ClassSimulation(Simulation):
             self.world.fired["deployment"] += 1 if deployment.at else 0
 
     async def _serve(self, client, serve, request: Request):
-        """Send a request as a proxy would: no call before the cluster knows classes."""
+        """Send a request as a proxy would, which makes no call until the cluster version supports classes."""
         if request.verb != "call" or request.key != BOOK:
             return await serve(request)
         self._had_old_state |= self._book.has_old_state
         if self._is_new_cluster:
-            # The call is left out while the cluster has not turned, as when a member has never started.
+            # The call is skipped while the upgrade is not finalized, as when a member has never started.
             await serve(replace(request, verb="ask", id=f"before {request.id}", value=question_of("totals")))
             if client.engine.connection.release < CHANGES_RELEASE:
                 return OutcomeKind.DONE
@@ -74,7 +74,7 @@ class ClassSimulation(Simulation):
         return await serve(request)
 
     def _probe(self) -> ClientPlan:
-        """Also require that the class answers a call and a read in the calm."""
+        """Also require that the class answers a call and a read in the recovery phase."""
         probe = super()._probe()
         last = probe.requests[-1]
         call = replace(last, key=BOOK, id="probe-call", value=call_of("spoil", "probe-call", "a"))
@@ -82,7 +82,7 @@ class ClassSimulation(Simulation):
         return replace(probe, requests=(*probe.requests, call, read))
 
     def judge(self) -> None:
-        """Check the book of each history too. A cluster whose disks were emptied has two."""
+        """Check the book of each history too. A cluster whose disks were wiped has two."""
         clients = (*self.clients, self.prober)
         for history in dict.fromkeys(client.invariants for client in clients):
             told = [one for client in clients if client.invariants is history for one in client.told]

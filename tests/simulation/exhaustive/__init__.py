@@ -5,5 +5,5 @@ search          the breadth-first search through all schedules
 actors          finds and numbers every state of a single actor
 network         the messages that an actor may receive next
 verdict         checks the chosen values and whether all actors agree
-counterexample  draws a counterexample as a ladder
+counterexample  draws a counterexample as a diagram
 """

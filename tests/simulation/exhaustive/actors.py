@@ -36,7 +36,7 @@ class Heard(Struct, frozen=True):
 
 
 class Crashed(Struct, frozen=True):
-    """An actor restarted from its disk, or from an old copy with the first `kept` records."""
+    """An actor restarted from its disk, or from a stale copy with the first `kept` records."""
 
     loses_unsynced: bool
     kept: int | None = None
@@ -50,7 +50,7 @@ class ActorState(Struct):
 
     kind: str
     path: tuple[Event, ...]
-    # All messages that it has sent: for each actor of the system the numbers of the messages, as a set of bits.
+    # All messages that it has sent: for each actor of the system, a bit set of message numbers.
     sent: tuple[int, ...]
     facts: frozenset[Fact]
     # The ballots that it has prepared, promised or voted at.
@@ -67,7 +67,7 @@ class ActorState(Struct):
 
 
 class Actors:
-    """Number the states, events and messages of a case."""
+    """Numbers the states, events and messages of a case."""
 
     def __init__(self, case: Case) -> None:
         self.case = case
@@ -165,7 +165,7 @@ class _History:
         self._checker = ActorChecker()
         self._has_proposed = False
         self._violation = ""
-        # Whether it has run on an old copy of its disk, and whether it has detected that and stopped.
+        # Whether it has run on a stale store, and whether it has detected that and stopped.
         self._has_forgotten = False
         self._has_stopped = False
         self.is_out_of_bounds = False

@@ -35,9 +35,9 @@ class Case(Struct, frozen=True):
     acceptors: tuple[str, ...] = ("a1", "a2", "a3")
     proposers: tuple[str, ...] = ("p1", "p2")
     learners: tuple[str, ...] = ()
-    # The proposers that may use the first ballot without phase 1. More than one would be a mistake.
+    # The proposers that may use the first ballot without phase 1. More than one would be a bug.
     first_owners: tuple[str, ...] = ()
-    # The proposers that may restart from any old copy of their disk. They may detect that, and stop.
+    # The proposers that may restart from any stale store. They may detect that, and stop.
     forgetful: tuple[str, ...] = ()
     # Whether proposers count votes and inform the learners. If not, each learns at any time what is chosen.
     proposers_learn: bool = False
@@ -133,4 +133,4 @@ FORGETFUL = Case(
 """A proposer may use its first ballot without phase 1, forget that, and use it again for another value."""
 
 LOG_OF_TWO = Case(group=LOG, slots=2)
-"""Each proposer may be told at any time to lead a log of two slots."""
+"""Each proposer may be asked at any time to lead a log of two slots."""

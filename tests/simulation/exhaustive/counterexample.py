@@ -1,4 +1,4 @@
-"""Draw the events of a counterexample as a message ladder."""
+"""Draw the events of a counterexample as a sequence diagram."""
 
 from collections.abc import Sequence
 
@@ -17,7 +17,7 @@ class Happened(Struct, frozen=True):
 
 
 def tell(actors: Sequence[str], happened: Sequence[Happened], ending: str) -> str:
-    """Return the ladder with the proposers on the left, and the violation at the end."""
+    """Return the diagram with the proposers on the left, and the violation at the end."""
     ordered = sorted(actors, key=lambda name: (not name.startswith("p"), name))
     return draw(ordered, [*(_row(one.actor, one.event) for one in happened), Remark(ending)])
 

@@ -26,7 +26,7 @@ Waiting = tuple[tuple[int, ...], tuple[int, ...]]
 
 
 class Network:
-    """Know what the actors of a search may receive."""
+    """Computes which messages the actors of a search may receive."""
 
     def __init__(self, actors: Actors) -> None:
         self._actors = actors

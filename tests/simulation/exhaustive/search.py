@@ -30,7 +30,7 @@ _TOLD_COUNT = 10_000
 
 
 class EndlessError(Exception):
-    """An actor reaches new states for ever without any effect, so the search would not end."""
+    """An actor reaches new states forever without any effect, so the search would not end."""
 
 
 class Move(Struct, frozen=True):
@@ -77,7 +77,7 @@ def search(case: Case = DECREE, *, states: int = 100_000, saw: Callable[[int], N
 
 
 class _Search:
-    """Search a case in layers, by the number of events that lead to each system."""
+    """Searches a case in layers, by the number of events that lead to each system."""
 
     def __init__(self, case: Case) -> None:
         self._case = case
@@ -191,9 +191,7 @@ class _Search:
     # ---- symmetry ----------------------------------------------------------------------------------------------------
 
     def _canonical(self, system: System) -> tuple[System, tuple[int, ...]]:
-        """Return the representative of all permutations of the acceptors, and the permutation: old positions in new
-        order.
-        """
+        """Return the canonical permutation of the acceptors: the system, and the old positions in their new order."""
         acceptors = system[: self._acceptor_count]
         orders = self._orders.get(acceptors)
         if orders is None:
@@ -245,9 +243,7 @@ class _Search:
         return Counterexample(violation, len(happened), tell(self._actors.names, happened, violation))
 
     def _shortest_move(self, system: System, child: System) -> tuple[int, tuple[int, ...], tuple[int, ...]]:
-        """Return the shortest move between two systems: the actor's position, the events, and the permutation after
-        them.
-        """
+        """Return the shortest move between two systems, as the actor's position, the events and the permutation."""
         edges = []
         for position in range(len(system) - 1):
             deliveries = self._network.deliveries(self._network.waiting(system, position))

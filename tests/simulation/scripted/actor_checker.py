@@ -1,4 +1,4 @@
-"""Check what a single actor says: whether an acceptor keeps its promises.
+"""Check the messages of a single actor, to verify that an acceptor keeps its promises.
 
 After an acceptor has promised or voted at a ballot, it never answers at a lower one, and its promise never falls, not
 even in a restart. Lamport, "Paxos Made Simple", section 2.2, P1a. tests/simulation/exhaustive/verdict.py checks what
@@ -25,7 +25,7 @@ class Fact(Struct, frozen=True):
 
 
 class ActorChecker:
-    """Observe one actor through all its incarnations."""
+    """Observes one actor through all its incarnations."""
 
     def __init__(self) -> None:
         self.facts: set[Fact] = set()
@@ -47,7 +47,7 @@ class ActorChecker:
                 self.facts.add(Fact("learned", told.slot, told.ballot, told.value))
 
     def inspect(self, acceptor: Acceptor) -> None:
-        """Compare what an acceptor remembers with what it has said."""
+        """Compare an acceptor's state with the messages that it has sent."""
         if acceptor.promised < self.highest_ballot:
             self._break(
                 f"the promise fell from {describe_ballot(self.highest_ballot)} to {describe_ballot(acceptor.promised)}"

@@ -25,12 +25,12 @@ AnyRole = TypeVar("AnyRole")
 DELAYS = frozenset(("_refusal_count", "_resend_count"))
 """Counters that only decide the length of the next timer.
 
-A snapshot leaves them out, since they would make it endless.
+A snapshot leaves them out, since they would make the state space infinite.
 """
 
 
 class FirstOwner(FirstBallots):
-    """Own the first ballot of every decree, regardless of the members."""
+    """Owns the first ballot of every decree, regardless of the members."""
 
     def of(self, group: str) -> Ballot | None:
         """Return the first ballot of a decree, or None for a log."""
@@ -38,7 +38,7 @@ class FirstOwner(FirstBallots):
 
 
 class RoleDriver:
-    """Run one actor without a thread, a clock or a network."""
+    """Runs one actor without a thread, a clock or a network."""
 
     def __init__(self, make_role_group: Callable[[StoreReader], RoleGroup]) -> None:
         self._make_role_group = make_role_group
@@ -60,7 +60,7 @@ class RoleDriver:
         return effects
 
     def crash(self, *, loses_unsynced: bool = True, kept: int | None = None) -> None:
-        """Restart the actor. With `kept`, it has an old copy with this many records."""
+        """Restart the actor. If `kept` is given, it restarts from a stale store with this many records."""
         if loses_unsynced:
             del self._records[self._synced_count :]
         if kept is not None:
@@ -153,7 +153,5 @@ def _freeze_object(thing: Any, hiding: object) -> Any:
 
 
 def _latest(records: list[Record]) -> frozenset[Record]:
-    """Return the records that count: the last promise, round and watermark, and the last vote and value of
-    each slot.
-    """
+    """Return the effective records: the last promise, round and watermark, and each slot's last vote and value."""
     return frozenset({(type(record), getattr(record, "slot", None)): record for record in records}.values())

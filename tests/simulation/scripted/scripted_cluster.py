@@ -8,8 +8,8 @@
     cluster.crash("a1")
 
 Only what the script says happens. A message is named by its sender, its receivers, its kind, and more words from its
-description in the ladder. An actor receives its own messages at once. All facts are checked after every event. If a
-rule of Paxos is broken, the script ends with Violation and the ladder.
+description in the diagram. An actor receives its own messages immediately. All facts are checked after every event. If
+a rule of Paxos is broken, the script ends with Violation and the diagram.
 """
 
 from collections import Counter
@@ -48,11 +48,11 @@ class ScriptError(Exception):
 
 
 class Violation(Exception):  # noqa: N818
-    """A rule of Paxos is broken, or an expectation of the script is wrong. The text ends with the ladder."""
+    """A rule of Paxos is broken, or an expectation of the script is wrong. The text ends with the diagram."""
 
 
 class GroupMessage(Struct, eq=False):
-    """A message on its way to one actor."""
+    """A message in flight to one actor."""
 
     source: str
     target: str
@@ -99,7 +99,7 @@ class ScriptedCluster:
         self._letters: list[GroupMessage] = []
         self._rows: list[Row] = []
         self._answers: list[tuple[str, Outcome]] = []
-        # The answers to each client's reads; None if the node could not answer.
+        # The responses to each client's reads; None if the node could not answer.
         self._readings: dict[str, list[str | None]] = {}
         # The number of operations in each client's session, with the one that opens it. Sessions are numbered in the
         # order of opening.
@@ -108,7 +108,7 @@ class ScriptedCluster:
         self._executed: dict[str, list[str]] = {name: [] for name in self.actors}
 
     def ladder(self) -> str:
-        """Return the ladder of everything so far."""
+        """Return the diagram of everything so far."""
         return draw(self.actors, self._rows)
 
     # ---- steps of a script -------------------------------------------------------------------------------------------
@@ -180,7 +180,7 @@ class ScriptedCluster:
         self._checkers[acceptor].forget()
 
     def deliver(self, what: str) -> None:
-        """Deliver messages that are on their way: from each sender to each receiver the oldest one that fits."""
+        """Deliver the oldest matching message in flight from each sender to each receiver."""
         self._deliver(self._named(what, _waits, "is under way"))
 
     def deliver_again(self, what: str) -> None:
@@ -193,14 +193,14 @@ class ScriptedCluster:
         self._deliver([group_message for group_message in found if group_message is not None])
 
     def lose(self, what: str) -> None:
-        """Lose messages that are on their way."""
+        """Lose messages that are in flight."""
         messages = self._named(what, _waits, "is under way")
         for group_message in messages:
             group_message.is_lost = True
         self._draw(messages, is_lost=True)
 
     def remark(self, text: str) -> None:
-        """Add a line of text to the ladder."""
+        """Add a line of text to the diagram."""
         self._rows.append(Remark(text))
 
     # ---- expectations ------------------------------------------------------------------------------------------------
@@ -225,7 +225,7 @@ class ScriptedCluster:
         self._expect(self._executed[actor], list(values), f"executed by {actor}")
 
     def expect_answers(self, client: str, *kinds: OutcomeKind) -> None:
-        """Expect that the client got exactly these answers."""
+        """Expect that the client received exactly these responses."""
         self._expect(
             [outcome.kind for name, outcome in self._answers if name == client], list(kinds), f"answered to {client}"
         )
@@ -323,7 +323,7 @@ class ScriptedCluster:
         return [group_message for group_message in messages if group_message is not None]
 
     def _found(self, what: str, fits: Fits) -> list[GroupMessage | None]:
-        """Return the oldest letter that fits for each sender and receiver, or None."""
+        """Return the oldest matching message for each sender and receiver, or None."""
         sources, arrow, rest = what.partition(" -> ")
         targets, colon, words = rest.partition(": ")
         names = [*sources.split(), *targets.split()]

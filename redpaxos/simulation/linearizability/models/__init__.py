@@ -1,10 +1,10 @@
-"""The sequential objects that histories are compared with. Write your own as a subclass of Model.
+"""The sequential specifications that histories are checked against. Write your own as a subclass of Model.
 
 base       the class Model
 decree     a value that is decided once
 key_value  the key-value store
 log        an append-only log
-sum        a number that is added to
+sum        a counter
 """
 
 from redpaxos.simulation.linearizability.models.base import ANYTHING, NOTHING, UNKNOWN, Heard, Model

@@ -1,7 +1,7 @@
-"""The base class of sequential models: an object that the clients seem to share, used by one at a time.
+"""The base class of models, which specify how a shared object behaves under sequential operations.
 
-Only `initial` and `step` are required. The other methods have defaults that are always right; overriding them makes
-searches shorter. Each one has a promise in its docstring. If an override breaks the promise, verdicts may be wrong.
+Only `initial` and `step` are required. The other methods have safe defaults, and overriding them speeds up the search.
+Each docstring states a contract. If an override violates it, verdicts may be wrong.
 """
 
 from abc import ABC, abstractmethod
@@ -15,7 +15,7 @@ State = TypeVar("State", bound=Hashable)
 
 
 class Sign(Enum):
-    """Special values that no history contains."""
+    """Sentinel values that never occur in a history."""
 
     # The output of an operation whose outcome the client does not know.
     UNKNOWN = "unknown"
@@ -40,8 +40,8 @@ class Model(ABC, Generic[State]):
 
     name = "model"
 
-    # Promise: an unknown operation need never be placed right before a done operation that is possible without it.
-    # Placing it later, or not at all, explains as much. This is true for objects whose operations overwrite or observe.
+    # Contract: an unknown operation never has to be placed directly before a completed operation that is possible
+    # without it; placing it later or omitting it works equally well. This holds if operations only overwrite or read.
     unknown_only_enables = False
 
     @abstractmethod
@@ -52,66 +52,69 @@ class Model(ABC, Generic[State]):
     def step(self, state: State, input: Input, output: Heard) -> State | None:
         """Return the state after an operation with this output, or None if that is impossible.
 
-        The output UNKNOWN means that the operation took effect, with any answer.
+        The output UNKNOWN means that the operation took effect, with any result.
         """
 
     def validate(self, input: Input, output: Heard) -> None:
-        """Raise HistoryError if this model does not have the operation."""
+        """Raise HistoryError if this model does not support the operation."""
 
     def for_history(self, operations: Sequence[Operation]) -> Self:
-        """Return this model, extended by what it can learn from the whole history of its key."""
+        """Return this model, specialized with information from the whole history of its key."""
         return self
 
     def midway(self) -> Self | None:
         """Return a variant of this model that starts in an unknown state, or None if there is no such variant.
 
-        With it, a search can begin in the middle of a long history. It then checks only the operations around a
-        suspect one, and not all that came before (look_nearby() in shrinking.py).
+        This lets a search start in the middle of a long history, and check only the operations around a suspect one
+        (look_nearby() in shrinking.py).
 
-        Promise: what is possible from any state is possible from the initial state of the returned model.
+        Contract: what is possible from any state is possible from the initial state of the returned model.
         """
         return None
 
     def canonical(self, input: Input) -> tuple[object, ...]:
         """Return the input without irrelevant details.
 
-        Promise: unknown operations with the same canonical input are equivalent.
+        Contract: unknown operations with the same canonical input are equivalent.
         """
         return input
 
     def observes(self, input: Input, output: Heard) -> bool:
         """Return whether the operation only reads.
 
-        Promise: with this output it never changes the object, whatever its state.
+        Contract: with this output it never changes the object, whatever its state.
         """
         return False
 
     def needs(self, input: Input, output: Heard) -> Hashable:
-        """Return what the object must show for this operation.
+        """Return the value that the object must show for this operation to be possible.
 
-        Promise: if the operation is impossible, only an operation that `shows` this can make it possible.
+        Contract: if the operation is impossible, only an operation that `shows` this value can enable it.
         """
         return ANYTHING
 
     def shows(self, input: Input) -> Hashable:
-        """Return what the object shows right after this operation took effect."""
+        """Return the value that the object shows immediately after this operation takes effect."""
         return ANYTHING
 
     def shown(self, state: State) -> Hashable:
-        """Return what a state shows.
+        """Return the part of a state that operations depend on.
 
-        Promise: if the object shows something else, operations that need this are impossible.
+        Contract: an operation that `needs` a different value is impossible in this state.
         """
         return ANYTHING
 
     def number(self, input: Input, output: Heard) -> int | None:
-        """Return the number in the output, or None. Promise: operations with a number take effect in rising order."""
+        """Return the sequence number in the output, or None.
+
+        Contract: operations with a sequence number take effect in increasing order.
+        """
         return None
 
     def removable(self, operations: Sequence[Operation]) -> list[frozenset[int]]:
-        """Return sets of operations, by index.
+        """Return the sets of operations, by index, that shrinking may remove.
 
-        Promise: a linearizable history stays linearizable if whole sets are removed.
+        Contract: a linearizable history stays linearizable if whole sets are removed.
         """
         return [
             frozenset((index,))
@@ -120,23 +123,23 @@ class Model(ABC, Generic[State]):
         ]
 
     def describe(self, state: State) -> str:
-        """Return the state in a few words, for people."""
+        """Return a short, human-readable description of the state."""
         return text_of(state)
 
 
 def heard(operation: Operation) -> Heard:
-    """Return the output that the client got, or UNKNOWN."""
+    """Return the output that the client received, or UNKNOWN."""
     return operation.output if operation.outcome is RecordedOutcome.DONE else UNKNOWN
 
 
 def refuse(model: Model[State], input: Input, output: Heard, usage: str) -> HistoryError:
-    """Return the error for an operation that the model does not have."""
+    """Return the error for an operation that the model does not support."""
     told = "" if output is UNKNOWN else f" → {text_of(output)}"
     return HistoryError(f"the {model.name} model has no operation {text_of(input)}{told}; it has {usage}")
 
 
 def is_number(value: object) -> bool:
-    """Return whether the value is an integer, and not true or false."""
+    """Return whether the value is an integer and not a boolean."""
     return isinstance(value, int) and not isinstance(value, bool)
 
 

@@ -1,8 +1,8 @@
-"""A decree: the first decided value wins, and every later answer has this value.
+"""A decree: the first decided value wins, and every later response has this value.
 
 decide(value) → winner        query() → winner, or null while undecided
 
-The methods are explained in `Model`. The output UNKNOWN stands for an operation that got no answer.
+The methods are explained in `Model`. The output UNKNOWN stands for an operation that got no response.
 """
 
 from collections.abc import Hashable
@@ -51,11 +51,12 @@ class Decree(Model[Winner]):
             raise refuse(self, input, output, _USAGE)
 
     def observes(self, input: Input, output: Heard) -> bool:
-        # A decide that was answered with another value has lost, and so has changed nothing.
+        # A decide that returned another value has lost, and therefore changed nothing.
         return input[0] == "query" or (output is not UNKNOWN and output != input[1])
 
     def needs(self, input: Input, output: Heard) -> Hashable:
-        # No other operation can help a query that found the decree undecided, and one without an answer needs no help.
+        # No operation can enable a query that found the decree undecided, and one without a response is always
+        # possible.
         return NOTHING if output is None or output is UNKNOWN else output
 
     def shows(self, input: Input) -> Hashable:

@@ -4,11 +4,11 @@
     delete() → null | existed | revision    compare_and_set(expected, value) → false | true | revision
                                             compare_and_set_revision(expected, value) → false | true | revision
 
-Values are text or numbers. Null stands for a missing key, with revision 0. The revisions of a key rise. If the answer
+Values are text or numbers. Null stands for a missing key, with revision 0. The revisions of a key rise. If the response
 to a write does not have its revision, the revision is unknown until a get returns it.
 
-The methods are explained in `Model`. The output UNKNOWN stands for an operation that got no answer. The value ANYTHING
-stands for a key whose value is not known, because the search began in the middle of the history.
+The methods are explained in `Model`. The output UNKNOWN stands for an operation that got no response. The value
+ANYTHING stands for a key whose value is not known, because the search began in the middle of the history.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -31,19 +31,19 @@ _USAGE = "put(value), get(), delete(), compare_and_set(expected, value) and comp
 
 
 class Number(NamedTuple):
-    """A revision or fencing token that is known exactly, or only by a lower bound, since a history may tell no more.
+    """A revision or fencing token that is known either exactly or only by a lower bound.
 
-    Numbers are compared but not counted, since other keys may use the numbers in between.
+    Numbers need not be consecutive, since other keys may use the ones in between.
     """
 
-    # The number itself if `exact`, else a lower number from some answer.
+    # The number itself if `exact`, else a lower number from some response.
     told: int
     exact: bool
     # Numbers that an inexact number cannot be.
     ruled_out: frozenset[int] = frozenset()
 
     def may_be(self, number: int) -> bool:
-        """Return whether this may be the given number, as far as the history tells."""
+        """Return whether the history allows this to be the given number."""
         return number == self.told if self.exact else number > self.told and number not in self.ruled_out
 
     def is_not(self, number: int) -> "Number | None":
@@ -63,7 +63,7 @@ class Number(NamedTuple):
 
     @classmethod
     def first(cls) -> Self:
-        """Return the number before the first one."""
+        """Return the initial number, 0."""
         return cls(0, exact=True)
 
 
@@ -109,7 +109,7 @@ class KeyValueModel(Model[KeyState]):
                 return _write(state, value, output) if state.value == expected else None
             case ("delete",):
                 if state.value is None:
-                    # There was no key to delete, which fits unless the answer says true or names a revision.
+                    # There was no key to delete, which fits unless the response says true or names a revision.
                     may_have_missed = output is None or output is False or output is UNKNOWN
                     return state if may_have_missed else None
                 return None if output is False else _write(state, None, output)
@@ -118,17 +118,17 @@ class KeyValueModel(Model[KeyState]):
         raise refuse(self, input, output, _USAGE)
 
     def _step_midway(self, state: KeyState, input: Input, output: Heard) -> KeyState | None:
-        """Take a step from an unknown value: assume that the key has the value that the operation needs.
+        """Apply an operation to an unknown state, assuming that the key has the value that the operation needs.
 
-        Without such a need, the value stays unknown or is overwritten.
+        If it needs no particular value, the value stays unknown or is overwritten.
         """
         need = self.needs(input, output)
-        # A failed compare-and-set changes nothing, and does not tell the value.
+        # A failed compare-and-set changes nothing, and does not reveal the value.
         if output is False and need is ANYTHING:
             return state
         if need not in (ANYTHING, NOTHING):
             return self.step(KeyState(need, state.revision), input, output)
-        # What is left is a write that names no value that it needs. Assume that it took effect.
+        # The remaining case is a write that needs no particular value. Assume that it took effect.
         return _write(state, None if input[0] == "delete" else input[-1], output)
 
     def validate(self, input: Input, output: Heard) -> None:
@@ -158,14 +158,14 @@ class KeyValueModel(Model[KeyState]):
         return type(self)(self._mentioned, _MIDWAY)
 
     def canonical(self, input: Input) -> tuple[object, ...]:
-        """Return the input with UNSEEN for a value that no operation reads or expects, as all those are alike."""
+        """Replace a value that no operation reads or expects with UNSEEN, since all such values are equivalent."""
         *rest, value = input
         has_value = len(input) > 1 and value is not None
         is_unseen = self._mentioned is not None and value not in self._mentioned
         return (*rest, UNSEEN) if has_value and is_unseen else input
 
     def observes(self, input: Input, output: Heard) -> bool:
-        # False answers a compare-and-set that failed, or a delete that found no key.
+        # False is the output of a failed compare-and-set, or of a delete that found no key.
         return input[0] == "get" or (output is False and input[0] != "put")
 
     def needs(self, input: Input, output: Heard) -> Hashable:
@@ -265,11 +265,11 @@ def _mentions(input: Input, output: Output) -> Iterator[Scalar]:
 
 
 def _families(operations: Sequence[Operation]) -> list[frozenset[int]]:
-    """Group the operations that write and read the same values.
+    """Group the operations that write and read the same values into families.
 
-    A valid order stays valid without such a family: where the key had one of its values, it now has the value before,
-    and no operation that is left saw the difference. This fails if an operation saw that a value was *not* there. Then
-    there are no families.
+    Removing a family keeps an order valid: the key keeps its previous value instead, and no remaining operation can
+    observe the difference. This does not hold if an operation observed that a value was *not* there, in which case no
+    families are returned.
     """
     told = {revision for operation in operations for revision in _told_revisions(operation)}
     # A trait is a value or a revision. The traits of one operation are joined, as in a union-find, so that any one of
@@ -300,7 +300,7 @@ def _root(roots: dict[Hashable, Hashable], trait: Hashable) -> Hashable:
 
 
 def _told_revisions(operation: Operation) -> Iterator[Scalar]:
-    """Yield the revision that the operation's answer names, if it names one."""
+    """Yield the revision in the operation's response, if there is one."""
     told = operation.output
     if isinstance(told, tuple):
         yield told[1]
@@ -309,9 +309,10 @@ def _told_revisions(operation: Operation) -> Iterator[Scalar]:
 
 
 def _traits(operation: Operation, told: set[Scalar]) -> set[Hashable] | None:
-    """Return the values and revisions that an operation writes or sees. `told` has the revisions that answers name.
+    """Return the values and revisions that an operation writes or reads.
 
-    Return None if the operation saw that something was not there, or depends on a value that it does not name.
+    `reported` holds the revisions that occur in responses. Return None if the operation observed an absence, or depends
+    on a value that it does not specify.
     """
     traits: set[Hashable] = {("revision", revision) for revision in _told_revisions(operation)}
     output = operation.output
@@ -324,7 +325,7 @@ def _traits(operation: Operation, told: set[Scalar]) -> set[Hashable] | None:
             return traits | {("value", expected), ("value", value)}
         case ("compare_and_set_revision", 0, value) if output is not False:
             return traits | {("value", None), ("value", value)}
-        # The expected revision links this operation to the write before it, but only if an answer names that revision.
+        # The expected revision links this operation to the write before it, but only if a response names that revision.
         case ("compare_and_set_revision", expected, value) if output is not False and expected in told:
             return traits | {("revision", expected), ("value", value)}
         case ("delete",) if output is None:

@@ -6,7 +6,7 @@
 
 Revisions have no gaps. If a real log shares its numbers with others, record the rank of each entry.
 
-The methods are explained in `Model`. The output UNKNOWN stands for an operation that got no answer.
+The methods are explained in `Model`. The output UNKNOWN stands for an operation that got no response.
 """
 
 from collections import Counter
@@ -20,12 +20,11 @@ _USAGE = "propose(value) → revision, read(first, count) → values and length(
 
 
 class Entries:
-    """The content of a log, as a node in the tree of all contents.
+    """A log state, represented as a node in the tree of all log states.
 
-    Appending equal values to the same node gives the same node.
-
-    So equal contents are the same object, and each content takes only one node. Each node knows its parent and one
-    distant ancestor, so `at` takes logarithmic time (Myers, "An applicative random-access stack", 1983).
+    Appending equal values to a node returns the same child, so equal states are the same object. Each node points to
+    its parent and to one distant ancestor, so `at` takes logarithmic time (Myers, "An applicative random-access stack",
+    1983).
     """
 
     __slots__ = ("_children", "_parent", "far", "length", "value")
@@ -35,11 +34,11 @@ class Entries:
         self.value = value
         self.length: int = 0 if parent is None else parent.length + 1
         self.far: Entries = self if parent is None else _far_ancestor(parent)
-        # The contents that have one more value, by that value. So equal contents are the same object.
+        # The states that have one more value, by that value. This makes equal states the same object.
         self._children: dict[object, Entries] = {}
 
     def append(self, value: object) -> "Entries":
-        """Return this content with one more value."""
+        """Return the state that results from appending a value."""
         child = self._children.get(value)
         if child is None:
             child = Entries(self, value)
@@ -76,7 +75,7 @@ class AppendOnlyLog(Model[Entries]):
         seen: frozenset[Scalar] | None = None,
         reserved: frozenset[Scalar] = frozenset(),
     ) -> None:
-        # The values at the revisions that any answer mentions. Every order must have them there.
+        # The values at the revisions that any response mentions. Every order must have them there.
         self._told = {} if told is None else told
         # All these values, or None if the history is not known.
         self._seen = seen
@@ -97,9 +96,9 @@ class AppendOnlyLog(Model[Entries]):
         raise refuse(self, input, output, _USAGE)
 
     def _propose(self, state: Entries, value: Scalar, output: Heard) -> Entries | None:
-        """Return the log with the value appended, or None if any answer of the history contradicts that.
+        """Return the log with the value appended, or None if any response of the history contradicts that.
 
-        Answers of later operations count too, which ends a hopeless order early.
+        The responses of later operations count too, which prunes invalid orders early.
         """
         revision = state.length + 1
         if output is not UNKNOWN and output != revision:
@@ -124,7 +123,7 @@ class AppendOnlyLog(Model[Entries]):
             raise refuse(self, input, output, _USAGE)
 
     def for_history(self, operations: Sequence[Operation]) -> Self:
-        """Return a model that knows which values the answers have shown at which revisions."""
+        """Return a model that knows which value the responses report at each revision."""
         told: dict[int, Scalar] = {}
         for operation in operations:
             told |= _told(operation)
@@ -137,7 +136,7 @@ class AppendOnlyLog(Model[Entries]):
         )
 
     def canonical(self, input: Input) -> tuple[object, ...]:
-        """Return the input with UNSEEN for a value that no answer mentions, as all those are alike."""
+        """Replace a value that no response mentions with UNSEEN, since all such values are equivalent."""
         hidden = input[0] == "propose" and self._seen is not None and input[1] not in self._seen
         return ("propose", UNSEEN) if hidden else input
 
@@ -163,7 +162,7 @@ def _holds(state: Entries, first: int, count: int, output: Heard) -> bool:
 
 
 def _told(operation: Operation) -> dict[int, Scalar]:
-    """Return the values at revisions that the answer mentions."""
+    """Return the values that the operation's response reports, by revision."""
     output = operation.output
     if operation.outcome is not RecordedOutcome.DONE:
         return {}

@@ -8,7 +8,7 @@ from redpaxos.simulation.linearizability.models.base import UNKNOWN, Heard, Mode
 
 
 class Sum(Model[int]):
-    """A number to which each operation adds."""
+    """A counter that supports only additions."""
 
     name = "sum"
 

@@ -21,21 +21,21 @@ _SHARED_ID_COUNT = 5
 
 
 def with_appends(plan: Plan) -> Plan:
-    """Return the same plan, or one with clients that append: often if it trims the log.
+    """Return the plan, possibly with clients that append. This is more likely if the plan trims the log.
 
     A separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"log appends {plan.seed}")
     settings = plan.settings
     trims = settings.retention_entries or settings.retention_bytes or settings.retention_days
-    # A published request names no cluster id, so it could reach the cluster that follows the emptied disks.
+    # A published request names no cluster id, so it could reach the cluster that follows the wiped disks.
     is_emptied = any(fault.kind == EMPTIED for fault in plan.faults)
     is_drawn = chance.random() < (_TRIMMING_RUN_SHARE if trims else _RUN_SHARE)
     return appending(plan, chance) if is_drawn and not is_emptied else plan
 
 
 def appending(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with writers that compete for ids and revisions, and a publisher that keeps its order."""
+    """Return the plan with writers that compete for ids and revisions, and a publisher of ordered appends."""
     values = (b"%d" % number for number in count(_FIRST_VALUE))
     # Requests that are sent at the same time share a slot, or wait together for a leader.
     moments = [chance.uniform(0.2, 1.0) * plan.chaos_seconds for _ in range(chance.choice((3, 8, 20)))]
@@ -54,7 +54,7 @@ def appending(plan: Plan, chance: Random) -> Plan:
 
 
 def _draw_append(chance: Random, at: float, own_id: str, values: Iterator[bytes]) -> Request:
-    """Draw a request with any combination of the three fields, or with none."""
+    """Draw an append with any combination of `values`, `after` and `revision_offset`, or none."""
     verb = chance.choice(("append", "door-append"))
     ids = [own_id, _draw_shared_id(chance), *([""] if verb == "door-append" else [])]
     request = Request(at, verb, id=chance.choice(ids), timeout=_TIMEOUT_SECONDS, wants_reply=chance.random() < 0.8)
@@ -73,7 +73,7 @@ def _with_values(chance: Random, request: Request, values: Iterator[bytes]) -> R
 
 
 def _with_conditions(chance: Random, request: Request) -> Request:
-    """Return the request with new conditions. The revision is often the right one, and else behind or ahead."""
+    """Return the request with new conditions. The expected revision is often correct, and otherwise too low or high."""
     return replace(
         request,
         revision_offset=chance.choice((0, 0, 0, -1, 1, 2)) if chance.random() < 0.5 else None,
@@ -82,7 +82,7 @@ def _with_conditions(chance: Random, request: Request) -> Request:
 
 
 def _draw_retry(chance: Random, request: Request, at: float, values: Iterator[bytes]) -> Request:
-    """Draw a request with an earlier one's id: the same again, or with other values or conditions."""
+    """Draw a request that reuses an earlier id, with the same or different values and conditions."""
     verb = chance.choice(("append", "door-append")) if request.id else request.verb
     retry = replace(request, at=chance.choice((at, request.at)), verb=verb)
     if chance.random() < 0.3:
@@ -91,7 +91,7 @@ def _draw_retry(chance: Random, request: Request, at: float, values: Iterator[by
 
 
 def _draw_pipeline(chance: Random, moments: list[float], values: Iterator[bytes]) -> tuple[Request, ...]:
-    """Draw requests that each follow the one before. They are published in overlapping windows, without waiting."""
+    """Draw a chain of ordered appends. They are published in overlapping windows, without waiting for replies."""
     chain = []
     for number in range(chance.choice((3, 8))):
         after = f"chain-{number - 1}" if number else ""

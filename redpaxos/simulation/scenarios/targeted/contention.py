@@ -1,11 +1,11 @@
-"""In some runs, let several clients add to one number and claim the same few keys.
+"""In some runs, let several clients add to one counter and claim the same few keys.
 
-The clients do not wait until the cluster has turned to the release that has these commands, so some ask too early.
+The clients do not wait for the cluster version that supports these commands, so some requests arrive too early.
 
-The keys are created once and never written otherwise, so the number is the sum of the additions, and a key's version
+The keys are created once and never written otherwise, so the counter is the sum of the additions, and a key's version
 counts its claims.
 
-A *claim* is a further key by which a client holds one of these keys, as for an item of a queue.
+A *claim* is an additional key through which a client holds one of these keys, as with a queue item.
 """
 
 from random import Random
@@ -49,9 +49,9 @@ def with_contention(plan: Plan) -> Plan:
 
 
 def contending(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with clients that ask at the same moments.
+    """Return the plan with clients that send requests at the same times.
 
-    Some have a session so short that their claims end with it.
+    Some have sessions so short that their claims expire.
     """
     times = sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(_REQUEST_COUNT))
     clients = list(plan.clients)

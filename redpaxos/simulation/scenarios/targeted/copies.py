@@ -1,17 +1,16 @@
-"""Plans in which disks are reverted to copies, nodes are cloned, and all disks are emptied.
+"""Plans in which disks are reverted to copies, nodes are cloned, and all disks are wiped.
 
-These faults wait until the cluster turns to the latest release, because early releases do not detect copies.
+These faults wait until the cluster has finalized the latest release, because early releases do not detect copies.
 
-Any plan may get such faults, on nodes outside the core. They rarely do harm there, so two plans aim at it:
+Any plan may get such faults on nodes outside the core. They rarely cause harm there, so two plans target them:
 
-A bare majority decides. Then one voter is reverted, and the other voters crash. Of the nodes that are left, none knows
-the decision, but at least one has heard the voter since its copy was taken. That witness alone prevents a second
-decision.
+- A bare majority decides. Then one voter is reverted, and the other voters crash. None of the remaining nodes knows the
+  decision, but at least one has received messages from the voter since its copy was taken. Only that witness prevents a
+  second decision.
+- A clone starts alongside its original on reliable links, and the original must keep running. A node that tries to
+  bootstrap a second cluster under the same name must wait.
 
-A clone starts beside its original on good links, and the original has to go on. A founder has to wait beside them.
-
-Members record how many writes each life of a store had. A fault of 9 seconds lasts until the faults are over, which is
-when the calm begins.
+Members record the number of writes in each incarnation of a store. A 9-second fault lasts until the recovery phase.
 """
 
 from random import Random
@@ -35,11 +34,11 @@ from redpaxos.simulation.scenarios.targeted.members import tolerates_changes
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.scenarios.workloads import with_fresh_values
 
-# How long a new cluster on good links takes to elect a leader and to turn to the latest release.
+# How long a new cluster on reliable links takes to elect a leader and finalize the latest release.
 TURN_SECONDS = 0.8
-# How long members have to hear a store, until they have recorded its life.
+# How long members must receive messages from a store before they have recorded its incarnation.
 _WITNESS_SECONDS = 1.0
-# How many of its requests a client repeats after all disks were emptied, and how long it waits for each.
+# How many of its requests a client repeats after all disks were wiped, and how long it waits for each.
 _REPEATED_COUNT = 2
 _REPEATED_TIMEOUT_SECONDS = 0.3
 QUICK = Settings(
@@ -52,13 +51,13 @@ QUICK = Settings(
 
 
 def with_copies(plan: Plan) -> Plan:
-    """Return the same plan, or one with copies or emptied disks.
+    """Return the plan, possibly with disk copies or wiped disks.
 
     A separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"copies {plan.seed}")
     drawn = chance.random()
-    # The shares add up: each change gets the draws between the share before it and its own.
+    # The shares are cumulative: each change gets the draws between the previous threshold and its own.
     for share, change in ((0.08, copying), (0.1, revert_voter), (0.11, clone_beside_original), (0.13, emptying)):
         if drawn < share:
             changed = change(plan, chance)
@@ -86,7 +85,7 @@ def copying(plan: Plan, chance: Random) -> Plan:
         after_use_seconds = chance.choice((0.1, 9.0) if kind == CLONED else (0.0, 0.1))
         faults.append(Fault(copied_at, kind, (name,), seconds=used_at - copied_at, amount=after_use_seconds))
         if chance.random() < 0.3:
-            # The network splits into two random halves just as the copy is used, so that only some nodes hear it.
+            # The network splits into two random halves just as the copy is used, so that it reaches only some nodes.
             machines = [name + CLONE, *(node.name for node in plan.nodes)]
             chance.shuffle(machines)
             side_count = float(len(machines) // 2)
@@ -97,12 +96,12 @@ def copying(plan: Plan, chance: Random) -> Plan:
 
 
 def emptying(plan: Plan, chance: Random) -> Plan:
-    """Add a fault that empties all disks, so that the nodes found a second cluster. Let each client ask both clusters.
+    """Add a fault that wipes all disks, so that the nodes bootstrap a second cluster. Each client contacts both.
 
-    The first cluster's clients must leave no trace in the second. Return the same plan if it has too few members, or
-    loses disks or changes members already.
+    The first cluster's clients must have no effect on the second. Return the plan unchanged if it has too few members,
+    or already loses disks or changes members.
 
-    Requests on the JSON channel ("door") are left out, because they name no cluster's id.
+    Requests on the JSON channel ("door") are removed, because they carry no cluster id.
     """
     if not tolerates_changes(plan):
         return plan
@@ -111,7 +110,7 @@ def emptying(plan: Plan, chance: Random) -> Plan:
         replace(client, requests=tuple(one for one in client.requests if "door" not in one.verb))
         for client in plan.clients
     )
-    # By then the second cluster has had time for its own turn, however late the disks were emptied.
+    # By then the second cluster has had time to finalize its release, however late the disks were wiped.
     return_at = plan.chaos_seconds + TURN_SECONDS
     clients = tuple(_asking_both_clusters(client, return_at) for client in clients)
     # The nodes are down for `seconds`. With an `amount` of 1, frames of the former cluster may still reach the new one.
@@ -122,8 +121,9 @@ def emptying(plan: Plan, chance: Random) -> Plan:
         seconds=chance.choice((0.0, 0.1)),
         amount=chance.choice((0.0, 1.0)),
     )
-    # A new node that hears a frame of the former cluster founds none, so all disks are emptied again. Or the others
-    # found it, and invite the node when it next asks to register its store. The calm has to last that much longer.
+    # A new node that receives a frame of the previous cluster does not bootstrap, so all disks are wiped again.
+    # Alternatively, the others bootstrap and invite the node when it next registers its store. The recovery phase must
+    # allow time for both.
     wait_seconds = TURN_SECONDS + 2 * plan.settings.backoff_cap_seconds
     longer_seconds = (
         wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
@@ -134,8 +134,8 @@ def emptying(plan: Plan, chance: Random) -> Plan:
 
 
 def _asking_both_clusters(client: ClientPlan, return_at: float) -> ClientPlan:
-    """Return the client with a read before the disks are emptied, and its first requests repeated at `return_at`."""
-    # No disk is emptied before TURN_SECONDS, so this read from revision 1 goes to the first cluster.
+    """Return the client with a read before the disks are wiped, and its first requests repeated at `return_at`."""
+    # No disk is wiped before TURN_SECONDS, so this read from revision 1 goes to the first cluster.
     early_read = Request(0.9 * TURN_SECONDS, "read", value=b"1", timeout=0.2)
     repeated = (
         replace(one, at=return_at, id=f"{one.id}-again" if one.id else "", timeout=_REPEATED_TIMEOUT_SECONDS)
@@ -163,10 +163,10 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
         Fault(reverted_at, "crash", tuple(voters), seconds=9.0),
     ]
     if healed_at > reverted_at and kind != MEMORY_REVERTED:
-        # By many restarts, the copy counts more starts and writes than the original had, before a witness hears it.
+        # Many restarts give the copy more starts and writes than the original had, before it reaches a witness.
         faults.append(Fault(reverted_at + 0.01, "restart loop", (voter,), seconds=0.2, amount=0.005))
     if len(others) > 1 and chance.random() < 0.7:
-        # The next proposer is no witness itself, and the witness never reaches the copy.
+        # The next proposer is not a witness itself, and the witness never reaches the copy.
         faults.append(
             Fault(TURN_SECONDS, "isolated", (others[0], *names[:size], *others[1:]), seconds=healed_at - TURN_SECONDS)
         )
@@ -187,7 +187,7 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
 
 
 def clone_beside_original(plan: Plan, chance: Random) -> Plan:
-    """Return a plan in which clones of one node, or of all, start beside their originals, which are all in the core."""
+    """Return a plan in which clones of one or all nodes start alongside the originals, which are all in the core."""
     plan = _healthy(plan, chance)
     targets = chance.choice(((LEADER,), (chance.choice(plan.members),), plan.members))
     fault = Fault(TURN_SECONDS, CLONED, targets, seconds=chance.choice((0.0, 0.05, 0.5)), amount=9.0)
@@ -205,7 +205,7 @@ def _healthy(plan: Plan, chance: Random) -> Plan:
 
 
 def _writer(node: str, until: float) -> ClientPlan:
-    """Return a client that has a decree decided five times a second, so that stores get ahead of their copies."""
+    """Return a client that decides five decrees per second, so that stores get ahead of their copies."""
     steps = range(round((until - TURN_SECONDS) * 5))
     return ClientPlan(
         "c0",
@@ -220,14 +220,14 @@ def _writer(node: str, until: float) -> ClientPlan:
 def after_finalization(plan: Plan) -> Plan:
     """Return the plan with nodes of the latest release.
 
-    Its faults and requests are put off until the cluster has probably turned to that release.
+    Its faults and requests are deferred until the cluster has probably finalized that release.
     """
     clients = tuple(
         replace(client, requests=tuple(replace(one, at=one.at + TURN_SECONDS) for one in client.requests))
         for client in plan.clients
     )
     faults = tuple(replace(fault, at=fault.at + TURN_SECONDS) for fault in plan.faults)
-    # Short timeouts let the cluster elect a leader and turn within TURN_SECONDS.
+    # Short timeouts let the cluster elect a leader and finalize within TURN_SECONDS.
     plan = replace(
         plan,
         settings=replace(

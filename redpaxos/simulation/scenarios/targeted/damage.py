@@ -1,6 +1,6 @@
 """Plans with lost page writes, and with bits that flip unnoticed in stored rows and in keys in memory.
 
-Only one node's disks are damaged, so the others have a quorum and the intact copies. Any node's memory may be.
+Only one node's disks are damaged, so the others keep a quorum and intact copies. Memory may be damaged on any node.
 """
 
 from random import Random
@@ -47,13 +47,13 @@ _LOSSES = {
 
 
 def with_damage(plan: Plan) -> Plan:
-    """Return the same plan, or one with damage. A separate random stream leaves all other draws unchanged."""
+    """Return the plan, possibly with damage. A separate random stream leaves all other draws unchanged."""
     chance = Random(f"damaging {plan.seed}")
     return damaging(plan, chance) if chance.random() < _RUN_SHARE and can_be_damaged(plan) else plan
 
 
 def can_be_damaged(plan: Plan) -> bool:
-    """Return whether the plan's cluster can spare any one node, and loses no other."""
+    """Return whether the cluster can tolerate losing any one node, and the plan loses no other data."""
     proposers = [node for node in plan.nodes if "proposer" in node.roles]
     loses_data = any(fault.kind in _LOSSES for fault in plan.faults) or any(node.comes_later for node in plan.nodes)
     can_lead = sum(node.priority > 0 for node in proposers) > 1
@@ -73,7 +73,7 @@ def damaging(plan: Plan, chance: Random) -> Plan:
         at = chance.uniform(0.5, 1.0) * chaos_seconds
         faults.append(Fault(at, kind, (target,), seconds=chance.choice((0.0, 0.2))))
         if kind != PAGE_LOST and chance.random() < 0.4:
-            # A node that stops in order saves a snapshot, and its next start reads the store.
+            # A node that stops gracefully saves a snapshot, and its next start reads the store.
             faults.append(Fault(at + chance.uniform(0.0, 0.1), chance.choice(("stop", "crash")), (target,), 0.05))
     put = encode(Put(UNREAD_KEY, UNREAD_VALUE))
     times = (0.0, *sorted(chance.uniform(0.2, 1.0) * chaos_seconds for _ in range(3)))

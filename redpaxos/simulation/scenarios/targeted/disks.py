@@ -1,17 +1,15 @@
-"""Plans in which disks fail. A proposer may forget its proposals while they are on their way.
+"""Plans with disk failures, in orders that random faults rarely produce.
 
-The store of the proposer's log is replaced by an old copy that the guard does not detect. So the proposer may use a
-ballot again. An acceptor may receive the first proposal only after the second was made, and vote for it. That vote must
-not count for the second proposal.
+A proposer may forget its proposals while they are in flight. Its log store is replaced by a stale copy that the guard
+does not detect, so it may reuse a ballot. An acceptor may receive the first proposal only after the second was made,
+and vote for it. That vote must not count for the second proposal.
 
-Or a voter loses its disk while no other node that is up knows of its vote. Some nodes are cut off while the others
-decide. One of the voters restarts on an empty disk, and the other voters crash. Only then the cut ends. If the
+A voter may lose its disk while no other running node knows its vote. Some nodes are partitioned while the others
+decide. One voter restarts on an empty disk, and the other voters crash. Only then does the partition heal. If the
 remaining nodes trust the empty disk, they form a majority that does not know the decision.
 
-Random faults rarely happen in these orders.
-
-A few runs use production stores on real files, and take as long as several others. They have additional disk faults:
-power cuts during writes and, on nodes outside the core, flipped bits and old copies.
+A few runs use production stores on real files, and are several times slower. They have additional disk faults: power
+cuts during writes and, on nodes outside the core, flipped bits and stale stores.
 """
 
 from random import Random
@@ -29,19 +27,19 @@ RUN_SHARE = 0.02
 
 
 def roll_back_proposer(plan: Plan, chance: Random) -> Plan:
-    """Return a plan in which a proposer continues on an old log: one in a duel, or the owner of first ballots."""
+    """Return a plan that gives a proposer a stale log. It is either in a duel, or the owner of first ballots."""
     return roll_back_in_duel(plan, chance) if chance.random() < 0.5 else roll_back_first_ballot_owner(plan, chance)
 
 
 def roll_back_in_duel(plan: Plan, chance: Random) -> Plan:
-    """Proposers compete, and one of them continues on an old log while an acceptor is paused."""
+    """Return a duel in which one proposer restarts with a stale log while an acceptor is paused."""
     duel = chance.choice(DUELS)(plan, chance)
     forgetful = chance.choice([node.name for node in duel.nodes if "proposer" in node.roles])
-    # Most of these plans do without the duel's own faults.
+    # Most of these plans omit the duel's own faults.
     faults = list(duel.faults) if chance.random() < 0.3 else []
     for _ in range(chance.choice((1, 1, 2, 3))):
         at = chance.uniform(0.2, duel.chaos_seconds)
-        # The paused acceptor gets the proposals from before the old log only afterwards.
+        # The paused acceptor receives the earlier proposals only after the rollback.
         stands_still = chance.choice([name for name in duel.members if name != forgetful])
         faults += [
             Fault(at - chance.uniform(0.0, 0.05), "pause", (stands_still,), seconds=chance.choice((0.02, 0.1, 0.3))),
@@ -51,9 +49,9 @@ def roll_back_in_duel(plan: Plan, chance: Random) -> Plan:
 
 
 def roll_back_first_ballot_owner(plan: Plan, chance: Random) -> Plan:
-    """The owner of first ballots proposes decrees while an acceptor is paused.
+    """Return a plan in which the owner of first ballots proposes decrees while an acceptor is paused.
 
-    Then it forgets them and proposes other values.
+    The owner then forgets its proposals and proposes other values.
     """
     names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1))
     owner = first_ballot_owner(names)
@@ -99,7 +97,7 @@ def _make_requests(chance: Random, value: str, count: int, at: float, timeout: f
 def _with_faults(faults: list[Fault], forgetful: str, plan: Plan) -> Plan:
     """Return the plan with these faults.
 
-    The node that forgets is not in the core, since it stops when it detects that.
+    The rolled-back node is excluded from the core, since it stops when it detects the rollback.
     """
     core = tuple(node.name for node in plan.nodes if node.name != forgetful)
     return replace(plan, faults=tuple(sorted(faults, key=lambda fault: fault.at)), core=core)
@@ -146,7 +144,7 @@ def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
 
 
 def deciding_client(name: str, node: str, value: bytes, at: float) -> ClientPlan:
-    """Return a client that has decrees decided through one node, and then proposes an entry to the log."""
+    """Return a client that decides decrees through one node, and then proposes a log entry."""
     wants = tuple(
         Request(at, "decide", f"d{number}", f"{name}-{number}", value, timeout=0.3) for number in range(_DECREE_COUNT)
     )
@@ -154,7 +152,7 @@ def deciding_client(name: str, node: str, value: bytes, at: float) -> ClientPlan
 
 
 def with_real_stores(plan: Plan) -> Plan:
-    """Return the same plan, or one with production stores.
+    """Return the plan, possibly with production stores.
 
     A separate random stream leaves all other draws unchanged.
     """

@@ -1,14 +1,12 @@
-"""Plans in which proposers compete, which random plans rarely cause.
+"""Plans with dueling proposers, which random plans rarely produce.
 
-A mistake in phase 1 or 2 shows only if several proposers interrupt each other. Then acceptors vote for different values
-at different ballots, and no node sees all votes. In a duel each client uses its own proposer, and all clients ask for
-the same thing at the same time. Random cuts let each message reach other nodes. That gives twenty times as many
-contested slots for each step.
+A bug in phase 1 or 2 appears only if several proposers preempt each other. Acceptors then vote for different values at
+different ballots, and no node sees all votes. In a duel each client uses its own proposer, and all clients contend for
+the same decree or slot at the same time. Random link cuts make each message reach a different set of nodes. This yields
+twenty times as many contested slots per step.
 
-The *store* is the key-value store.
-
-A *patchwork* is the fault that cuts random links, and others every `amount` seconds. A `clock_rate` above 1 is a slow
-clock.
+In this module, *store* means the key-value store. The "patchwork" fault cuts a new random set of links every `amount`
+seconds. A `clock_rate` above 1 is a slow clock.
 """
 
 from random import Random
@@ -32,7 +30,7 @@ from redpaxos.simulation.scenarios.workloads import draw_store_clients
 
 
 def duel_for_decrees(plan: Plan, chance: Random) -> Plan:
-    """Several proposers compete for many decrees, one decree after the other."""
+    """Return a plan in which several proposers compete for a series of decrees."""
     nodes, members, proposers = _draw_nodes(chance)
     gap_seconds = chance.choice((0.05, 0.05, 0.1))
     count = chance.randint(8, 20)
@@ -59,7 +57,7 @@ def _draw_request(chance: Random, number: int, index: int, at: float, gap_second
 
 
 def duel_for_the_log(plan: Plan, chance: Random) -> Plan:
-    """Several nodes lead the log at once, or believe so, most of the time, because of short timeouts."""
+    """Return a plan with timeouts so short that several nodes usually believe that they lead the log."""
     nodes, members, _ = _draw_nodes(chance)
     clients = []
     for number in range(1, chance.randint(2, 4) + 1):
@@ -75,7 +73,7 @@ def duel_for_the_log(plan: Plan, chance: Random) -> Plan:
 
 
 def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
-    """Several nodes compete to lead the log, while sessions use the key-value store and read it from all nodes.
+    """Return a plan in which nodes compete for leadership while clients write keys and read from all nodes.
 
     In half of these plans the leader is isolated repeatedly. Its clock may be slow, so that it does not notice that it
     was replaced.
@@ -99,15 +97,15 @@ def duel_for_the_store(plan: Plan, chance: Random) -> Plan:
         for number in (1, 2, 3, 4)
     ]
     links = LinkPlan(delay_seconds=0.001, spread_seconds=0.004, reorders=True)
-    # The slow clocks stay slow in the calm, whose length assumed clocks that are about right. So it gets longer.
+    # The slow clocks stay slow in the recovery phase, whose length assumed accurate clocks, so extend it.
     longer_seconds = CATCH_UP_ASKS * settings.fetch_backoff_seconds * (max(node.clock_rate for node in slow) - 1.0)
     return replace(duel, nodes=slow, faults=tuple(alone), links=links, calm_seconds=duel.calm_seconds + longer_seconds)
 
 
 def read_at_former_leader(plan: Plan, chance: Random) -> Plan:
-    """The leader is isolated for long, and its clock is slow.
+    """Return a plan in which the leader has a slow clock and is isolated for a long time.
 
-    One client writes at its successor, while others read at every node.
+    One client writes through the new leader, while others read from every node.
     """
     plan = duel_for_the_store(plan, chance)
     names = tuple(node.name for node in plan.nodes)
@@ -119,7 +117,8 @@ def read_at_former_leader(plan: Plan, chance: Random) -> Plan:
             Request(at, "ask", KEY_VALUE, value=encode(Get("k1")), timeout=0.04, node=node.name) for at in times
         )
         clients.append(ClientPlan(f"c{number}", reads))
-    # The duel may have drawn slow clocks. Here only the leader's is slow, so that it goes on believing that it leads.
+    # The duel may have drawn slow clocks. Here only the leader's is slow, so that it still believes that it is the
+    # leader.
     nodes = tuple(replace(node, clock_rate=1.0) for node in plan.nodes)
     faults = (
         Fault(0.5, "slow clock", (LEADER,), seconds=0.8, amount=20.0),
@@ -131,9 +130,9 @@ def read_at_former_leader(plan: Plan, chance: Random) -> Plan:
 
 
 def leave_successor_behind(plan: Plan, chance: Random) -> Plan:
-    """A leader with a fast clock restarts again and again, and then is gone.
+    """Return a plan in which a leader with a fast clock restarts repeatedly, and then stays down.
 
-    Its only successor was cut off, and is many rounds behind.
+    Its only successor was partitioned, and is many rounds behind.
     """
     acceptors = ("a1", "a2", "a3")
     seconds = 4.0
@@ -155,7 +154,7 @@ DUELS = (duel_for_decrees, duel_for_the_log, duel_for_the_store)
 
 
 def with_short_timeouts(settings: Settings, chance: Random) -> Settings:
-    """Return settings with such short timeouts that a node without messages for a moment counts as failed."""
+    """Return settings with timeouts so short that a briefly silent node is considered failed."""
     heartbeat = chance.choice((0.02, 0.05))
     return replace(
         settings,
@@ -194,7 +193,7 @@ def _with_duel_faults(plan: Plan, chance: Random, chaos_seconds: float) -> Plan:
         if chance.random() < 0.2
     ]
     faults += [_draw_fault(chance, kind, names, chaos_seconds) for kind in kinds]
-    # The core is a bare quorum of the members, and all nodes that are no members.
+    # The core is a bare quorum of the members, and all nodes that are not members.
     members = plan.members[: majority(plan.members).accept_count]
     core = tuple(name for name in names if name in members or name not in plan.members)
     links = LinkPlan(

@@ -1,8 +1,8 @@
-"""In some runs, let clients write keys that end by themselves: with their session, or with a time to live.
+"""In some runs, let clients write ephemeral keys and keys with a TTL.
 
-These keys have names of their own. All other keys keep a history that the requests alone explain.
+These keys use separate names, so that the requests alone still explain the history of every other key.
 
-A client writes keys with a time to live whether or not the cluster has the release for that.
+Clients write keys with a TTL whether or not the cluster version supports them.
 """
 
 from random import Random
@@ -36,7 +36,7 @@ _KEY_COUNT = 5
 
 
 def with_ephemeral_keys(plan: Plan) -> Plan:
-    """Return the same plan, or one with requests for ephemeral keys.
+    """Return the plan, possibly with requests for ephemeral keys.
 
     A separate random stream leaves all other draws unchanged.
     """
@@ -58,7 +58,7 @@ def _with_short_session(client: ClientPlan, chance: Random) -> ClientPlan:
 
 
 def _for_ephemeral_key(request: Request, chance: Random) -> Request:
-    """Return a request for a single key as one for a key that may be ephemeral. Return other requests unchanged."""
+    """Redirect a single-key request to a key that may be ephemeral. Return other requests unchanged."""
     if request.key != KEY_VALUE or request.verb not in ("call", "ask", "ask-stale"):
         return request
     # The queries of these verbs, Get and Range, are commands too, so one decoder reads all.
@@ -73,7 +73,7 @@ def _for_ephemeral_key(request: Request, chance: Random) -> Request:
 
 
 def with_expiring_keys(plan: Plan) -> Plan:
-    """Return the same plan or, if it uses the key-value store, perhaps one with keys that have a time to live.
+    """Return the plan, possibly with keys that have a TTL if it uses the key-value store.
 
     A separate random stream leaves all other draws unchanged.
     """
@@ -86,14 +86,14 @@ def with_expiring_keys(plan: Plan) -> Plan:
 
 
 def expiring(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with a client that writes, reads and deletes keys with a time to live while faults happen."""
+    """Return the plan with a client that writes, reads and deletes keys with a TTL while faults happen."""
     times = sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(_REQUEST_COUNT))
     requests = tuple(_expiring_request(chance, at, f"expiring-{number}") for number, at in enumerate(times))
     return replace(plan, clients=(*plan.clients, ClientPlan("expiring", requests, lane_count=2)))
 
 
 def _expiring_request(chance: Random, at: float, name: str) -> Request:
-    """Draw a write with a time to live, or a plain put, delete or get of the same few keys."""
+    """Draw a write with a TTL, or a plain put, delete or get of the same few keys."""
     key = _brief_key(chance)
     ttl = chance.choice((0.001, 0.05, 0.3, 1.0))
     put = Put(key, name.encode())
@@ -103,14 +103,14 @@ def _expiring_request(chance: Random, at: float, name: str) -> Request:
 
 
 def keeping(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with a client that reads and keeps the times of the keys that expiring() writes."""
+    """Return the plan with a client that reads and preserves the TTLs of the keys that expiring() writes."""
     times = sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(_REQUEST_COUNT))
     requests = tuple(_keeping_request(chance, at, f"keeping-{number}") for number, at in enumerate(times))
     return replace(plan, clients=(*plan.clients, ClientPlan("keeping", requests, lane_count=2)))
 
 
 def _keeping_request(chance: Random, at: float, name: str) -> Request:
-    """Draw a write that keeps its key's time, or a read of that time as a command or as a query."""
+    """Draw a write that preserves its key's TTL, or a read of that TTL as a command or a query."""
     key = _brief_key(chance)
     keep = KeepTtl(Put(key, name.encode(), ephemeral=chance.choice((False, False, True))))
     verb, asked = chance.choice((("call", keep), ("call", GetTtl(key)), ("ask", GetTtl(key))))

@@ -1,6 +1,6 @@
-"""Plans in which the cluster forgets: it truncates or trims logs, lets ids expire, and forgets decrees.
+"""Plans in which the cluster discards data: it truncates or trims logs, expires ids, and forgets decrees.
 
-Where logs are truncated, nodes are down so long that they need the state of another node.
+In plans with truncation, nodes stay down long enough to need a snapshot from another node.
 """
 
 from random import Random
@@ -16,13 +16,13 @@ from redpaxos.simulation.scenarios.workloads import draw_store_clients
 # One second, in days.
 _SECOND_DAYS = 1 / (24 * 60 * 60)
 _RUN_SHARE = 0.04
-# So many sets of clients are drawn, to make the log long.
+# The number of client sets to draw, to make the log long.
 _WORK_ROUNDS = 3
 _TRANSFER = "redpaxos.paxos.replica.snapshot_transfer"
 
 
 def with_truncation(plan: Plan) -> Plan:
-    """Return the same plan, or one that truncates logs. A separate random stream leaves all other draws unchanged."""
+    """Return the plan, possibly with log truncation. A separate random stream leaves all other draws unchanged."""
     chance = Random(f"far behind {plan.seed}")
     # truncating() replaces the nodes and faults, which would undo a plan with new members or with rounds.
     is_special = any(node.comes_later for node in plan.nodes) or plan.rounds is not None
@@ -30,7 +30,7 @@ def with_truncation(plan: Plan) -> Plan:
 
 
 def truncating(plan: Plan, chance: Random, layout: tuple[NodePlan, ...] = ()) -> Plan:
-    """Return the plan with nodes that keep almost no log behind their snapshots. By default they have all roles."""
+    """Return the plan with nodes that retain almost no log behind their snapshots. By default they have all roles."""
     drawn_names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 3, 5)) + 1))
     nodes = layout or tuple(NodePlan(name, priority=chance.choice((1, 1, 2))) for name in drawn_names)
     names = tuple(node.name for node in nodes)
@@ -50,7 +50,7 @@ def truncating(plan: Plan, chance: Random, layout: tuple[NodePlan, ...] = ()) ->
     core = names if layout else tuple(sorted(chance.sample(names, majority(names).accept_count)))
     # With one member, a node's own snapshot may be the only one.
     if chance.random() < 0.5 and len(members) > 1:
-        # A lost snapshot does as much harm as a lost disk, so all nodes must be there in the calm.
+        # A lost snapshot does as much harm as a lost disk, so all nodes must be up in the recovery phase.
         core = names
         faults.append(
             Fault(
@@ -79,11 +79,11 @@ def truncating(plan: Plan, chance: Random, layout: tuple[NodePlan, ...] = ()) ->
 
 
 def _draw_absence(chance: Random, names: tuple[str, ...], chaos_seconds: float) -> Fault:
-    """Draw a fault that keeps a node away, often for long."""
+    """Draw a fault that makes a node unavailable, often for a long time."""
     kind = chance.choice(("crash", "crash", "stop", "isolated", "pause", "power cut while sending"))
     victim = chance.choice(names)
-    # "isolated" cuts off its first target from the others. Of these kinds, only the power cut uses `amount`: so many
-    # publishes still succeed.
+    # "isolated" cuts off its first target from the others. Of these kinds, only the power cut uses `amount`: the number
+    # of publishes that still succeed.
     targets = (victim, *(name for name in names if name != victim)) if kind == "isolated" else (victim,)
     return Fault(
         chance.uniform(0.0, chaos_seconds),
@@ -102,7 +102,7 @@ def _named(client: ClientPlan, name: str) -> ClientPlan:
 
 
 def with_forgetting(plan: Plan) -> Plan:
-    """Return the same plan, or one that forgets: often if it truncates logs or changes members.
+    """Return the plan, possibly with short retention. This is more likely with truncation or new members.
 
     A separate random stream leaves all other draws unchanged.
     """
@@ -114,7 +114,7 @@ def with_forgetting(plan: Plan) -> Plan:
 
 
 def forgetting(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with a log that keeps little, and with clients that repeat a few ids and names."""
+    """Return the plan with short log retention, and a client that reuses a few ids and decree names."""
     limit = chance.choice(({"retention_entries": 2}, {"retention_bytes": 15}, {"retention_days": 0.1 * _SECOND_DAYS}))
     settings = replace(plan.settings, duplicate_window_days=chance.choice((0, 0.01, 0.3)) * _SECOND_DAYS, **limit)
     requests = []
@@ -129,7 +129,7 @@ def forgetting(plan: Plan, chance: Random) -> Plan:
         else:
             verb = chance.choice(("decide", "forget"))
             requests.append(Request(at, verb, f"brief-{number % 2}", f"brief-{place}", b'"b%d"' % place, timeout=0.5))
-    # The leader looks more often for entries to trim, so that it happens within a short run.
+    # The leader checks more often for entries to trim, so that it happens within a short run.
     limits = (*plan.limits, ("redpaxos.paxos.requests.retention", "_CHECK_HEARTBEATS", chance.choice((1, 3))))
     clients = (*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3))
     # Release 1 cannot forget, so all nodes get the latest release.

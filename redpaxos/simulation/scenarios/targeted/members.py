@@ -23,7 +23,7 @@ from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 
 _REPLACEMENT_SHARE = 0.04
-# Another lost disk may be one too many, and an old log may contradict what a new member was told.
+# Another lost disk may be one too many, and a stale log may contradict what a new member has received.
 _OTHER_LOSSES = frozenset(
     ("wipe", "wrong disk", "old copy", "old log", FLIPPED, SNAPSHOT_LOST, REMOVED, RETURNED, *COPIES, EMPTIED)
 )
@@ -31,18 +31,18 @@ _MIN_MEMBER_COUNT = 3
 # The share of new nodes that replace a lost member. The others only join.
 _LOSS_SHARE = 0.7
 _SEAT_CHANGE_SHARE = 0.03
-# How long the calm may take for each change.
+# How long the recovery phase may take for each change.
 _CHANGE_SECONDS = 10.0
 
 
 def with_replacements(plan: Plan) -> Plan:
-    """Return the same plan, or one that replaces members. A separate random stream leaves all other draws unchanged."""
+    """Return the plan, possibly with new members. A separate random stream leaves all other draws unchanged."""
     chance = Random(f"replacements {plan.seed}")
     return replacing(plan, chance) if chance.random() < _REPLACEMENT_SHARE else plan
 
 
 def tolerates_changes(plan: Plan) -> bool:
-    """Return whether the plan's cluster can lose a member, and loses or changes none yet."""
+    """Return whether the cluster can tolerate losing a member, and the plan does not yet lose or change any."""
     if any(node.comes_later for node in plan.nodes):
         return False
     if any(fault.kind in _OTHER_LOSSES for fault in plan.faults):
@@ -63,7 +63,7 @@ def replacing(plan: Plan, chance: Random) -> Plan:
     for number in range(1, chance.choice((1, 1, 2)) + 1):
         name = f"z{number}"
         at = chance.uniform(0.05, plan.chaos_seconds)
-        # At least one other proposer must be left to have the change decided.
+        # At least one other proposer must be left to decide the change.
         candidates = [member for member in there if proposers - {member}]
         lost = [chance.choice(candidates)] if candidates and chance.random() < _LOSS_SHARE else []
         # The new node has the roles of the member that it replaces, or of any member.
@@ -85,14 +85,18 @@ def replacing(plan: Plan, chance: Random) -> Plan:
         plan,
         nodes=(*plan.nodes, *new_nodes),
         faults=tuple(sorted(faults, key=lambda fault: fault.at)),
-        # A new member may have to copy votes from more nodes than a bare quorum leaves, so all members run in the calm.
+        # A new member may have to copy votes from more nodes than a bare quorum leaves, so all members run in the
+        # recovery phase.
         core=(*others, *there),
         is_admitted=True,
     )
 
 
 def with_member_changes(plan: Plan) -> Plan:
-    """Return the same plan, or one that changes seats. A separate random stream leaves all other draws unchanged."""
+    """Return the plan, possibly with member removals and returns.
+
+    A separate random stream leaves all other draws unchanged.
+    """
     chance = Random(f"seats {plan.seed}")
     return changing_members(plan, chance) if chance.random() < _SEAT_CHANGE_SHARE else plan
 
@@ -109,17 +113,17 @@ def changing_members(plan: Plan, chance: Random) -> Plan:
         gone = {*plan.members} - there
         # A node that has changed before is more likely to be drawn again.
         name = chance.choice([*plan.members, *(fault.targets[0] for fault in changes)])
-        # Another proposer must be left to have the change decided.
+        # Another proposer must be left to decide the change.
         other_proposers = proposers - gone - {name}
         is_last_member = there == {name}
         if not other_proposers or is_last_member:
             continue
-        # With fewer members, the others alone would be no quorum for the change.
+        # With fewer members, the others alone would not be a quorum for the change.
         may_be_lost = len(there) >= _MIN_MEMBER_COUNT
         loses_disks = name not in gone and may_be_lost and chance.random() < 0.4
         kind = RETURNED if name in gone or loses_disks else REMOVED
         there = there | {name} if kind == RETURNED else there - {name}
-        # With an amount, a removed member is lost before its removal, and a returned member's old disks turn up.
+        # With an amount, a removed member is lost before its removal, and a returned member's old disks reappear.
         amount = float((may_be_lost or kind == RETURNED) and chance.random() < 0.5)
         changes.append(Fault(at, kind, (name,), seconds=chance.choice((0.0, 0.3, 1.0, 2.0)), amount=amount))
     if not changes:

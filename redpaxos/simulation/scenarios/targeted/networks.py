@@ -1,6 +1,6 @@
-"""Plans with another network: two or three Redis servers, which fail one by one, or links as slow as across an ocean.
+"""Plans with special networks: two or three Redis servers that fail independently, or high-latency links.
 
-The settings, made for fast links, must still let the cluster make progress.
+The cluster must still make progress with settings that were chosen for fast links.
 """
 
 from random import Random
@@ -14,12 +14,12 @@ from redpaxos.simulation.scenarios.plan import Fault, Plan
 _SEVERAL_SERVERS_SHARE = 0.06
 _SLOW_LINKS_SHARE = 0.03
 _DELAY_SECONDS = (0.05, 0.4)
-# The calm is longer by this many delays, which take almost no time in other clusters.
+# The recovery phase is extended by this many link delays, which are negligible in other plans.
 _DELAYS = 100
 
 
 def with_several_servers(plan: Plan) -> Plan:
-    """Return the same plan, or one with several servers and more faults.
+    """Return the plan, possibly with several servers and server faults.
 
     The amount of such a fault is the number of its server.
     """
@@ -50,7 +50,7 @@ def with_several_servers(plan: Plan) -> Plan:
 
 
 def with_slow_links(plan: Plan) -> Plan:
-    """Return the same plan, or one with production settings and links that stay slow in the calm."""
+    """Return the plan, possibly with production settings and links that stay slow in the recovery phase."""
     chance = Random(f"slow links {plan.seed}")
     if plan.rounds is not None or chance.random() >= _SLOW_LINKS_SHARE:
         return plan

@@ -1,4 +1,4 @@
-"""In some runs, let an operator give the cluster quotas so small that the clients' few keys meet them."""
+"""In some runs, set quotas so small that the clients' few keys exceed them."""
 
 from random import Random
 
@@ -14,7 +14,7 @@ _LIMITS_BYTES = (0, 1, 280, 550, 1100)
 
 
 def with_quotas(plan: Plan) -> Plan:
-    """Return the same plan or, if the key-value store is the only machine that it calls, perhaps one with quotas.
+    """Return the plan, possibly with quotas if it calls only the key-value store.
 
     A separate random stream leaves all other draws unchanged.
     """
@@ -25,7 +25,7 @@ def with_quotas(plan: Plan) -> Plan:
 
 
 def limited(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with a client that changes the quota, whether or not the cluster has the release for that."""
+    """Return the plan with a client that changes the quota, whether or not the cluster version supports quotas."""
     times = sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(_CHANGE_COUNT))
     requests = tuple(
         Request(at, "call", KEY_VALUE, f"quota-{number}", encode(SetQuota(chance.choice(_LIMITS_BYTES))), timeout=1.0)

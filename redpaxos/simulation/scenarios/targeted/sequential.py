@@ -1,10 +1,10 @@
-"""Plans with one caller, which sends each operation after the answer to the last one.
+"""Plans with a single caller, which waits for each response before it sends the next operation.
 
-Only then do frames take the fast paths, and proposals go to the leader's partners. A fast path needs a sender's frames
-in order, so most of these plans have good links between their faults.
+Only this workload makes frames take the fast paths and proposals go to a thrifty quorum. A fast path needs a sender's
+frames in order, so most of these plans have reliable links between their faults.
 
-One plan reverts or clones a member under that caller: the leader, a partner, or a member that is no partner and so
-seldom votes.
+One plan reverts or clones a member during this workload: the leader, a member of the thrifty quorum, or a member
+outside it, which seldom votes.
 """
 
 from random import Random
@@ -18,7 +18,7 @@ from redpaxos.simulation.scenarios.targeted.copies import QUICK, TURN_SECONDS
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.scenarios.workloads import draw_sequential_caller
 
-# In copy_under_caller(): the leader, one of its partners, and a member that votes too late to become one.
+# In copy_under_caller(): the leader, a member of its thrifty quorum, and a member that votes too late to join it.
 LEADING = "n1"
 PARTNER = "n2"
 BYSTANDER = "n3"
@@ -30,9 +30,9 @@ _AFTER_COPY_SECONDS = 0.4
 
 
 def with_other_ways(plan: Plan) -> Plan:
-    """Return the plan, perhaps with fast paths or partners turned off in part, so that frames take the usual ways.
+    """Return the plan, possibly with fast paths or the thrifty quorum partly disabled, to cover the general path.
 
-    Actors may be busy, the transport may offer no frames to fast paths, or the leader may ask all acceptors at once. A
+    Actors may be busy, the transport may offer no frames to fast paths, or the leader may send to all acceptors. A
     separate random stream leaves all other draws unchanged.
     """
     chance = Random(f"ways {plan.seed}")
@@ -62,7 +62,7 @@ def sequential(plan: Plan, chance: Random) -> Plan:
 
 
 def _draw_good_links(chance: Random) -> LinkPlan:
-    """Draw links on which most partners answer in time."""
+    """Draw links on which the thrifty quorum usually responds in time."""
     return LinkPlan(
         loss=chance.choice((0.0, 0.0, 0.01)),
         duplication=chance.choice((0.0, 0.0, 0.02)),
@@ -75,7 +75,7 @@ def _draw_good_links(chance: Random) -> LinkPlan:
 
 
 def draw_copy_under_caller(seed: int, chance: Random) -> Plan:
-    """Draw which member is copied under one caller, in which way, and how old the copy is when it is used."""
+    """Draw a plan for copy_under_caller(), with a random member, kind of copy, and age of the copy."""
     kind = chance.choice((*COPIES, CLONED))
     name = chance.choice((LEADING, PARTNER, BYSTANDER))
     age_seconds = chance.choice((0.005, 0.03, 0.1, 0.3)) * chance.uniform(0.5, 1.5)
@@ -86,7 +86,7 @@ def copy_under_caller(seed: int, kind: str, name: str, age_seconds: float, *, me
     """Return a plan without other faults, in which this member is reverted or cloned while one caller writes."""
     chance = Random(f"copy under a caller {seed}")
     names = tuple(f"n{number}" for number in range(1, member_count + 1))
-    # By its priority the first node leads. By its lag the bystander votes last, and so is no partner.
+    # The first node leads because of its priority. The bystander lags, so it stays out of the thrifty quorum.
     special = {
         LEADING: NodePlan(LEADING, priority=2),
         BYSTANDER: NodePlan(BYSTANDER, lag_seconds=_BYSTANDER_LAG_SECONDS),
@@ -94,7 +94,7 @@ def copy_under_caller(seed: int, kind: str, name: str, age_seconds: float, *, me
     nodes = tuple(special.get(each, NodePlan(each)) for each in names)
     copied_at = _COPIED_AT + chance.uniform(0.0, QUICK.heartbeat_seconds)
     end = copied_at + age_seconds + _AFTER_COPY_SECONDS
-    # The original of a clone has to go on, and a reverted node may stop.
+    # The original of a clone has to continue, and a reverted node may stop.
     is_clone = kind == CLONED
     core = tuple(each for each in names if is_clone or each != name)
     fault = Fault(copied_at, kind, (name,), seconds=age_seconds, amount=_AFTER_COPY_SECONDS if is_clone else 0.0)

@@ -1,4 +1,4 @@
-"""Plans with releases: clusters that are new, mixed, upgraded during the run, or left half upgraded."""
+"""Plans for upgrades: clusters that are new, mixed, upgraded during the run, or left half upgraded."""
 
 from random import Random
 
@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.scenarios.plan import Fault, Plan
 
-# The shares of clusters that have this release only, and a former one beside it. The others have release 1 only.
+# The shares of clusters with only the current release, and with mixed releases. The others have only release 1.
 _NEW_SHARE = 0.5
 _MIXED_SHARE = 0.3
 
@@ -25,18 +25,18 @@ def with_releases(plan: Plan) -> Plan:
 
 
 def upgraded(plan: Plan) -> Plan:
-    """Return the plan with nodes that all have this release from the start."""
+    """Return the plan with all nodes at the current release from the start."""
     return replace(plan, nodes=tuple(replace(node, release=RELEASE, upgraded_at=None) for node in plan.nodes))
 
 
 def upgrading(plan: Plan, chance: Random) -> Plan:
-    """Return the plan with some nodes of a former release, most of which are stopped and come back with this one."""
+    """Return the plan with some nodes at an earlier release. Most of them restart with the current one."""
     nodes = []
     faults = list(plan.faults)
     # The seed chooses one of the releases before this one.
     former = 1 + plan.seed % (RELEASE - 1)
-    # The share of nodes that have this release from the start. It is 0 above three members: these could found the
-    # cluster as this release while one member is silent, and that one could not take part before its upgrade.
+    # The share of nodes that start with the current release. It is 0 above three members: these could bootstrap the
+    # cluster at that release while one member is silent, which could then not take part before its upgrade.
     new_share = 0.3 if len(plan.members) <= 3 else 0.0
     for node in plan.nodes:
         if node.comes_later or chance.random() < new_share:
