@@ -18,7 +18,7 @@ from redpaxos.simulation.scenarios.targeted.appends import appending
 from redpaxos.simulation.scenarios.targeted.disks import with_real_stores
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting, truncating
 from redpaxos.simulation.scenarios.targeted.networks import with_several_servers
-from redpaxos.simulation.scenarios.targeted.sequential import with_other_ways
+from redpaxos.simulation.scenarios.targeted.sequential import with_general_paths
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded, upgrading
 from tests.parts import Ended
 from tests.simulation.seeds import try_seeds
@@ -29,29 +29,27 @@ _DAY_SECONDS = 24 * 60 * 60
 
 def plan_with_appends(seed: int) -> Plan:
     """Return the plan of a seed."""
-    chance = Random(f"only appends {seed}")
-    plan = draw_any(chance, seed)
+    rng = Random(f"only appends {seed}")
+    plan = draw_any(rng, seed)
     # The run is long enough for an election, an upgrade and several trims.
     plan = replace(plan, chaos_seconds=plan.chaos_seconds + 1.5, limits=without_short_horizon(plan), is_admitted=True)
     # Most runs have room for several lists, and links on which requests are answered before they time out.
-    if chance.random() < 0.8:
+    if rng.random() < 0.8:
         plan = replace(plan, settings=replace(plan.settings, waiting_bytes=100_000))
-    if chance.random() < 0.7:
+    if rng.random() < 0.7:
         links = replace(plan.links, loss=min(plan.links.loss, 0.1), spread_seconds=min(plan.links.spread_seconds, 0.05))
         plan = replace(plan, links=links)
-    if chance.random() < 0.3:
-        plan = truncating(plan, chance)
-    plan = _expiring_ids(forgetting(plan, chance), chance) if chance.random() < 0.6 else upgraded(plan)
-    if chance.random() < 0.2:
-        plan = upgrading(plan, chance)
-    return with_other_ways(with_several_servers(with_real_stores(appending(plan, chance))))
+    if rng.random() < 0.3:
+        plan = truncating(plan, rng)
+    plan = _expiring_ids(forgetting(plan, rng), rng) if rng.random() < 0.6 else upgraded(plan)
+    if rng.random() < 0.2:
+        plan = upgrading(plan, rng)
+    return with_general_paths(with_several_servers(with_real_stores(appending(plan, rng))))
 
 
-def _expiring_ids(plan: Plan, chance: Random) -> Plan:
+def _expiring_ids(plan: Plan, rng: Random) -> Plan:
     """Return the plan with ids that expire well within the run."""
-    return replace(
-        plan, settings=replace(plan.settings, duplicate_window_days=chance.choice((0.01, 0.3)) / _DAY_SECONDS)
-    )
+    return replace(plan, settings=replace(plan.settings, duplicate_window_days=rng.choice((0.01, 0.3)) / _DAY_SECONDS))
 
 
 def coverage(result: Result) -> Counter[str]:

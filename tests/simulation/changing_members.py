@@ -23,12 +23,12 @@ from tests.simulation.truncated_logs import without_short_horizon
 
 def changing(seed: int, change: Callable[[Plan, Random], Plan] = replacing) -> Plan | None:
     """Return the plan of a seed with changing members, or None if it does not tolerate them."""
-    plan, chance = draw(seed), Random(f"members {seed}")
-    changed = change(plan, chance)
+    plan, rng = draw(seed), Random(f"members {seed}")
+    changed = change(plan, rng)
     if changed is plan:
         return None
-    if chance.random() < 0.5:
-        settings = replace(plan.settings, snapshot_bytes=1, kept_log_bytes=chance.choice((1, 200)))
+    if rng.random() < 0.5:
+        settings = replace(plan.settings, snapshot_bytes=1, kept_log_bytes=rng.choice((1, 200)))
         changed = replace(changed, settings=settings, limits=without_short_horizon(plan))
     return changed
 

@@ -16,7 +16,7 @@ from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.appends import appending
 from redpaxos.simulation.scenarios.targeted.damage import can_be_damaged, damaging
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting, truncating
-from redpaxos.simulation.scenarios.targeted.sequential import with_other_ways
+from redpaxos.simulation.scenarios.targeted.sequential import with_general_paths
 from tests.parts import Ended
 from tests.simulation.seeds import try_seeds
 from tests.simulation.truncated_logs import without_short_horizon
@@ -24,26 +24,26 @@ from tests.simulation.truncated_logs import without_short_horizon
 
 def plan_with_damage(seed: int) -> Plan:
     """Return the plan of a seed."""
-    chance = Random(f"only damage {seed}")
-    plan = _draw_cluster(chance, seed)
+    rng = Random(f"only damage {seed}")
+    plan = _draw_cluster(rng, seed)
     while not can_be_damaged(plan):
-        plan = _draw_cluster(chance, seed)
+        plan = _draw_cluster(rng, seed)
     # Most runs have links on which enough is chosen to be damaged.
-    if chance.random() < 0.8:
+    if rng.random() < 0.8:
         links = replace(plan.links, loss=min(plan.links.loss, 0.1), spread_seconds=min(plan.links.spread_seconds, 0.05))
         plan = replace(plan, links=links)
     # An acceptor that records chosen slots immediately has more votes that can be repaired.
-    stride = ("redpaxos.paxos.consensus.acceptor", "_WATERMARK_STRIDE", chance.choice((1, 3)))
-    plan = damaging(replace(plan, limits=(*without_short_horizon(plan), stride)), chance)
+    stride = ("redpaxos.paxos.consensus.acceptor", "_WATERMARK_STRIDE", rng.choice((1, 3)))
+    plan = damaging(replace(plan, limits=(*without_short_horizon(plan), stride)), rng)
     loses_page = any(fault.kind == PAGE_LOST for fault in plan.faults)
-    return with_other_ways(replace(plan, has_real_stores=loses_page and chance.random() < 0.4))
+    return with_general_paths(replace(plan, has_real_stores=loses_page and rng.random() < 0.4))
 
 
-def _draw_cluster(chance: Random, seed: int) -> Plan:
-    plan = draw_any(chance, seed)
+def _draw_cluster(rng: Random, seed: int) -> Plan:
+    plan = draw_any(rng, seed)
     for add in (truncating, forgetting, appending):
-        if chance.random() < 0.35:
-            plan = add(plan, chance)
+        if rng.random() < 0.35:
+            plan = add(plan, rng)
     return plan
 
 

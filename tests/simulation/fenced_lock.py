@@ -14,8 +14,8 @@ from redpaxos.simulation.linearizability.models.base import (
     ANYTHING,
     UNKNOWN,
     UNSEEN,
-    Heard,
     Model,
+    ObservedOutput,
     is_number,
     is_value,
     refuse,
@@ -53,7 +53,7 @@ class FencedLock(Model[Grant]):
     def initial(self) -> Grant:
         return self._initial
 
-    def step(self, state: Grant, input: Input, output: Heard) -> Grant | None:
+    def step(self, state: Grant, input: Input, output: ObservedOutput) -> Grant | None:
         if state.owner is ANYTHING:
             return self._step_midway(state, input, output)
         after = self._step(state, input, output)
@@ -61,7 +61,7 @@ class FencedLock(Model[Grant]):
             return self._step(Grant(None, state.token), input, output)
         return after
 
-    def _step(self, state: Grant, input: Input, output: Heard) -> Grant | None:
+    def _step(self, state: Grant, input: Input, output: ObservedOutput) -> Grant | None:
         match input:
             case ("acquire", owner):
                 return _acquire(state, owner, output)
@@ -71,14 +71,14 @@ class FencedLock(Model[Grant]):
                 return _holder(state, output)
         raise refuse(self, input, output, _USAGE)
 
-    def _step_midway(self, state: Grant, input: Input, output: Heard) -> Grant | None:
+    def _step_midway(self, state: Grant, input: Input, output: ObservedOutput) -> Grant | None:
         """Assume the state that the operation needs. Without such a need the state stays unknown."""
         need = self.needs(input, output)
         if need is ANYTHING:
             return state
         return self._step(Grant(None if need is _FREE else need, state.token), input, output)
 
-    def validate(self, input: Input, output: Heard) -> None:
+    def validate(self, input: Input, output: ObservedOutput) -> None:
         match input:
             case ("acquire", owner) if owner is not None:
                 good = is_value(owner) and (output is None or output is UNKNOWN or is_number(output))
@@ -92,8 +92,10 @@ class FencedLock(Model[Grant]):
             raise refuse(self, input, output, _USAGE)
 
     def for_history(self, operations: Sequence[Operation]) -> Self:
-        told = [operation for operation in operations if operation.input[0] == "holder" or len(operation.input) == 3]
-        return type(self)(self._expires, frozenset(_owner(operation) for operation in told), self._initial)
+        reported = [
+            operation for operation in operations if operation.input[0] == "holder" or len(operation.input) == 3
+        ]
+        return type(self)(self._expires, frozenset(_owner(operation) for operation in reported), self._initial)
 
     def midway(self) -> Self:
         return type(self)(self._expires, self._named, _MIDWAY)
@@ -102,12 +104,12 @@ class FencedLock(Model[Grant]):
         hidden = input[0] == "acquire" and self._named is not None and input[1] not in self._named
         return ("acquire", UNSEEN) if hidden else input
 
-    def observes(self, input: Input, output: Heard) -> bool:
+    def observes(self, input: Input, output: ObservedOutput) -> bool:
         if self._expires and (output is False or (input[0] == "holder" and output is None)):
             return False  # The response may show that a grant has ended.
         return input[0] == "holder" or output is None or output is False
 
-    def needs(self, input: Input, output: Heard) -> Hashable:
+    def needs(self, input: Input, output: ObservedOutput) -> Hashable:
         match input:
             case ("acquire", _) if output is not None:
                 return _FREE
@@ -121,7 +123,7 @@ class FencedLock(Model[Grant]):
     def shows(self, input: Input) -> Hashable:
         return input[1] if input[0] == "acquire" else _FREE
 
-    def number(self, input: Input, output: Heard) -> int | None:
+    def number(self, input: Input, output: ObservedOutput) -> int | None:
         return output if input[0] == "acquire" and isinstance(output, int) else None
 
     def removable(self, operations: Sequence[Operation]) -> list[frozenset[int]]:
@@ -141,12 +143,14 @@ class FencedLock(Model[Grant]):
         if state.owner is ANYTHING:
             return "anything"
         if state.owner is None:
-            return f"free, last token {state.token.told}"
-        token = f"token {state.token.told}" if state.token.exact else f"an unknown token above {state.token.told}"
+            return f"free, last token {state.token.reported}"
+        token = (
+            f"token {state.token.reported}" if state.token.exact else f"an unknown token above {state.token.reported}"
+        )
         return f"held by {text_of(state.owner)} with {token}"
 
 
-def _acquire(state: Grant, owner: object, output: Heard) -> Grant | None:
+def _acquire(state: Grant, owner: object, output: ObservedOutput) -> Grant | None:
     if output is None:
         return state if state.owner is not None else None
     if state.owner is not None:
@@ -155,7 +159,7 @@ def _acquire(state: Grant, owner: object, output: Heard) -> Grant | None:
     return None if token is None else Grant(owner, token)
 
 
-def _release(state: Grant, owner: object, token: int, output: Heard) -> Grant | None:
+def _release(state: Grant, owner: object, token: int, output: ObservedOutput) -> Grant | None:
     if state.owner == owner and output is False:
         remaining = state.token.is_not(token)
         return None if remaining is None else Grant(owner, remaining)
@@ -166,7 +170,7 @@ def _release(state: Grant, owner: object, token: int, output: Heard) -> Grant | 
     return Grant(None, Number(token, True))
 
 
-def _holder(state: Grant, output: Heard) -> Grant | None:
+def _holder(state: Grant, output: ObservedOutput) -> Grant | None:
     if output is UNKNOWN:
         return state
     if not isinstance(output, tuple):

@@ -63,11 +63,11 @@ def random_history(draw: st.DrawFn, answered: st.SearchStrategy[Answered]) -> li
     """Generate a few operations with random responses at random times."""
     operations = []
     for number in range(draw(st.integers(2, 6))):
-        asked, told = draw(answered)
+        asked, output = draw(answered)
         invoked = draw(st.integers(0, 9))
         length = draw(st.none() | st.integers(0, 5))
         operations.append(
-            _operation(f"client{number}", asked, told, invoked, None if length is None else invoked + length)
+            _operation(f"client{number}", asked, output, invoked, None if length is None else invoked + length)
         )
     return operations
 
@@ -79,15 +79,15 @@ def real_history(
     """Generate a real run: the operations run one after the other, but their clients see longer, overlapping times."""
     state = model.initial()
     operations = []
-    for instant, (asked, told) in enumerate(draw(st.lists(answered, min_size=2, max_size=longest)), start=1):
+    for instant, (asked, output) in enumerate(draw(st.lists(answered, min_size=2, max_size=longest)), start=1):
         early, late = draw(st.integers(0, 40)), draw(st.none() | st.integers(0, 40))
-        after = model.step(state, asked, UNKNOWN if late is None else told)
+        after = model.step(state, asked, UNKNOWN if late is None else output)
         if after is None:
             continue  # The object cannot give this answer.
         state = after
         operations.append(
             _operation(
-                f"client{instant}", asked, told, 10 * instant - early, None if late is None else 10 * instant + late
+                f"client{instant}", asked, output, 10 * instant - early, None if late is None else 10 * instant + late
             )
         )
     return operations

@@ -101,9 +101,9 @@ class LibrarySimulation(ClientSimulation):
 
     def judge(self) -> None:
         """Check the responses of the real clients, together with the prober's proposal, which they may have read."""
-        for told in self.prober.told:
-            if told.request.verb == "propose":
-                label = label_of(told.request.id, told.request.value)
+        for record in self.prober.told:
+            if record.request.verb == "propose":
+                label = label_of(record.request.id, record.request.value)
                 self.chronicle.begin(self.prober.name, LOG, ("propose", label), int(self.plan.chaos_seconds * 1e9))
         if self.invariants.violation is None and (found := self.chronicle.contradictions()):
             self.invariants.fail(LINEARIZABILITY, found[0])
@@ -118,7 +118,7 @@ class User:
         self.doing = "begins"
         self._simulation = simulation
         self._world = simulation.world
-        self._chance: Random = simulation.world.stream(name)
+        self._rng: Random = simulation.world.stream(name)
         self._timeout = _TIMEOUT_SECONDS
         # The lock must last longer than a keep-alive takes on slow links.
         self._ttl = _TTL_SECONDS + 20 * simulation.plan.calm_delay_seconds
@@ -139,8 +139,8 @@ class User:
                 self._read_own,
             )
             while self._world.now < plan.chaos_seconds:
-                self._try(self._chance.choice(acts), client)
-                simulation.threads.sleep(self._chance.expovariate(1 / _PAUSE_SECONDS))
+                self._try(self._rng.choice(acts), client)
+                simulation.threads.sleep(self._rng.expovariate(1 / _PAUSE_SECONDS))
             # Links may stay slow in the recovery phase, and a lock needs many messages one after the other.
             self._timeout = plan.calm_seconds
             for act in (self._write, self._take_lock, self._propose):
@@ -158,14 +158,14 @@ class User:
         return True
 
     def _value(self) -> str:
-        return f"{self.name} {self._chance.getrandbits(32)}"
+        return f"{self.name} {self._rng.getrandbits(32)}"
 
     def _key(self) -> str:
-        return f"key-{self._chance.randrange(3)}"
+        return f"key-{self._rng.randrange(3)}"
 
     def _node(self) -> str:
         """Return a node to read from, which may be down or behind, or an empty string for any node."""
-        return self._chance.choice(("", *self._simulation.plan.members))
+        return self._rng.choice(("", *self._simulation.plan.members))
 
     def _write(self, client: Client) -> None:
         client.kv.put(self._key(), self._value(), timeout=self._timeout)
@@ -187,11 +187,11 @@ class User:
             )
 
     def _take_lock(self, client: Client) -> None:
-        lock = client.lock(f"lock-{self._chance.randrange(2)}", holder=self.name, ttl=self._ttl)
-        if not lock.acquire(self._timeout * self._chance.random(), timeout=self._timeout):
+        lock = client.lock(f"lock-{self._rng.randrange(2)}", holder=self.name, ttl=self._ttl)
+        if not lock.acquire(self._timeout * self._rng.random(), timeout=self._timeout):
             return
         try:
-            self._simulation.threads.sleep(self._chance.expovariate(1 / _PAUSE_SECONDS))
+            self._simulation.threads.sleep(self._rng.expovariate(1 / _PAUSE_SECONDS))
             client.kv.txn([lock.guard], [Put("guarded", b"%d" % lock.token)], timeout=self._timeout)
         finally:
             try:
@@ -203,11 +203,11 @@ class User:
         client.propose(self._value(), timeout=self._timeout)
 
     def _decide(self, client: Client) -> None:
-        client.decide(f"decree-{self._chance.randrange(20)}", self._value(), timeout=self._timeout)
+        client.decide(f"decree-{self._rng.randrange(20)}", self._value(), timeout=self._timeout)
 
     def _write_many(self, client: Client) -> None:
         commands = [
-            Put(self._key(), self._value().encode()) if self._chance.random() < 0.8 else Delete(self._key())
+            Put(self._key(), self._value().encode()) if self._rng.random() < 0.8 else Delete(self._key())
             for _ in range(8)
         ]
         for written in [client.kv.submit(command, timeout=self._timeout) for command in commands]:

@@ -61,11 +61,11 @@ def all_graphs(size: int) -> Iterator[Graph]:
 
 def some_graphs(size: int, count: int, seed: int) -> Iterator[Graph]:
     """Yield random graphs, in which few or many links are cut."""
-    chance = Random(f"graphs {seed}")
+    rng = Random(f"graphs {seed}")
     links = list(permutations(names_of(size), 2))
     for _ in range(count):
-        share = chance.uniform(0.1, 0.9)
-        yield frozenset(link for link in links if chance.random() < share)
+        share = rng.uniform(0.1, 0.9)
+        yield frozenset(link for link in links if rng.random() < share)
 
 
 def kept(size: int, *whole: Pair) -> Graph:

@@ -25,7 +25,7 @@ def add_twice(add):
     return lambda store, command: add(store, replace(command, amount=2 * command.amount))
 
 
-def tell_the_first_version(claim):
+def report_the_first_version(claim):
     def wrong(store, command):
         claimed = claim(store, command)
         return Claimed(tuple(replace(one, item=replace(one.item, version=1)) for one in claimed.keys), claimed.revision)
@@ -33,7 +33,7 @@ def tell_the_first_version(claim):
     return wrong
 
 
-@pytest.mark.parametrize(("method", "spoil"), [("_add", add_twice), ("_claim", tell_the_first_version)])
+@pytest.mark.parametrize(("method", "spoil"), [("_add", add_twice), ("_claim", report_the_first_version)])
 def test_the_model_finds_a_bug_that_all_replicas_share(monkeypatch, method, spoil):
     monkeypatch.setattr(KeyValue, method, spoil(vars(KeyValue)[method]))
     assert any("add(" in report for report in violations())

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.rollback_detection.witness import Witness
 from redpaxos.paxos.storage.records import Mark
 from redpaxos.simulation.runs.simulation import run
-from redpaxos.simulation.scenarios.fault_kinds import CLONED, EMPTIED, FOUNDER, REVERTED
+from redpaxos.simulation.scenarios.fault_kinds import CLONED, EMPTIED, REVERTED, SECOND_BOOTSTRAP
 from redpaxos.simulation.scenarios.plan import Fault
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.copies import clone_beside_original, copying, emptying, revert_voter
@@ -19,8 +19,8 @@ from redpaxos.simulation.world.memory import save_memory
 
 def plans(change, seeds):
     for seed in seeds:
-        chance = Random(f"copies {seed}")
-        if (plan := change(base := draw_any(chance, seed), chance)) is not base:
+        rng = Random(f"copies {seed}")
+        if (plan := change(base := draw_any(rng, seed), rng)) is not base:
             yield plan
 
 
@@ -40,7 +40,7 @@ def test_a_reverted_voter_stops_and_no_second_value_is_decided():
 
 def test_only_the_clone_stops_and_a_second_bootstrap_waits():
     fired = fired_without_violation(plans(clone_beside_original, range(2)))
-    assert fired["copy stopped"] >= fired[CLONED] == fired[FOUNDER] == 2
+    assert fired["copy stopped"] >= fired[CLONED] == fired[SECOND_BOOTSTRAP] == 2
     assert not fired["original stopped"]
 
 
@@ -94,7 +94,7 @@ def test_memory_is_restored_in_place():
         pass
 
     role, outside = Role(), Random(1)
-    role.tally, role.waiting, role.chance = Tally(1), deque([{"a": {1}}]), outside
+    role.tally, role.waiting, role.rng = Tally(1), deque([{"a": {1}}]), outside
     read = lambda: (role.tally.count, list(role.waiting))  # noqa: E731
     restore = save_memory(read, (Random,))
     role.tally.count, role.later, outside.later = 2, 0, 0
@@ -106,8 +106,8 @@ def test_memory_is_restored_in_place():
 
 
 def test_a_higher_write_position_of_a_reverted_machine_does_not_replace_that_of_its_later_incarnation():
-    later_life, overtaking = Mark(1, 17, b"ab"), Mark(1, 51, b"cd")
+    later_incarnation, overtaking = Mark(1, 17, b"ab"), Mark(1, 51, b"cd")
     witness = Witness("n2/acceptor/id")
-    witness.doubt("n4", (later_life,))
+    witness.doubt("n4", (later_incarnation,))
     witness.doubt("n4", (overtaking,))
-    assert witness.latest == (later_life, overtaking)
+    assert witness.latest == (later_incarnation, overtaking)

@@ -17,7 +17,7 @@ from tests.simulation.exhaustive.search import EndlessError, search
 COUNTING = replace(DECREE, proposers_learn=True, rounds=1, crashes=0)
 """Two ballots, whose owners count votes and notify each other of decisions."""
 
-TELLING = replace(COUNTING, learners=("l1",))
+WITH_LEARNER = replace(COUNTING, learners=("l1",))
 """The same with a learner that gets only decisions."""
 
 FIRST = replace(DECREE, first_owners=("p1",))
@@ -77,7 +77,7 @@ def test_every_schedule_with_a_first_ballot_and_its_owner_on_any_stale_store_is_
 
 @pytest.mark.prove
 def test_no_schedule_makes_a_learner_learn_an_undecided_value() -> None:
-    result = search(TELLING, states=100_000)
+    result = search(WITH_LEARNER, states=100_000)
     assert result.counterexample is None
     assert result.exhausted
     assert result.states > 30_000
@@ -152,7 +152,7 @@ def test_a_counterexample_is_drawn_as_a_sequence_diagram() -> None:
     ]
 
 
-class CountsForEver(DecreeProposer):
+class CountsForever(DecreeProposer):
     """Counts all messages, without a bound."""
 
     heard_count = 0
@@ -163,7 +163,7 @@ class CountsForEver(DecreeProposer):
 
 
 def test_a_role_with_an_endless_counter_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.assembly.DecreeProposer", CountsForEver)
+    monkeypatch.setattr("redpaxos.paxos.assembly.DecreeProposer", CountsForever)
     with pytest.raises(EndlessError, match="proposer p1: 100 events without any effect"):
         search(DECREE)
 

@@ -47,8 +47,8 @@ def test_a_mutant_is_found(mutant, invariant, first):
 
 def keeping_runs(first):
     for seed in range(first, first + 200):
-        chance = Random(seed)
-        plan = keeping(expiring(draw_any(Random(seed), seed), chance), chance)
+        rng = Random(seed)
+        plan = keeping(expiring(draw_any(Random(seed), seed), rng), rng)
         yield run(plan=upgraded(plan) if seed % 2 else upgrading(plan, Random(seed)))
 
 

@@ -105,12 +105,12 @@ def test_the_page_of_a_run_shows_every_key_and_what_is_wrong_first() -> None:
         0 < page.index("fits nowhere") < page.index("The other histories") < page.index("<code>a</code>, 1 operation")
     )
     assert "fits one order" in balanced(run_page("seed 1", [(KeyValueModel(), [fine, put])]))
-    told = balanced(
+    inconsistent = balanced(
         run_page(
             "seed 1", [(KeyValueModel(), [fine, put])], inconsistency="bob was told nonsense", culprit=("alice", 0)
         )
     )
-    assert told.index("bob was told nonsense") < told.index('class="bar culprit"')
+    assert inconsistent.index("bob was told nonsense") < inconsistent.index('class="bar culprit"')
 
 
 def test_the_page_of_a_run_shows_other_violations_and_operations_without_a_model() -> None:

@@ -33,24 +33,24 @@ class Store:
 
 def history_of(count: int, keys: int, clients: int, seed: int) -> list[Operation]:
     """Return the operations of clients with random times. One of twenty operations gets no response."""
-    chance = random.Random(seed)
-    ready = [(chance.randrange(100), client) for client in range(clients)]
+    rng = random.Random(seed)
+    ready = [(rng.randrange(100), client) for client in range(clients)]
     heapify(ready)
     store, begun = Store(), []
     for number in range(count):
         invoked, client = heappop(ready)
-        responded = invoked + chance.randrange(1, 100)
-        is_unknown = chance.random() < 0.05
-        instant = chance.randint(invoked, responded + 500 if is_unknown else responded)
+        responded = invoked + rng.randrange(1, 100)
+        is_unknown = rng.random() < 0.05
+        instant = rng.randint(invoked, responded + 500 if is_unknown else responded)
         begun.append((instant, number, client, invoked, None if is_unknown else responded))
         heappush(ready, (responded + 1, client))
     operations = []
     for _, number, client, invoked, heard in sorted(begun):
-        key, verb = f"key{chance.randrange(keys)}", chance.choice(("get", "get", "put", "compare_and_set"))
-        asked, told = store.run(key, verb, f"value{number}", chance.random() < 0.3)
+        key, verb = f"key{rng.randrange(keys)}", rng.choice(("get", "get", "put", "compare_and_set"))
+        asked, output = store.run(key, verb, f"value{number}", rng.random() < 0.3)
         outcome = RecordedOutcome.UNKNOWN if heard is None else RecordedOutcome.DONE
         operations.append(
-            Operation(f"client{client}", key, asked, None if heard is None else told, invoked, heard, outcome)
+            Operation(f"client{client}", key, asked, None if heard is None else output, invoked, heard, outcome)
         )
     return operations
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from redpaxos.simulation.linearizability.check import Linearizable, NotLinearizable, check
 from redpaxos.simulation.linearizability.history import Input, Operation
-from redpaxos.simulation.linearizability.models import Heard, KeyValueModel, Model
+from redpaxos.simulation.linearizability.models import KeyValueModel, Model, ObservedOutput
 from redpaxos.simulation.linearizability.models.key_value import KeyState
 from redpaxos.simulation.linearizability.shrinking import look_nearby
 from tests.simulation.histories_at_random import OBJECTS, has_order, random_history, real_history
@@ -28,7 +28,7 @@ class Bare(Model[KeyState]):
     def initial(self) -> KeyState:
         return KeyValueModel().initial()
 
-    def step(self, state: KeyState, input: Input, output: Heard) -> KeyState | None:
+    def step(self, state: KeyState, input: Input, output: ObservedOutput) -> KeyState | None:
         return KeyValueModel().step(state, input, output)
 
 
@@ -83,8 +83,8 @@ def test_a_real_run_with_one_answer_changed_is_rejected_exactly_if_no_order_is_l
     if not done:
         return
     victim = data.draw(st.sampled_from(done))
-    asked, told = data.draw(answered)
-    changed = Operation(victim.client, victim.key, asked, told, victim.invoked, victim.responded)
+    asked, output = data.draw(answered)
+    changed = Operation(victim.client, victim.key, asked, output, victim.invoked, victim.responded)
     operations = [changed if operation is victim else operation for operation in operations]
     assert judge(model, operations) == has_order(model, operations)
 
@@ -107,8 +107,8 @@ def test_removing_a_removable_set_never_makes_a_contradiction(name: str, data: s
 def test_a_contradiction_found_nearby_is_one_of_the_whole_history(name: str, data: st.DataObject) -> None:
     model, answered = OBJECTS[name]
     operations = data.draw(real_history(model, answered, longest=8))
-    asked, told = data.draw(answered)
-    late = Operation("late", "key", asked, told, data.draw(st.integers(40, 130)), 140)
+    asked, output = data.draw(answered)
+    late = Operation("late", "key", asked, output, data.draw(st.integers(40, 130)), 140)
     operations.append(late)
     if look_nearby(model, operations, late) is not None:
         assert not has_order(model, operations)

@@ -37,7 +37,7 @@ def make_log(*commands: KeyValueCommand) -> Group:
     return log
 
 
-def told(verb: str, asked: KeyValueCommand | KeyValueQuestion, body: bytes, *moments: int) -> RecordedRequest:
+def recorded(verb: str, asked: KeyValueCommand | KeyValueQuestion, body: bytes, *moments: int) -> RecordedRequest:
     """Return an answered request that began and ended at these moments."""
     request = Request(0.0, verb, KEY_VALUE, "id", encode(asked))
     return RecordedRequest("c1", request, moments[0], moments[1], OutcomeKind.DONE, (), body, chosen_through=3)
@@ -52,26 +52,26 @@ def text_of(inconsistency: Inconsistency | None) -> str:
 def test_a_fresh_answer_shows_earlier_results_and_a_stale_one_need_not() -> None:
     log = make_log(Put("k", b"1"), Put("k", b"2"))
     writes = [
-        told("call", Put("k", b"%d" % number), log.reference.done[1, number].body, number * 10, number * 10 + 1)
+        recorded("call", Put("k", b"%d" % number), log.reference.done[1, number].body, number * 10, number * 10 + 1)
         for number in (1, 2)
     ]
     store = KeyValue()
     store.execute(encode(Put("k", b"1")))
     old = store.query(encode(Get("k")))
-    assert unexplained_answer([*writes, told("ask", Get("k"), old, 15, 30)], log, MACHINES) is None
+    assert unexplained_answer([*writes, recorded("ask", Get("k"), old, 15, 30)], log, MACHINES) is None
     assert "after no slot from 3 on" in text_of(
-        unexplained_answer([*writes, told("ask", Get("k"), old, 25, 30)], log, MACHINES)
+        unexplained_answer([*writes, recorded("ask", Get("k"), old, 25, 30)], log, MACHINES)
     )
-    assert unexplained_answer([*writes, told("ask-stale", Get("k"), old, 25, 30)], log, MACHINES) is None
+    assert unexplained_answer([*writes, recorded("ask-stale", Get("k"), old, 25, 30)], log, MACHINES) is None
     assert "was told" in text_of(
-        unexplained_answer([*writes, told("ask-stale", Get("k"), b"nonsense", 25, 30)], log, MACHINES)
+        unexplained_answer([*writes, recorded("ask-stale", Get("k"), b"nonsense", 25, 30)], log, MACHINES)
     )
 
 
 def test_a_command_is_executed_at_most_as_often_as_it_was_sent() -> None:
     log = make_log(Put("k", b"1"), Put("k", b"1"))
     first, second = (
-        told("call", Put("k", b"1"), log.reference.done[1, number].body, number * 10, number * 10 + 1)
+        recorded("call", Put("k", b"1"), log.reference.done[1, number].body, number * 10, number * 10 + 1)
         for number in (1, 2)
     )
     assert wrong_execution([first, second], log.reference) is None
@@ -88,19 +88,20 @@ def test_revisions_of_writes_are_unique_and_rise() -> None:
     log = make_log(Put("a", b"1"), Put("b", b"2"))
     first, second = log.reference.done[1, 1].body, log.reference.done[1, 2].body
     assert (
-        wrong_revision([told("call", Put("a", b"1"), first, 1, 2), told("call", Put("b", b"2"), second, 3, 4)]) is None
+        wrong_revision([recorded("call", Put("a", b"1"), first, 1, 2), recorded("call", Put("b", b"2"), second, 3, 4)])
+        is None
     )
     assert "revision 1" in text_of(
-        wrong_revision([told("call", Put("a", b"1"), first, 1, 2), told("call", Put("b", b"2"), first, 3, 4)])
+        wrong_revision([recorded("call", Put("a", b"1"), first, 1, 2), recorded("call", Put("b", b"2"), first, 3, 4)])
     )
     assert "after" in text_of(
-        wrong_revision([told("call", Put("a", b"1"), second, 1, 2), told("call", Put("b", b"2"), first, 3, 4)])
+        wrong_revision([recorded("call", Put("a", b"1"), second, 1, 2), recorded("call", Put("b", b"2"), first, 3, 4)])
     )
 
 
 def test_a_request_becomes_one_operation_on_each_key_that_it_concerns() -> None:
     log = make_log(Put("a", b"1", previous=True))
-    history = store_history([told("call", Put("a", b"1", previous=True), log.reference.done[1, 1].body, 1, 2)])
+    history = store_history([recorded("call", Put("a", b"1", previous=True), log.reference.done[1, 1].body, 1, 2)])
     assert [(operation.key, operation.input, operation.output) for operation in history] == [
         ("a", ("put", "1"), 1),
         ("a", ("get",), (None, 0)),

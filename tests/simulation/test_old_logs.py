@@ -29,8 +29,8 @@ Draw = Callable[[Plan, Random], Plan]
 def runs(draw: Draw, seeds: Iterable[int]) -> Iterable[Result]:
     """Yield the results of these plans."""
     for seed in seeds:
-        chance = Random(f"forget {seed}")
-        yield run(plan=draw(draw_any(chance, seed), chance))
+        rng = Random(f"forget {seed}")
+        yield run(plan=draw(draw_any(rng, seed), rng))
 
 
 def first_violation(draw: Draw, seeds: Iterable[int], *mutants: str) -> Violation | None:

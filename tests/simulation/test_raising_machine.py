@@ -33,9 +33,9 @@ class Halfway(Sum):
     ids=["few", "many"],
 )
 def test_exceptions_are_results_whatever_happens(seeds):
-    told = set()
+    bodies = set()
     for seed in seeds:
         result = run(plan=upgraded(Simulate.plan(seed, [b"1", b"2", b"3"], [b""])), machines={MACHINE: Halfway})
         assert result.violation is None, result.report()
-        told |= {one.body for one in result.told}
-    assert {b"raised ValueError", b"raised KeyError"} <= told
+        bodies |= {one.body for one in result.told}
+    assert {b"raised ValueError", b"raised KeyError"} <= bodies

@@ -23,7 +23,7 @@ from redpaxos.simulation.scenarios.fault_kinds import (
 )
 from redpaxos.simulation.scenarios.plan import Fault
 from redpaxos.simulation.scenarios.swarm import draw, draw_sequential
-from redpaxos.simulation.scenarios.targeted.sequential import BYSTANDER, LEADING, PARTNER, copy_under_caller
+from redpaxos.simulation.scenarios.targeted.sequential import BYSTANDER, LEADING, THRIFTY_MEMBER, copy_under_caller
 
 SHORT_PATHS = {ON_FAST_PATH, OWN_VOTE, VISIT, THRIFTY_PROPOSAL}
 HEALTHY = replace(copy_under_caller(0, CLONED, LEADING, 0.1), faults=())
@@ -90,12 +90,12 @@ def test_the_trace_shows_each_own_vote_of_the_leader_and_few_of_the_bystander():
     slots = set(range(result.log.chosen_through))
     assert result.fired[OWN_VOTE] > len(slots) / 3
     assert slots_voted_in(result, LEADING) == slots
-    assert slots_voted_in(result, PARTNER) == slots
+    assert slots_voted_in(result, THRIFTY_MEMBER) == slots
     assert len(slots_voted_in(result, BYSTANDER)) < len(slots) / 2
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [LEADING, PARTNER])
+@pytest.mark.parametrize("name", [LEADING, THRIFTY_MEMBER])
 @pytest.mark.parametrize("kind", [BEFORE, AFTER, ERROR, "power cut while sending", "pause"])
 def test_a_voter_may_fail_between_two_operations_on_the_fast_path(kind, name):
     assert checked_run(replace(HEALTHY, faults=(Fault(AMID_THE_CALLS, kind, (name,), 0.1),))).fired[kind]
@@ -111,7 +111,7 @@ def test_a_slow_disk_keeps_the_own_vote_off_the_leaders_thread():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [LEADING, PARTNER, BYSTANDER])
+@pytest.mark.parametrize("name", [LEADING, THRIFTY_MEMBER, BYSTANDER])
 @pytest.mark.parametrize("kind", [REVERTED, MEMORY_REVERTED, CLONED])
 def test_a_copy_of_any_member_stops_under_one_caller(kind, name):
     fired = checked_run(copy_under_caller(0, kind, name, 0.15)).fired

@@ -97,40 +97,40 @@ def test_a_write_whose_sync_failed_may_be_on_disk_or_not() -> None:
     assert {survives(seed) for seed in range(20)} == {True, False}
 
 
-def heard_over(links: LinkPlan, count: int = 200) -> list[bytes]:
+def received_over(links: LinkPlan, count: int = 200) -> list[bytes]:
     """Return what one endpoint receives of numbered payloads from another."""
     world = World(1)
     network = Network(world, links)
-    heard: list[bytes] = []
-    network.endpoint("b").subscribe("to:b:from:*", lambda channel, payload: heard.append(payload))
+    received: list[bytes] = []
+    network.endpoint("b").subscribe("to:b:from:*", lambda channel, payload: received.append(payload))
     sender = network.endpoint("a")
     for number in range(count):
         sender.publish("to:b:from:a", b"%d" % number)
     while world.next_time() < 100.0:
         world.step()
-    return heard
+    return received
 
 
 def test_a_good_link_delivers_everything_once_and_in_order() -> None:
-    assert heard_over(LinkPlan()) == [b"%d" % number for number in range(200)]
+    assert received_over(LinkPlan()) == [b"%d" % number for number in range(200)]
 
 
 def test_a_bad_link_loses_repeats_and_reorders_but_never_invents() -> None:
-    heard = heard_over(LinkPlan(loss=0.3, duplication=0.3, spread_seconds=0.1, reorders=True))
-    assert set(heard) < {b"%d" % number for number in range(200)}
-    assert len(heard) > len(set(heard))
-    assert sorted(heard, key=int) != heard
+    received = received_over(LinkPlan(loss=0.3, duplication=0.3, spread_seconds=0.1, reorders=True))
+    assert set(received) < {b"%d" % number for number in range(200)}
+    assert len(received) > len(set(received))
+    assert sorted(received, key=int) != received
 
 
 def test_a_publish_that_raises_may_have_been_delivered() -> None:
     world = World(1)
     network = Network(world, LinkPlan(error_delivered=1.0))
-    heard: list[bytes] = []
-    network.endpoint("b").subscribe("c", lambda channel, payload: heard.append(payload))
+    received: list[bytes] = []
+    network.endpoint("b").subscribe("c", lambda channel, payload: received.append(payload))
     with pytest.raises(TransportError):
         network.endpoint("a").publish("c", b"x")
     world.step()
-    assert heard == [b"x"]
+    assert received == [b"x"]
 
 
 def test_nothing_is_published_while_the_server_is_down_or_the_endpoint_closed() -> None:
@@ -168,37 +168,37 @@ def test_a_burst_degrades_links_until_it_ends_or_the_recovery_phase_begins() -> 
     assert (network.quality.plan.loss, network.quality.plan.duplication) == (0.9, 0.5)
     end()
     assert (network.quality.plan.loss, network.quality.plan.duplication) == (0.2, 0.5)
-    network.calm(0.001)
+    network.begin_recovery(0.001)
     assert (network.quality.plan.loss, network.quality.plan.duplication) == (0.0, 0.0)
 
 
 def test_an_endpoint_without_subscriptions_receives_nothing() -> None:
     world = World(1)
     network = Network(world, LinkPlan())
-    heard: list[bytes] = []
-    network.endpoint("b").subscribe("c", lambda channel, payload: heard.append(payload))
+    received: list[bytes] = []
+    network.endpoint("b").subscribe("c", lambda channel, payload: received.append(payload))
     sender = network.endpoint("a")
     network.drop_subscriptions(["b"], lambda: 1.0)
     sender.publish("c", b"early")
     world.at(2.0, lambda: sender.publish("c", b"late"))
     while world.next_time() < 9.0:
         world.step()
-    assert heard == [b"late"]
+    assert received == [b"late"]
     assert world.fired["message to a lost subscription"] == 1
 
 
 def test_messages_that_wait_for_a_slow_disk_are_lost_in_a_crash() -> None:
     world = World(1)
     network = Network(world, LinkPlan())
-    heard: list[bytes] = []
-    network.endpoint("b").subscribe("c", lambda channel, payload: heard.append(payload))
+    received: list[bytes] = []
+    network.endpoint("b").subscribe("c", lambda channel, payload: received.append(payload))
     slow = network.endpoint("a")
     slow.busy_until = 1.0
     slow.publish("c", b"x")
     world.at(0.5, slow.close)
     while world.next_time() < 9.0:
         world.step()
-    assert heard == []
+    assert received == []
     assert world.fired["message of the dead"] == 1
 
 
@@ -271,7 +271,7 @@ def test_in_rounds_a_message_arrives_in_the_next_one_and_nodes_receive_their_own
     for name, endpoint in endpoints.items():
         endpoint.subscribe("c", lambda channel, payload, name=name: arrivals.append((name, world.now)))  # type: ignore[misc]
     world.at(0.05, lambda: endpoints["a"].publish("c", b"x"))
-    world.at(0.25, lambda: network.calm(0.001))
+    world.at(0.25, lambda: network.begin_recovery(0.001))
     world.at(0.25, lambda: endpoints["a"].publish("c", b"y"))
     while world.next_time() < 9.0:
         world.step()

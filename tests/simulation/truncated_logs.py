@@ -24,18 +24,18 @@ LAYOUTS = ("n1", "a1 p1", "a1 a2 a3 p1 l1", "a1 a2 a3 p1 p2 l1", "a1 n1 n2", "a1
 
 def trimmed(seed: int) -> Plan:
     """Return the plan of a seed in which one of the layouts truncates and trims a log of all kinds of append."""
-    chance = Random(f"trimmed {seed}")
-    plan = draw_any(chance, seed)
+    rng = Random(f"trimmed {seed}")
+    plan = draw_any(rng, seed)
     layout = tuple(NodePlan(name, _ROLES[name[0]]) for name in LAYOUTS[seed % len(LAYOUTS)].split())
-    plan = truncating(replace(plan, limits=without_short_horizon(plan), clients=()), chance, layout)
-    return appending(forgetting(plan, chance), chance)
+    plan = truncating(replace(plan, limits=without_short_horizon(plan), clients=()), rng, layout)
+    return appending(forgetting(plan, rng), rng)
 
 
 def truncated(seed: int) -> Plan:
     """Return the plan of a seed with almost no log kept."""
-    chance = Random(f"truncated {seed}")
-    plan = draw_any(chance, seed)
-    return truncating(replace(plan, limits=without_short_horizon(plan)), chance)
+    rng = Random(f"truncated {seed}")
+    plan = draw_any(rng, seed)
+    return truncating(replace(plan, limits=without_short_horizon(plan)), rng)
 
 
 def without_short_horizon(plan: Plan) -> tuple[tuple[str, str, int], ...]:

@@ -52,11 +52,11 @@ class Process:
         act()
         self._threads.process = before
 
-    def resume(self, chance: Random) -> None:
+    def resume(self, rng: Random) -> None:
         """Continue the process. Its threads wake in any order."""
         self.is_stopped = False
         held, self._held = self._held, []
-        chance.shuffle(held)
+        rng.shuffle(held)
         for act in held:
             self._threads.world.after(0.0, partial(self.run, act))
 
@@ -91,7 +91,7 @@ class VirtualThreads:
     @contextmanager
     def in_place(self) -> Iterator[None]:
         """Replace the threads, clock and random numbers of the library inside the `with`."""
-        chance = self.world.stream("library")
+        rng = self.world.stream("library")
         stands_for = {
             "time": SimpleNamespace(
                 time=lambda: 1_800_000_000 + self.world.now,
@@ -103,13 +103,13 @@ class VirtualThreads:
                 **vars(threading) | {"current_thread": getcurrent, "Thread": partial(VirtualThread, self)}
             ),
             "secrets": SimpleNamespace(
-                token_hex=lambda size: f"{chance.getrandbits(8 * size):0{2 * size}x}", randbits=chance.getrandbits
+                token_hex=lambda size: f"{rng.getrandbits(8 * size):0{2 * size}x}", randbits=rng.getrandbits
             ),
             # The default name of a holder is in its messages.
             "os": SimpleNamespace(**vars(os) | {"getpid": lambda: 1}),
             "socket": SimpleNamespace(gethostname=lambda: "host"),
             "Bell": partial(_Bell, self.world),
-            "SYSTEM_RANDOM": Random(chance.getrandbits(60)),
+            "SYSTEM_RANDOM": Random(rng.getrandbits(60)),
             "_log_failure": self.failed,
             "_open": set(),  # The clients that the end of the process concerns.
         }

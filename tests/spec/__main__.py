@@ -47,7 +47,7 @@ def _search(name: str, kept: str = "") -> Ended:
         config,
         java=LONG,
         timeout_seconds=_DAY_SECONDS,
-        heard=partial(_tell, name),
+        received=partial(_report, name),
         kept=checkpoints,
     )
     if kept:
@@ -57,7 +57,7 @@ def _search(name: str, kept: str = "") -> Ended:
     return Ended(f"{found}\n{verdict.output}" if verdict.violated else found, is_wrong=bool(verdict.violated))
 
 
-def _tell(name: str, line: str) -> None:
+def _report(name: str, line: str) -> None:
     if line.startswith("Progress"):
         click.echo(f"{name}: {line.strip()}")
 

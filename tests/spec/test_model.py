@@ -38,18 +38,18 @@ def test_the_safety_properties_hold_in_every_state_of_the_model(
 
 
 @pytest.mark.parametrize(
-    "mistake",
+    "override",
     ["EndSlot <- ExecutedEnd", "MayConfirm <- ConfirmsAnything", "Counts <- AnyRoundCounts"],
 )
-def test_tlc_finds_a_bug_in_linearizable_reads(mistake: str) -> None:
+def test_tlc_finds_a_bug_in_linearizable_reads(override: str) -> None:
     config = (
-        (SPEC / "FreshReads.cfg").read_text(encoding="utf-8").replace("MaxReads = 1", f"MaxReads = 2\n    {mistake}")
+        (SPEC / "FreshReads.cfg").read_text(encoding="utf-8").replace("MaxReads = 1", f"MaxReads = 2\n    {override}")
     )
     assert check("FreshReads", config).violated == "ReadsAreFresh"
 
 
 @pytest.mark.parametrize(
-    "mistake",
+    "override",
     [
         "Needed <- FewerTell",
         "PromiseTold <- PromisesForgotten",
@@ -58,15 +58,15 @@ def test_tlc_finds_a_bug_in_linearizable_reads(mistake: str) -> None:
         "HearsOf <- NoMatterWhen",
     ],
 )
-def test_tlc_finds_a_bug_in_membership_changes(mistake: str) -> None:
+def test_tlc_finds_a_bug_in_membership_changes(override: str) -> None:
     config = (
-        (SPEC / "Members.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
+        (SPEC / "Members.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {override}")
     )
     assert check("Members", config).violated == "ChosenForEver"
 
 
 @pytest.mark.parametrize(
-    ("case", "mistake", "violated"),
+    ("case", "override", "violated"),
     [
         ("Removals", "MayChange <- NoRefreshAwaited", "ChosenForEver"),
         ("Removals", "Needed <- AsFewAfterRemoval", "ChosenForEver"),
@@ -76,15 +76,15 @@ def test_tlc_finds_a_bug_in_membership_changes(mistake: str) -> None:
         ("SameName", "IsTooLow <- NoneTooLow", "OneValuePerBallot"),
     ],
 )
-def test_tlc_finds_a_bug_in_member_removal_and_rejoining(case: str, mistake: str, violated: str) -> None:
+def test_tlc_finds_a_bug_in_member_removal_and_rejoining(case: str, override: str, violated: str) -> None:
     config = (
-        (SPEC / f"{case}.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
+        (SPEC / f"{case}.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {override}")
     )
     assert check("Members", config).violated == violated
 
 
 @pytest.mark.parametrize(
-    ("mistake", "violated"),
+    ("override", "violated"),
     [
         ("Contains <- ByCount", "AgreementIfWitnessed"),
         ("Contains <- ByNonce", "AgreementIfWitnessed"),
@@ -92,8 +92,8 @@ def test_tlc_finds_a_bug_in_member_removal_and_rejoining(case: str, mistake: str
         ("Announced <- Unsynced", "OnlyCopiesStop"),
     ],
 )
-def test_tlc_finds_a_bug_in_stale_store_detection(mistake: str, violated: str) -> None:
+def test_tlc_finds_a_bug_in_stale_store_detection(override: str, violated: str) -> None:
     config = (
-        (SPEC / "Lineage.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {mistake}")
+        (SPEC / "Lineage.cfg").read_text(encoding="utf-8").replace("MaxBallot = 2", f"MaxBallot = 2\n    {override}")
     )
     assert check("Lineage", config).violated == violated

@@ -72,9 +72,9 @@ def _without_the_cause(events: list[Event]) -> list[Event]:
 
 def _without_votes(events: list[Event]) -> list[Event]:
     """An acceptor promises, and hides its votes."""
-    told = next(event for event in events if event.kind == "Promise" and event.fields["votes"])
-    hidden = replace(told, fields=told.fields | {"votes": ()})
-    return [hidden if event is told else event for event in events]
+    target = next(event for event in events if event.kind == "Promise" and event.fields["votes"])
+    hidden = replace(target, fields=target.fields | {"votes": ()})
+    return [hidden if event is target else event for event in events]
 
 
 def _with_another_value(events: list[Event]) -> list[Event]:
@@ -130,16 +130,16 @@ def _with_a_decision_too_far(events: list[Event]) -> list[Event]:
 
 def _with_a_decision_of_another_value(events: list[Event]) -> list[Event]:
     """A leader reports a decided value that differs from its proposal."""
-    told = next(event for event in events if event.kind == "Decided")
-    value = encode_batch(told.fields["ballot"], (Command("invented", b"1"),))
-    return [replace(event, fields=event.fields | {"value": value}) if event is told else event for event in events]
+    target = next(event for event in events if event.kind == "Decided")
+    value = encode_batch(target.fields["ballot"], (Command("invented", b"1"),))
+    return [replace(event, fields=event.fields | {"value": value}) if event is target else event for event in events]
 
 
 def _with_a_decision_of_another(events: list[Event]) -> list[Event]:
     """A node reports a decision at another node's ballot."""
-    told = next(event for event in events if event.kind == "Decided")
-    other = next(event.node for event in events if event.kind == "Prepare" and event.node != told.node)
-    return [replace(event, node=other) if event is told else event for event in events]
+    target = next(event for event in events if event.kind == "Decided")
+    other = next(event.node for event in events if event.kind == "Prepare" and event.node != target.node)
+    return [replace(event, node=other) if event is target else event for event in events]
 
 
 TAMPERING = (
@@ -211,12 +211,11 @@ class Recorder:
         self._pubsub.psubscribe("redpaxos:{test.0}:*")
         self.envelopes: list[Envelope] = []
 
-    def hear(self) -> None:
+    def receive(self) -> None:
         """Read all frames that have arrived. The nodes must be silent, or this never returns."""
-        while (heard := self._pubsub.get_message(timeout=0.2)) is not None:
-            # A node's empty probe of its ACL is not a frame.
-            if heard["type"] == "pmessage" and b"}:client-probe:" not in heard["channel"]:
-                self._note(heard["data"])
+        while (received := self._pubsub.get_message(timeout=0.2)) is not None:
+            if received["type"] == "pmessage":
+                self._note(received["data"])
 
     def close(self) -> None:
         """Stop recording."""
@@ -257,7 +256,7 @@ def test_the_trace_of_real_nodes_is_a_behaviour_of_the_model(tmp_path: Path) -> 
         recorder = Recorder(server)
         with Cluster(server, tmp_path / "nodes", connect=chronicle.connect) as cluster, cluster.client() as client:
             _have_a_history(cluster, client, ("--config", str(config)))
-        recorder.hear()
+        recorder.receive()
         recorder.close()
     traces = [events_of(recorder.envelopes, group) for group in (LOG, decree_group("colour"))]
     ballots = {event.fields["ballot"] for event in traces[0] if event.kind == "Accept"}

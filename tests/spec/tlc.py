@@ -50,7 +50,7 @@ def check(
     modules: Mapping[str, str] | None = None,
     java: Sequence[str] = SHORT,
     timeout_seconds: float = 300.0,
-    heard: Callable[[str], None] = lambda line: None,
+    received: Callable[[str], None] = lambda line: None,
     kept: Path | None = None,
 ) -> Verdict:
     """Check a module of docs/spec/, or one of `modules` (a text for each name), under a configuration.
@@ -66,7 +66,7 @@ def check(
             (directory / f"{other}.tla").write_text(text, encoding="utf-8")
         (directory / f"{module}.cfg").write_text(config, encoding="utf-8")
         output = _run(
-            _command(directory, module, java, kept or directory / "states"), directory, timeout_seconds, heard
+            _command(directory, module, java, kept or directory / "states"), directory, timeout_seconds, received
         )
     return _read(output)
 
@@ -87,7 +87,7 @@ def _command(directory: Path, module: str, java: Sequence[str], states: Path) ->
     return [*command, *(["-recover", str(checkpoints[-1])] if checkpoints else []), module]
 
 
-def _run(command: Sequence[str], directory: Path, timeout_seconds: float, heard: Callable[[str], None]) -> str:
+def _run(command: Sequence[str], directory: Path, timeout_seconds: float, received: Callable[[str], None]) -> str:
     lines = []
     with subprocess.Popen(
         command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
@@ -97,7 +97,7 @@ def _run(command: Sequence[str], directory: Path, timeout_seconds: float, heard:
         try:
             for line in process.stdout or ():
                 lines.append(line)
-                heard(line)
+                received(line)
             code = process.wait()
         except BaseException:
             process.kill()

@@ -41,11 +41,11 @@ class Event(Struct):
 def events_of(envelopes: Iterable[Envelope], group: str) -> list[Event]:
     """Return the events of one group in these envelopes."""
     events: list[Event] = []
-    lives: dict[tuple[str, str], int] = {}
+    incarnation_tracker: dict[tuple[str, str], int] = {}
     for envelope in envelopes:
-        life = lives.setdefault((envelope.source, envelope.store), envelope.incarnation)
+        life = incarnation_tracker.setdefault((envelope.source, envelope.store), envelope.incarnation)
         if envelope.incarnation > life:
-            lives[envelope.source, envelope.store] = envelope.incarnation
+            incarnation_tracker[envelope.source, envelope.store] = envelope.incarnation
             if envelope.store == "log":
                 events.append(Event("Restart", envelope.source, {"kept": _EVER}))
         for group_message in envelope.messages:
@@ -149,12 +149,12 @@ def _orders(event: Event, votes: dict[tuple[str, Ballot, int], int]) -> tuple[Or
             place = (fields["ballot"], float(votes[event.node, fields["ballot"], fields["slot"]]))
             return place, place
         case "Promise":
-            told = [
+            reported = [
                 votes.get((event.node, vote.ballot, vote.slot), 0)
                 for vote in fields["votes"]
                 if vote.ballot == fields["ballot"]
             ]
-            place = (fields["ballot"], max(told, default=0) + 0.5)
+            place = (fields["ballot"], max(reported, default=0) + 0.5)
             return place, place
         case "Nack":
             return (fields["promised"], 0.0), (fields["promised"], float(_EVER))

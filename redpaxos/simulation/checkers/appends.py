@@ -147,8 +147,8 @@ class AppendChecker:
             return None
         problems = [self._wrong_rejection(append, text) for append in requests]
         if all(problems):
-            told = f"{who} refuses {render(tuple(requests))} with {render(text)}"
-            self._fail("outcomes", f"{told}: {'; '.join(problems)}")
+            description = f"{who} refuses {render(tuple(requests))} with {render(text)}"
+            self._fail("outcomes", f"{description}: {'; '.join(problems)}")
         return None
 
     def _wrong_rejection(self, append: Append, text: RejectedText) -> str:

@@ -52,7 +52,7 @@ class QuorumAnswer(Struct, frozen=True):
     is_sound: bool
 
 
-class Lives:
+class IncarnationTracker:
     """Tracks the incarnations on all disks, and the quorums in which they take part."""
 
     def __init__(self) -> None:
@@ -111,7 +111,7 @@ class Lives:
         history = self._history(disk)
         return self.is_behind(disk.key) or any(history.is_outlived_by(other.recorded) for other in self._disks.values())
 
-    def answered(self, key: str, ballot: Hashable, question: Hashable, quorum: Quorum) -> None:
+    def answered(self, key: str, ballot: Hashable, query: Hashable, quorum: Quorum) -> None:
         """Record a promise, vote or confirmation, and detect whether it completes a quorum without a witness.
 
         Only responses with the same `query` can form a quorum.
@@ -120,7 +120,7 @@ class Lives:
             return
         # The response involves two disks, the acceptor's and the proposer's. Either may be a copy that is behind.
         behind = tuple(self._disks[each] for each in (key, self.proposer_disks.get(ballot, "")) if self.is_behind(each))
-        answers = self._answers.setdefault((ballot, question), {})
+        answers = self._answers.setdefault((ballot, query), {})
         was_sound = history.node in answers and answers[history.node].is_sound
         answers[history.node] = QuorumAnswer(history.recorded, behind, was_sound or not behind)
         # A stale copy goes undetected if the acceptors that never saw the later writes form a quorum by themselves.
@@ -132,14 +132,14 @@ class Lives:
                 if name in unaware and is_quorum:
                     self.is_unwitnessed = True
 
-    def counted(self, ballot: Hashable, question: Hashable, names: Collection[str]) -> Collection[str]:
+    def counted(self, ballot: Hashable, query: Hashable, names: Collection[str]) -> Collection[str]:
         """Return the acceptors whose responses count, because they responded while neither disk was behind.
 
         After a quorum without a witness, all responses count, because the nodes could not distinguish them.
         """
         if self.is_unwitnessed:
             return names
-        answers = self._answers.get((ballot, question), {})
+        answers = self._answers.get((ballot, query), {})
         return [name for name in names if name not in answers or answers[name].is_sound]
 
 

@@ -65,7 +65,7 @@ from redpaxos.paxos.storage.records import (
 )
 from redpaxos.paxos.values import Append
 from redpaxos.simulation.checkers.facts import AcceptorFacts, Execution, Group, Slot, shown
-from redpaxos.simulation.checkers.incarnations import Lives
+from redpaxos.simulation.checkers.incarnations import IncarnationTracker
 from redpaxos.simulation.checkers.leases import LeaseChecker
 from redpaxos.simulation.checkers.reference_replica import (
     Machines,
@@ -101,7 +101,7 @@ class Invariants:
     ) -> None:
         """`now` and `shortest_second` are passed to LeaseChecker."""
         self.violation: Violation | None = None
-        self.lives = Lives()
+        self.incarnation_tracker = IncarnationTracker()
         # The id that the cluster had before the run, if it had one.
         self.given_ids: list[str] = []
         # Whether the violation came after a quorum without a witness.
@@ -110,7 +110,7 @@ class Invariants:
         self.former_ids: list[str] = []
         # Whether a node without an acceptor has adopted a previous cluster's id from a delayed frame. That node belongs
         # to a history that these facts do not cover, and may prevent the other nodes from bootstrapping.
-        self.has_heard_former = False
+        self.has_adopted_former_id = False
         reference = ReferenceReplica(machines)
         self.groups: dict[str, Group] = {LOG: Group(LOG, reference)}
         self.session_leases = LeaseChecker(reference, now, shortest_second)
@@ -138,10 +138,10 @@ class Invariants:
     def fail(self, invariant: str, text: str) -> None:
         """Record the first violation, which ends the run."""
         # Once a node belongs to a previous cluster, only the cluster id can still be checked.
-        can_be_judged = invariant == ONE_HISTORY or not self.has_heard_former
+        can_be_judged = invariant == ONE_HISTORY or not self.has_adopted_former_id
         if self.violation is None and can_be_judged:
             self.violation = Violation(invariant, text)
-            self.is_excused = self.lives.is_unwitnessed
+            self.is_excused = self.incarnation_tracker.is_unwitnessed
 
     def _fail_now(self, invariant: str, text: str) -> None:
         """Look up `fail` at call time, because a simulation replaces that method when all disks are wiped."""
@@ -190,13 +190,13 @@ class Invariants:
                 self._repaired(disk, record)
             elif isinstance(record, Marked):
                 # These write positions make the disk a witness against copies that lack the writes.
-                self.lives.marked(disk, {record.store: record.marks})
+                self.incarnation_tracker.marked(disk, {record.store: record.marks})
             elif isinstance(record, PeerStore) and record.store_id in self.former_ids:
                 # A store keeps its cluster id in this kind of record too. Only a non-member may adopt a previous
                 # cluster's id.
                 if self.is_member(disk.node):
                     self.fail(ONE_HISTORY, f"member {disk.node} takes the id {record.store_id} of a former cluster")
-                self.has_heard_former = True
+                self.has_adopted_former_id = True
 
     def durable(self, disk: Disk, records: Sequence[Record]) -> None:
         """Check the promises, votes and rounds that have just become durable."""
@@ -232,7 +232,7 @@ class Invariants:
         """Check that a reopened store still has all its synced writes and its promises."""
         if disk.inconsistency:
             self.fail("synced is on disk", disk.inconsistency)
-        self.lives.opened(disk, storage)
+        self.incarnation_tracker.opened(disk, storage)
         # A stale copy has lost its latest rounds. Drop them here too, so that reusing them is not a violation.
         if disk.is_rolled_back:
             self._rolled_back_nodes.add(disk.node)
@@ -245,7 +245,7 @@ class Invariants:
 
     def copied(self, disk: Disk, other: Disk) -> None:
         """Initialize the facts of a disk copy from those of the original."""
-        self.lives.copied(disk, other)
+        self.incarnation_tracker.copied(disk, other)
         self._acceptors |= {
             (other.key, group): copy.deepcopy(facts)
             for (key, group), facts in self._acceptors.items()
@@ -255,13 +255,13 @@ class Invariants:
         self._remembered |= {(other.key, known) for key, known in self._remembered if key == disk.key}
         self._numbers[other.key] = self._numbers.get(disk.key, 0)
 
-    def answered(self, key: str, group: str, ballot: Ballot, question: object) -> None:
+    def answered(self, key: str, group: str, ballot: Ballot, query: object) -> None:
         """Record that the acceptor on this disk takes part in a quorum at this ballot.
 
         Only responses with an equal `query` count together, such as the votes for one slot and value. The incarnation
         tracker uses them to find quorums without a witness, and to exclude the votes of copies that are behind.
         """
-        self.lives.answered(key, (group, ballot), question, self._quorums[self._numbers.get(key, 0)])
+        self.incarnation_tracker.answered(key, (group, ballot), query, self._quorums[self._numbers.get(key, 0)])
 
     def _promised(self, disk: Disk, record: Promised) -> None:
         """Check that a durable promise is not lower than the previous one, and record it."""
@@ -273,7 +273,7 @@ class Invariants:
             )
         facts.promised = record.ballot
         # From now on, each other copy of this store is behind.
-        self.lives.act(disk.key)
+        self.incarnation_tracker.act(disk.key)
 
     def _inherited(self, disk: Disk, record: Voted) -> None:
         """Check a vote that a new member has inherited from another acceptor."""
@@ -305,7 +305,7 @@ class Invariants:
         group = self.group(record.group)
         slot = group.slot(record.slot)
         # From now on, each other copy of this store is behind.
-        self.lives.act(disk.key)
+        self.incarnation_tracker.act(disk.key)
         self.answered(disk.key, record.group, record.ballot, (record.slot, record.value))
         self.proposed(disk.key, group, record.slot, record.ballot, record.value)
         voters = slot.voters.setdefault((record.ballot, record.value), set())
@@ -396,12 +396,14 @@ class Invariants:
 
         `key` identifies the sender's disk, and `number` the slot. A copy that is behind is not checked.
         """
-        if self.lives.is_behind(key):
+        if self.incarnation_tracker.is_behind(key):
             return
         slot = group.slot(number)
         values = slot.values.setdefault(ballot, set())
         # `proposer_disks` has the disk of each ballot's proposer.
-        if values and self.lives.is_behind(self.lives.proposer_disks.get((group.name, ballot), "")):
+        if values and self.incarnation_tracker.is_behind(
+            self.incarnation_tracker.proposer_disks.get((group.name, ballot), "")
+        ):
             # The proposer was reverted and cannot know that it already used this ballot for another value. Neither can
             # an acceptor that missed that value. A second value is therefore a violation only if it is chosen.
             return
@@ -423,8 +425,8 @@ class Invariants:
         """
         # `store_id` is the key of the sender's disk. Its other copies are behind from now on, and answers at this
         # ballot go to this disk.
-        self.lives.act(store_id)
-        self.lives.proposer_disks[group, ballot] = store_id
+        self.incarnation_tracker.act(store_id)
+        self.incarnation_tracker.proposer_disks[group, ballot] = store_id
         if ballot.node != source:
             self.fail("ballots", f"{source} proposes at {render(ballot)}")
         if self._rounds.get((store_id, group), 0) < ballot.round:
@@ -455,7 +457,7 @@ class Invariants:
         slot = self.group(group).slots.get(number)
         all_voters = slot.voters.get((ballot, value), ()) if slot else ()
         # Votes that involved a copy that is behind do not count, as long as each quorum has had a witness.
-        voters = self.lives.counted((group, ballot), (number, value), all_voters)
+        voters = self.incarnation_tracker.counted((group, ballot), (number, value), all_voters)
         return self._quorums[self._membership_at_ballot.get((group, ballot), 0)].accepted(voters)
 
     def _may_repeat(self, group: str, ballot: Ballot) -> bool:

@@ -66,62 +66,71 @@ _WITHOUT_EFFECT = (OutcomeKind.NOT_DONE, OutcomeKind.REJECTED)
 # ---- comparison with the log -----------------------------------------------------------------------------------------
 
 
-def unexplained_answer(told: list[RecordedRequest], log: Group, machines: Machines) -> Inconsistency | None:
+def unexplained_answer(observed: list[RecordedRequest], log: Group, machines: Machines) -> Inconsistency | None:
     """Return the first query result that matches no permitted state of the machine, or None."""
-    answered = sorted((one for one in told if one.outcome is OutcomeKind.DONE), key=lambda one: one.responded)
-    calls = [one for one in answered if one.request.verb == "call" and one.request.key]
-    queries = [one for one in answered if one.request.verb in _QUERY_VERBS]
+    answered = sorted(
+        (record for record in observed if record.outcome is OutcomeKind.DONE), key=lambda record: record.responded
+    )
+    calls = [record for record in answered if record.request.verb == "call" and record.request.key]
+    queries = [record for record in answered if record.request.verb in _QUERY_VERBS]
     if not queries:
         return None
     states = _answers_over_time(queries, log, machines)
     slots = _slots_of(calls, log.reference)
     # When each effect was observed, and the minimum number of executed slots that it implies.
-    known = [(one.responded, slot + 1) for one, slot in slots]
-    for one in queries:
+    known = [(record.responded, slot + 1) for record, slot in slots]
+    for record in queries:
         # Watches are checked at the end.
-        if one.request.verb == "watch":
+        if record.request.verb == "watch":
             continue
         # A stale read may miss effects that clients have seen; a linearizable read may not.
         least = 0
-        if one.request.verb == "ask":
-            least = max((end for when, end in known if when < one.invoked), default=0)
-        answers = states[one.request.key, one.request.value]
-        right = [end for end in range(least, one.chosen_through + 1) if _is_among(one, answers[end])]
-        if not right:
+        if record.request.verb == "ask":
+            least = max((end for when, end in known if when < record.invoked), default=0)
+        answers = states[record.request.key, record.request.value]
+        expected = [end for end in range(least, record.chosen_through + 1) if _is_among(record, answers[end])]
+        if not expected:
             return Inconsistency(
-                f"{one.client} {_describe_answer(one)}, which is right after no slot from {least} on", one
+                f"{record.client} {_describe_answer(record)}, which is right after no slot from {least} on", record
             )
-        if one.request.verb == "ask":
+        if record.request.verb == "ask":
             # The client has now seen at least the earliest state that explains this answer.
-            known.append((one.responded, right[0]))
+            known.append((record.responded, expected[0]))
     return _wrong_watch(queries, log)
 
 
-def _is_among(one: RecordedRequest, answers: set[bytes]) -> bool:
+def _is_among(record: RecordedRequest, answers: set[bytes]) -> bool:
     """Return whether a query result is one of these, or differs only by a shorter remaining TTL."""
-    if one.body in answers:
+    if record.body in answers:
         return True
-    if one.request.key != KEY_VALUE or not isinstance(_asked(one), GetTtl):
+    if record.request.key != KEY_VALUE or not isinstance(_decoded_request(record), GetTtl):
         return False
-    told = decode_result(one.body)
-    (right,) = map(decode_result, answers)
-    if not isinstance(told, TimeLeft) or not isinstance(right, TimeLeft) or told.ttl is None or right.ttl is None:
+    observed = decode_result(record.body)
+    (expected,) = map(decode_result, answers)
+    if (
+        not isinstance(observed, TimeLeft)
+        or not isinstance(expected, TimeLeft)
+        or observed.ttl is None
+        or expected.ttl is None
+    ):
         return False
-    differs_only_in_time = replace(told, ttl=right.ttl) == right
-    expires = right.ttl < math.inf
-    has_less_time = 0 <= told.ttl < right.ttl
+    differs_only_in_time = replace(observed, ttl=expected.ttl) == expected
+    expires = expected.ttl < math.inf
+    has_less_time = 0 <= observed.ttl < expected.ttl
     return differs_only_in_time and expires and has_less_time
 
 
-def wrong_execution(told: list[RecordedRequest], reference: ReferenceReplica) -> Inconsistency | None:
+def wrong_execution(observed: list[RecordedRequest], reference: ReferenceReplica) -> Inconsistency | None:
     """Check that no command was executed more often than sent, and that every result came from an execution.
 
     Return the first inconsistency, or None. Per-session checks would miss this, because a client may resend a command
     in a new session.
     """
     # A call without a `key` names no state machine, and only keeps its session alive.
-    calls = [one for one in told if one.request.verb == "call" and one.request.key]
-    asked = Counter((one.request.key, one.request.value) for one in calls if one.outcome not in _WITHOUT_EFFECT)
+    calls = [record for record in observed if record.request.verb == "call" and record.request.key]
+    asked = Counter(
+        (record.request.key, record.request.value) for record in calls if record.outcome not in _WITHOUT_EFFECT
+    )
     executed = Counter((done.machine, done.command) for done in reference.done.values() if done.machine)
     for command, count in executed.items():
         if count > asked[command]:
@@ -129,19 +138,24 @@ def wrong_execution(told: list[RecordedRequest], reference: ReferenceReplica) ->
                 f"{render(command[1])} was executed {count} times, but clients sent it {asked[command]} times"
             )
     results = {(done.machine, done.command, done.body) for done in reference.done.values()}
-    for one in calls:
-        if one.outcome is OutcomeKind.DONE and (one.request.key, one.request.value, one.body) not in results:
-            return Inconsistency(f"{one.client} {_describe_answer(one)}, but no execution had this result", one)
+    for record in calls:
+        if (
+            record.outcome is OutcomeKind.DONE
+            and (record.request.key, record.request.value, record.body) not in results
+        ):
+            return Inconsistency(
+                f"{record.client} {_describe_answer(record)}, but no execution had this result", record
+            )
     return None
 
 
-def _describe_answer(one: RecordedRequest) -> str:
+def _describe_answer(record: RecordedRequest) -> str:
     """Return the request and its response as text, decoded for the key-value store."""
-    query = one.request.value
-    answer = one.body
-    if one.request.key == KEY_VALUE:
+    query = record.request.value
+    answer = record.body
+    if record.request.key == KEY_VALUE:
         with contextlib.suppress(msgspec.DecodeError):
-            return f"asked {render(_asked(one))} and was told {render(decode_result(answer))}"
+            return f"asked {render(_decoded_request(record))} and was told {render(decode_result(answer))}"
     return f"asked {render(query)} and was told {render(answer)}"
 
 
@@ -149,7 +163,7 @@ def _answers_over_time(
     queries: list[RecordedRequest], log: Group, machines: Machines
 ) -> dict[tuple[str, bytes], list[set[bytes]]]:
     """Return the valid results of each query before the first slot and after each slot."""
-    asked = {(one.request.key, one.request.value) for one in queries if one.request.verb != "watch"}
+    asked = {(record.request.key, record.request.value) for record in queries if record.request.verb != "watch"}
     answers: dict[tuple[str, bytes], list[set[bytes]]] = {query: [] for query in sorted(asked)}
     for reference in _replay(log, machines):
         for (machine, query), found in answers.items():
@@ -188,7 +202,9 @@ def _slots_of(calls: list[RecordedRequest], reference: ReferenceReplica) -> list
     for done in reference.done.values():
         places.setdefault((done.machine, done.command, done.body), done.slot)
     return [
-        (one, places[place]) for one in calls if (place := (one.request.key, one.request.value, one.body)) in places
+        (record, places[place])
+        for record in calls
+        if (place := (record.request.key, record.request.value, record.body)) in places
     ]
 
 
@@ -197,74 +213,83 @@ def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | 
     store = log.reference.machines.get(KEY_VALUE)
     if store is None:
         return None
-    for one in queries:
-        if one.request.verb == "watch" and one.request.key == KEY_VALUE:
-            told = decode_result(one.body)
+    for record in queries:
+        if record.request.verb == "watch" and record.request.key == KEY_VALUE:
+            observed = decode_result(record.body)
             # The final store has all changes, and an earlier response must be a prefix of them.
-            right = decode_result(store.query(one.request.value))
-            assert isinstance(right, Changed)
-            if not isinstance(told, Changed) or not _is_prefix(told, right):
+            expected = decode_result(store.query(record.request.value))
+            assert isinstance(expected, Changed)
+            if not isinstance(observed, Changed) or not _is_prefix(observed, expected):
                 return Inconsistency(
-                    f"{one.client} watched {render(one.request.value)} and was told {told}, expected {right}", one
+                    f"{record.client} watched {render(record.request.value)} and was told {observed}, expected {expected}",
+                    record,
                 )
     return None
 
 
-def _is_prefix(told: Changed, right: Changed) -> bool:
+def _is_prefix(observed: Changed, expected: Changed) -> bool:
     """Return whether a watch response contains all changes up to the position at which it reports to end."""
     # The response ends before change number `next_skip` of `next_revision`. A change that it lacks is missing if the
     # change's whole revision lies before that end. `lost` says that the store has dropped the changes.
-    end = (told.next_revision, told.next_skip)
-    missing = [change for change in right.changes[len(told.changes) :] if (change.revision + 1, 0) <= end]
-    return told.changes == right.changes[: len(told.changes)] and not missing and not told.lost
+    end = (observed.next_revision, observed.next_skip)
+    missing = [change for change in expected.changes[len(observed.changes) :] if (change.revision + 1, 0) <= end]
+    return observed.changes == expected.changes[: len(observed.changes)] and not missing and not observed.lost
 
 
 # ---- histories of keys -----------------------------------------------------------------------------------------------
 
 
-def store_history(told: list[RecordedRequest]) -> list[Operation]:
+def store_history(observed: list[RecordedRequest]) -> list[Operation]:
     """Return the operations on each key of the key-value store.
 
     Keys that can change without a request are excluded: keys with PREFIX, which expire with a session or a TTL, and
     JOB_KEYS, whose claims sum_history() checks.
     """
-    mine = [one for one in told if one.request.key == KEY_VALUE and one.request.verb in ("call", "ask")]
-    keys = sorted({key for one in mine for key in _keys(one) if not key.startswith(PREFIX)} - set(JOB_KEYS))
-    return [operation for one in mine for operation in _operations(one, keys) if operation.key in keys]
+    relevant = [
+        record for record in observed if record.request.key == KEY_VALUE and record.request.verb in ("call", "ask")
+    ]
+    keys = sorted({key for record in relevant for key in _keys(record) if not key.startswith(PREFIX)} - set(JOB_KEYS))
+    return [operation for record in relevant for operation in _operations(record, keys) if operation.key in keys]
 
 
-def sum_history(told: list[RecordedRequest]) -> Iterator[Operation]:
+def sum_history(observed: list[RecordedRequest]) -> Iterator[Operation]:
     """Yield the additions to each counter. A claim on a key counts as adding 1 to that key's claim count."""
-    for one in told:
-        if not _is_store_command(one) or one.outcome in _WITHOUT_EFFECT:
+    for record in observed:
+        if not _is_store_command(record) or record.outcome in _WITHOUT_EFFECT:
             continue
-        result = decode_result(one.body) if one.outcome is OutcomeKind.DONE else None
-        match _asked(one), result:
+        result = decode_result(record.body) if record.outcome is OutcomeKind.DONE else None
+        match _decoded_request(record), result:
             case Add(key, amount), None:
-                yield _operation(one, key, ("add", amount), None)
+                yield _operation(record, key, ("add", amount), None)
             case Add(key, amount), Found(items):
-                yield _operation(one, key, ("add", amount), int(items[0].value))
+                yield _operation(record, key, ("add", amount), int(items[0].value))
             # Without a response, any of the keys may have been claimed.
             case ClaimFree(), None:
-                yield from (_operation(one, key, ("add", 1), None) for key in JOB_KEYS)
+                yield from (_operation(record, key, ("add", 1), None) for key in JOB_KEYS)
             # A key's version is 1 when it is created, and rises with each claim.
             case ClaimFree(), Claimed(keys):
-                yield from (_operation(one, claimed.item.key, ("add", 1), claimed.item.version - 1) for claimed in keys)
+                yield from (
+                    _operation(record, claimed.item.key, ("add", 1), claimed.item.version - 1) for claimed in keys
+                )
 
 
-def other_history(told: list[RecordedRequest]) -> list[Operation]:
+def other_history(observed: list[RecordedRequest]) -> list[Operation]:
     """Return the operations on state machines that have no model."""
-    others = [one for one in told if one.request.verb in MACHINE_VERBS and one.request.key not in ("", KEY_VALUE)]
+    others = [
+        record
+        for record in observed
+        if record.request.verb in MACHINE_VERBS and record.request.key not in ("", KEY_VALUE)
+    ]
     return [
-        _operation(one, one.request.key, (one.request.verb, render(one.request.value)), render(one.body))
-        for one in others
-        if one.outcome not in _WITHOUT_EFFECT
+        _operation(record, record.request.key, (record.request.verb, render(record.request.value)), render(record.body))
+        for record in others
+        if record.outcome not in _WITHOUT_EFFECT
     ]
 
 
-def _keys(one: RecordedRequest) -> Iterator[str]:
+def _keys(record: RecordedRequest) -> Iterator[str]:
     """Yield the keys that a request names."""
-    asked = _asked(one)
+    asked = _decoded_request(record)
     match asked:
         case Transaction():
             yield from (operation.key for operation in asked.then if isinstance(operation, Put))
@@ -273,50 +298,50 @@ def _keys(one: RecordedRequest) -> Iterator[str]:
             yield asked.key
 
 
-def _is_store_command(one: RecordedRequest) -> bool:
-    return one.request.key == KEY_VALUE and one.request.verb == "call"
+def _is_store_command(record: RecordedRequest) -> bool:
+    return record.request.key == KEY_VALUE and record.request.verb == "call"
 
 
-def _asked(one: RecordedRequest) -> object:
-    decoder = command_decoder if one.request.verb == "call" else question_decoder
-    return decoder.decode(one.request.value)
+def _decoded_request(record: RecordedRequest) -> object:
+    decoder = command_decoder if record.request.verb == "call" else question_decoder
+    return decoder.decode(record.request.value)
 
 
-def _operations(one: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
+def _operations(record: RecordedRequest, keys: list[str]) -> Iterator[Operation]:
     """Split a request into single-key operations, which all took effect between its invocation and response."""
-    if one.outcome in _WITHOUT_EFFECT:
+    if record.outcome in _WITHOUT_EFFECT:
         return
-    result = decode_result(one.body) if one.outcome is OutcomeKind.DONE else None
+    result = decode_result(record.body) if record.outcome is OutcomeKind.DONE else None
     if isinstance(result, Malformed):
         # The store rejected the command, for example because of its quota.
         return
     # A response that shows a key's content, such as its previous value, also counts as a get.
-    match _asked(one):
+    match _decoded_request(record):
         case Put(key, value, previous):
-            yield _operation(one, key, ("put", value.decode()), _revision(result))
+            yield _operation(record, key, ("put", value.decode()), _revision(result))
             if previous and isinstance(result, Written):
-                yield _operation(one, key, ("get",), _content(result.previous))
+                yield _operation(record, key, ("get",), _content(result.previous))
         case Get(key) if isinstance(result, Found):
-            yield _operation(one, key, ("get",), _content(result.items[0] if result.items else None))
+            yield _operation(record, key, ("get",), _content(result.items[0] if result.items else None))
         case Range(first) if isinstance(result, Found):
             items = {item.key: item for item in result.items}
             yield from (
-                _operation(one, key, ("get",), _content(items.get(key))) for key in keys if key.startswith(first)
+                _operation(record, key, ("get",), _content(items.get(key))) for key in keys if key.startswith(first)
             )
         case Delete(key, prefix, previous):
             touched = [each for each in keys if each.startswith(key)] if prefix else [key]
             output = _delete_output(result, is_prefix=prefix)
-            yield from (_operation(one, each, ("delete",), output) for each in touched)
+            yield from (_operation(record, each, ("delete",), output) for each in touched)
             returns_old_value = previous and not prefix
             if returns_old_value and isinstance(result, Deleted):
-                yield _operation(one, key, ("get",), _content(result.previous))
+                yield _operation(record, key, ("get",), _content(result.previous))
         case CompareAndSet(key, revision, value) if value is not None:
-            told = False if isinstance(result, Refused) else _revision(result)
-            yield _operation(one, key, ("compare_and_set_revision", revision, value.decode()), told)
+            observed = False if isinstance(result, Refused) else _revision(result)
+            yield _operation(record, key, ("compare_and_set_revision", revision, value.decode()), observed)
             if isinstance(result, Refused):
-                yield _operation(one, key, ("get",), _content(result.current))
+                yield _operation(record, key, ("get",), _content(result.current))
         case Transaction(conditions, then):
-            yield from _transaction_operations(one, conditions, then, result)
+            yield from _transaction_operations(record, conditions, then, result)
 
 
 def _delete_output(result: KeyValueResult | None, *, is_prefix: bool) -> Output:
@@ -330,28 +355,28 @@ def _delete_output(result: KeyValueResult | None, *, is_prefix: bool) -> Output:
 
 
 def _transaction_operations(
-    one: RecordedRequest, conditions: tuple[Condition, ...], then: tuple[object, ...], result: KeyValueResult | None
+    record: RecordedRequest, conditions: tuple[Condition, ...], then: tuple[object, ...], result: KeyValueResult | None
 ) -> Iterator[Operation]:
     """Yield the puts of a transaction. The put of a transaction with a condition becomes a compare-and-set."""
     puts = [operation for operation in then if isinstance(operation, Put)]
     for put in puts:
-        told: Output = result.revision if isinstance(result, Branch) and result.succeeded else None
+        observed: Output = result.revision if isinstance(result, Branch) and result.succeeded else None
         # The simulated clients send at most one condition: on the value of the key that they put. The empty value
         # stands for a missing key.
         if conditions and isinstance(conditions[0].operand, bytes):
             expected = conditions[0].operand.decode() or None
             refused = isinstance(result, Branch) and not result.succeeded
             yield _operation(
-                one, put.key, ("compare_and_set", expected, put.value.decode()), False if refused else told
+                record, put.key, ("compare_and_set", expected, put.value.decode()), False if refused else observed
             )
         else:
-            yield _operation(one, put.key, ("put", put.value.decode()), told)
+            yield _operation(record, put.key, ("put", put.value.decode()), observed)
 
 
-def _operation(one: RecordedRequest, key: str, asked: Input, output: Output) -> Operation:
-    if one.outcome is not OutcomeKind.DONE:
-        return Operation(one.client, key, asked, None, one.invoked, None, RecordedOutcome.UNKNOWN)
-    return Operation(one.client, key, asked, output, one.invoked, one.responded)
+def _operation(record: RecordedRequest, key: str, asked: Input, output: Output) -> Operation:
+    if record.outcome is not OutcomeKind.DONE:
+        return Operation(record.client, key, asked, None, record.invoked, None, RecordedOutcome.UNKNOWN)
+    return Operation(record.client, key, asked, output, record.invoked, record.responded)
 
 
 def _revision(result: KeyValueResult | None) -> int | None:
@@ -362,33 +387,35 @@ def _content(item: Item | None) -> tuple[str | None, int]:
     return (None, 0) if item is None else (item.value.decode(), item.revision)
 
 
-def wrong_revision(told: list[RecordedRequest]) -> Inconsistency | None:
+def wrong_revision(observed: list[RecordedRequest]) -> Inconsistency | None:
     """Check that writes have unique revisions in real-time order. Return the first inconsistency, or None."""
-    writes = [(one, revision) for one in told if (revision := _written(one))]
+    writes = [(record, revision) for record in observed if (revision := _written(record))]
     by_revision: dict[int, RecordedRequest] = {}
-    for one, revision in writes:
-        other = by_revision.setdefault(revision, one)
-        if other is not one:
-            return Inconsistency(f"{other.request.id} and {one.request.id} were both told revision {revision}", one)
-    for one, revision in writes:
-        highest = max((known for before, known in writes if before.responded < one.invoked), default=0)
+    for record, revision in writes:
+        other = by_revision.setdefault(revision, record)
+        if other is not record:
+            return Inconsistency(
+                f"{other.request.id} and {record.request.id} were both told revision {revision}", record
+            )
+    for record, revision in writes:
+        highest = max((known for before, known in writes if before.responded < record.invoked), default=0)
         if highest >= revision:
             return Inconsistency(
-                f"{one.request.id} was told revision {revision} after another client had been told {highest}", one
+                f"{record.request.id} was told revision {revision} after another client had been told {highest}", record
             )
     return None
 
 
-def _written(one: RecordedRequest) -> int:
+def _written(record: RecordedRequest) -> int:
     """Return the revision of a request that changed the store, or 0."""
-    if not _is_store_command(one) or one.outcome is not OutcomeKind.DONE:
+    if not _is_store_command(record) or record.outcome is not OutcomeKind.DONE:
         return 0
-    match decode_result(one.body):
+    match decode_result(record.body):
         case Written(revision):
             return revision
         case Claimed(keys, revision) if keys:
             return revision
-        case Found(_, revision) if isinstance(_asked(one), Add):
+        case Found(_, revision) if isinstance(_decoded_request(record), Add):
             return revision
         case Deleted(revision, count) if count:
             return revision

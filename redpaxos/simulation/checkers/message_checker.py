@@ -100,7 +100,7 @@ class MessageChecker:
             self._check_release(envelope, channel)
             # Each copy of a store has facts of its own.
             from_disk = replace(
-                envelope, store_id=self._invariants.lives.key_of(envelope.store_id, envelope.incarnation)
+                envelope, store_id=self._invariants.incarnation_tracker.key_of(envelope.store_id, envelope.incarnation)
             )
             for group_message in envelope.messages:
                 self._check_message(from_disk, group_message.group, group_message.message)
@@ -302,16 +302,16 @@ class MessageChecker:
             self._invariants.fail(
                 "durable first", f"{envelope.source} sends a promise of {render(message.ballot)} before that is on disk"
             )
-        told = {vote.slot: vote.ballot for vote in message.votes}
-        for slot, ballot in told.items():
+        reported = {vote.slot: vote.ballot for vote in message.votes}
+        for slot, ballot in reported.items():
             # A new member also reports the votes that it has inherited from other acceptors.
             if (slot, ballot) not in facts.all_votes | facts.inherited:
                 self._invariants.fail(
                     "durable first", f"{envelope.source} reports a vote in slot {slot} that is not on disk"
                 )
         for slot, vote in facts.votes.items():
-            must_be_told = message.first_slot <= slot < message.end_slot and vote.ballot < message.ballot
-            if must_be_told and told.get(slot) != vote.ballot:
+            must_be_reported = message.first_slot <= slot < message.end_slot and vote.ballot < message.ballot
+            if must_be_reported and reported.get(slot) != vote.ballot:
                 self._invariants.fail(
                     "promises", f"{envelope.source} promises {render(message.ballot)} and omits its vote in slot {slot}"
                 )

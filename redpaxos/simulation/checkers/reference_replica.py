@@ -127,18 +127,18 @@ class EphemeralKeys:
 
     def _check_release(self, asked: object, body: bytes, release: int, first_release: int) -> None:
         """Check that a command is rejected before its first release, and afterwards only because of a quota."""
-        told = decode_result(body)
-        is_refused = isinstance(told, Malformed) and not told.reason.startswith(NO_ROOM)
+        result = decode_result(body)
+        is_refused = isinstance(result, Malformed) and not result.reason.startswith(NO_ROOM)
         must_be_refused = release < first_release
         if is_refused != must_be_refused:
-            self.wrong_release = f"{asked} has the result {told}, while the log names release {release}"
+            self.wrong_release = f"{asked} has the result {result}, while the log names release {release}"
 
     def _check_time(self, key: str, body: bytes, clock: int) -> None:
         """Check the remaining TTL that a command returned."""
-        told = decode_result(body)
-        right = self._seconds_left(key, clock)
-        if isinstance(told, TimeLeft) and told.ttl != right:
-            self.wrong_time = f"key {key} has {right} s left, but a command was told {told.ttl} s"
+        result = decode_result(body)
+        expected = self._seconds_left(key, clock)
+        if isinstance(result, TimeLeft) and result.ttl != expected:
+            self.wrong_time = f"key {key} has {expected} s left, but a command was told {result.ttl} s"
 
     def _seconds_left(self, key: str, clock: int) -> float | None:
         """Return the TTL that GetTtl must report at this time of the log's clock."""
@@ -264,7 +264,7 @@ class ReferenceReplica:
                     self._extend(call.session, is_late=is_late)
                     executed += self._execute_operation(slot, call, call.number, call.bodies[0], action)
                 case Tick() | Compact() if not is_late:
-                    self._tend(action)
+                    self._maintain_store(action)
                 case Upgrade(release, quota_bytes) if release > self.release:
                     self.release = release
                     self._quota.set_limit(quota_bytes or self._quota.limit_bytes)
@@ -277,7 +277,7 @@ class ReferenceReplica:
         self._ephemeral_names.append(self.ephemeral.names)
         return executed
 
-    def _tend(self, action: Tick | Compact) -> None:
+    def _maintain_store(self, action: Tick | Compact) -> None:
         """Apply a Tick, which starts and expires TTLs, or a Compact, which discards old changes."""
         store = self.machines.get(KEY_VALUE)
         if not isinstance(store, KeyValue):

@@ -73,6 +73,8 @@ class ReplicaChecker:
         if store is not None:
             found = decode_result(store.query(_EPHEMERAL))
             names = tuple(item.key for item in found.items) if isinstance(found, Found) else None
-            right = self._reference.ephemeral_before(slot)
-            if names != right:
-                self._fail("ephemeral", f"before slot {slot} {node} has the ephemeral keys {names}, expected {right}")
+            expected = self._reference.ephemeral_before(slot)
+            if names != expected:
+                self._fail(
+                    "ephemeral", f"before slot {slot} {node} has the ephemeral keys {names}, expected {expected}"
+                )

@@ -108,8 +108,10 @@ class RequestChecker:
                 for number, body in enumerate(result.bodies, result.number):
                     done = reference.done.get((result.session, number))
                     if done is None or done.body != body:
-                        told = f"{who} tells {client} {render(body)} for operation {number} of session {result.session}"
-                        self._fail("outcomes", f"{told}, expected {render(done)}")
+                        description = (
+                            f"{who} tells {client} {render(body)} for operation {number} of session {result.session}"
+                        )
+                        self._fail("outcomes", f"{description}, expected {render(done)}")
                 if inconsistency := self._leases.check_alive(result):
                     self._fail("leases", f"{who} tells {client}: {inconsistency}")
             # In this result, `number` is the nonce of the client's request to open a session.
@@ -138,14 +140,14 @@ class RequestChecker:
         instead of its value.
         """
         known = self._group(group).entries
-        right = known[entry.revision - 1] if 0 < entry.revision <= len(known) else None
+        expected = known[entry.revision - 1] if 0 < entry.revision <= len(known) else None
         is_trimmed = entry.revision < self._group(group).first_revision
-        may_be_trimmed = answers_id and is_trimmed and right != entry
-        if may_be_trimmed and right is not None and entry.value in self._group(group).trimmed_forms(right):
-            right = replace(right, value=entry.value)
-        if right != entry:
-            told = f"{who} tells {render(entry)} at revision {entry.revision} of {group}"
-            self._fail("outcomes", f"{told}, expected {render(right)}")
+        may_be_trimmed = answers_id and is_trimmed and expected != entry
+        if may_be_trimmed and expected is not None and entry.value in self._group(group).trimmed_forms(expected):
+            expected = replace(expected, value=entry.value)
+        if expected != entry:
+            description = f"{who} tells {render(entry)} at revision {entry.revision} of {group}"
+            self._fail("outcomes", f"{description}, expected {render(expected)}")
 
     def _check_not_done(self, group: Group, command_id: str) -> None:
         """Report a violation if every request for an executed command failed with NOT_DONE."""

@@ -83,10 +83,10 @@ class SimulatedClient:
         self.invariants = invariants
         self._endpoint = network.endpoint(plan.name)
         settings = CallSettings(first_resend_seconds=plan.patience_seconds)
-        chance = world.stream(f"client {plan.name}")
+        rng = world.stream(f"client {plan.name}")
         name = CLIENT_PREFIX + plan.name  # The prefix lets a node recognize a client that it has not seen yet.
         self.engine = Engine(
-            self._endpoint, CLUSTER, name, codec=codec, random=chance, only_node=plan.node, settings=settings
+            self._endpoint, CLUSTER, name, codec=codec, random=rng, only_node=plan.node, settings=settings
         )
         self.engine.loop.on_failure = partial(report_failure, invariants, plan.name)
         self._endpoint.subscribe(self.engine.connection.channel, self._deliver)
@@ -114,7 +114,7 @@ class SimulatedClient:
         self._callers = [
             self.engine.loop.start(self._run_caller(self._plan.requests[first::count])) for first in range(count)
         ]
-        self._run_pass()
+        self._run_iteration()
 
     def cut_off_unless_protected(self) -> None:
         """Drop all further messages from this client, unless its requests carry its cluster id.
@@ -126,9 +126,9 @@ class SimulatedClient:
             self._endpoint.died_at = -math.inf
 
     def _deliver(self, channel: str, payload: bytes) -> None:
-        self._run_pass(partial(self.engine.connection.hear, channel, payload))
+        self._run_iteration(partial(self.engine.connection.hear, channel, payload))
 
-    def _run_pass(self, *acts: Callable[[], object]) -> None:
+    def _run_iteration(self, *acts: Callable[[], object]) -> None:
         """Run one iteration of the engine's loop and schedule the next. Close the engine when all callers are done."""
         due = self.engine.run_pass(self._world.now, acts)
         # Emptying `_callers` makes sure that the engine is closed only once.
@@ -137,13 +137,13 @@ class SimulatedClient:
             self.engine.close()
         elif due < self._due:
             self._due = due
-            self._world.at(due, partial(self._run_planned_pass, due))
+            self._world.at(due, partial(self._run_scheduled_iteration, due))
 
-    def _run_planned_pass(self, due: float) -> None:
+    def _run_scheduled_iteration(self, due: float) -> None:
         """Run a scheduled iteration, unless an earlier one has superseded it."""
         if due == self._due:
             self._due = math.inf
-            self._run_pass()
+            self._run_iteration()
 
     def _count_and_send(self, target: str, group: str, message: WireMessage) -> bool:
         """Send a message for the engine, and count requests to detect a client that retries without backoff."""
@@ -172,7 +172,7 @@ class SimulatedClient:
             self._publish_json(request, command)
             return None
         try:
-            await self._carry_out(request, command, record)
+            await self._execute(request, command, record)
             outcome = OutcomeKind.DONE
         except CommandRaisedError as error:
             outcome = OutcomeKind.DONE
@@ -213,13 +213,13 @@ class SimulatedClient:
     def _check_pauses(self, record: RecordedRequest, ask_count: int, seconds: float) -> None:
         """Check that a request was not resent too often for its duration. Several callers may share an id."""
         key = (group_of(record.request), record.request.id)
-        namesakes = (other for other in self.told if (group_of(other.request), other.request.id) == key)
-        calls = (other for other in namesakes if other.request.verb not in JSON_CHANNEL_VERBS)
+        with_same_id = (other for other in self.told if (group_of(other.request), other.request.id) == key)
+        calls = (other for other in with_same_id if other.request.verb not in JSON_CHANNEL_VERBS)
         call_count = sum(other.outcome is None or other.responded > record.invoked for other in calls)
         if ask_count > call_count * (_BURST_ASK_COUNT + _ASKS_A_SECOND * seconds):
             self.invariants.fail("progress", f"{self.name} asked {ask_count} times in {seconds:.3f} s without a pause")
 
-    async def _carry_out(self, request: Request, command: LogCommand, record: RecordedRequest) -> None:
+    async def _execute(self, request: Request, command: LogCommand, record: RecordedRequest) -> None:
         """Send a request through the engine, and store the response in the record."""
         engine = self.engine
         group = group_of(request)

@@ -16,7 +16,7 @@ from redpaxos.simulation.world.network import Network
 from redpaxos.simulation.world.node import SimulatedNode
 from redpaxos.simulation.world.world import World
 
-_LOOK_SECONDS = 0.02
+_POLL_SECONDS = 0.02
 _TIMEOUT_SECONDS = 3.0
 
 
@@ -51,7 +51,7 @@ class MembershipChanger:
         voting = [name for name in joined.members if self._nodes[name].is_up and self._nodes[name].is_admitted]
         # A new member must copy the votes of `transfer_count` others, so wait until that many are available.
         if len(voting) < joined.transfer_count:
-            self._world.after(_LOOK_SECONDS, lambda: self.add_member(node, lost, members, then))
+            self._world.after(_POLL_SECONDS, lambda: self.add_member(node, lost, members, then))
         else:
             self._propose(
                 joined, leaving=lost, proposer="", then=lambda decided: self.add_member(node, lost, decided, then)
@@ -92,17 +92,17 @@ class MembershipChanger:
         )
         client.start()
 
-        def look() -> None:
+        def poll() -> None:
             """Call `then` if the membership is decided, and otherwise poll again."""
-            told = client.told[-1] if client.told else None
-            if told is not None and told.outcome is OutcomeKind.DONE:
-                decided = decode_members(told.entries[0].value)
+            record = client.told[-1] if client.told else None
+            if record is not None and record.outcome is OutcomeKind.DONE:
+                decided = decode_members(record.entries[0].value)
                 if decided:
                     then(decided)
                     return
             # The change needs a later release, so ask the leader to finalize it without the departing member.
             if wanted.needed_release > self._invariants.group(LOG).reference.release:
                 client.engine.connection.send(PROPOSERS, LOG, FindLeader(wanted.needed_release, (leaving,)))
-            self._world.after(_LOOK_SECONDS, look)
+            self._world.after(_POLL_SECONDS, poll)
 
-        look()
+        poll()

@@ -15,14 +15,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from redpaxos.simulation.linearizability.history import Operation, RecordedOutcome
-from redpaxos.simulation.linearizability.models.base import Model, heard
+from redpaxos.simulation.linearizability.models.base import Model, observed_output
 from redpaxos.simulation.linearizability.search import Budget, Ordered, OutOfSteps, Search, Stuck
 from redpaxos.simulation.linearizability.shrinking import Broken, look_nearby, shrink
 
 # The maximum number of model steps for one key. They take about 10 s on one core.
 STEP_BUDGET = 5_000_000
 # After this many steps without progress, the search looks for a contradiction around the culprit.
-_PATIENCE = 50_000
+_STALL_STEPS = 50_000
 
 
 @dataclass(frozen=True)
@@ -116,10 +116,10 @@ def _judge(model: Model[Any], part: list[Operation], step_budget: int) -> Ordere
     found much sooner than by trying all orders of the earlier operations.
     """
     budget = Budget(step_budget)
-    patience = _PATIENCE
+    stall_steps = _STALL_STEPS
     search = Search(model, part, budget)
     while True:
-        result = search.run(patience)
+        result = search.run(stall_steps)
         if isinstance(result, Ordered):
             return result
         nearby = look_nearby(model, part, result.culprit)
@@ -131,7 +131,7 @@ def _judge(model: Model[Any], part: list[Operation], step_budget: int) -> Ordere
             return Broken(model, part, result.culprit)
         if budget.left < 0:
             return result
-        patience *= 2
+        stall_steps *= 2
 
 
 def _by_key(operations: Iterable[Operation]) -> dict[str, list[Operation]]:
@@ -163,6 +163,6 @@ def _with_states(model: Model[Any], order: list[Operation]) -> tuple[Step, ...]:
     steps = []
     state = model.initial()
     for operation in order:
-        state = model.step(state, operation.input, heard(operation))
+        state = model.step(state, operation.input, observed_output(operation))
         steps.append(Step(operation, model.describe(state)))
     return tuple(steps)

@@ -71,9 +71,9 @@ def run_page(
                 broken.append(_contradiction_section(verdict))
             else:
                 others.append(_key_section(model.name, key, part, verdict, culprit))
-    for key, told in groupby(sorted(unordered, key=attrgetter("key")), key=attrgetter("key")):
+    for key, of_key in groupby(sorted(unordered, key=attrgetter("key")), key=attrgetter("key")):
         # Without a model no order is known, so these are drawn as if the search had not finished.
-        others.append(_key_section(key, key, list(told), Inconclusive(keys=(key,), step_budget=0), culprit))
+        others.append(_key_section(key, key, list(of_key), Inconclusive(keys=(key,), step_budget=0), culprit))
     # The section with the culprit comes first.
     others.sort(key=itemgetter(0), reverse=True)
     rest = "".join(section for _, section in others) or "<p>There is nothing to draw.</p>"

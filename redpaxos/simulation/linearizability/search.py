@@ -71,7 +71,7 @@ class Response:
 
     call: Placeable
     # The calls in flight, including this one, in the order of their responses.
-    under_way: tuple[Placeable, ...]
+    in_flight: tuple[Placeable, ...]
     # The running calls that only observe.
     observers: tuple[Placeable, ...]
     # The running calls with a number, in increasing order.
@@ -144,7 +144,7 @@ class Timeline:
 
         Candidates are calls in flight, calls invoked before the deadline, and unused unknown operations.
         """
-        if any(call.shows in (need, ANYTHING) and not placed & call.bit for call in self.moments[moment].under_way):
+        if any(call.shows in (need, ANYTHING) and not placed & call.bit for call in self.moments[moment].in_flight):
             return True
         for invocations in (self._supplied_at.get(need, ()), self._supplied_at.get(ANYTHING, ())):
             following = bisect_right(invocations, moment)
@@ -158,20 +158,20 @@ class Timeline:
         events = _events(operations)
         responses = [index for _, is_response, index in events if is_response]
         last_moments = {index: moment for moment, index in enumerate(responses)}
-        under_way: dict[int, Placeable] = {}
+        in_flight: dict[int, Placeable] = {}
         free_bits: list[int] = []
         for _, is_response, index in events:
             operation = operations[index]
             if is_response:
-                self._add_moment(under_way[index], under_way.values())
-                call = under_way.pop(index)
+                self._add_moment(in_flight[index], in_flight.values())
+                call = in_flight.pop(index)
                 free_bits.append(call.bit)
                 self._calls_by_need.setdefault(call.needs, []).append(call)
             elif operation.outcome is RecordedOutcome.DONE:
                 # The bits of calls that have responded are used again, which keeps the masks small.
-                bit = free_bits.pop() if free_bits else 1 << len(under_way)
+                bit = free_bits.pop() if free_bits else 1 << len(in_flight)
                 call = self._call(operation, operation.output, bit, last_moments[index])
-                under_way[index] = call
+                in_flight[index] = call
                 self._supplied_at.setdefault(call.shows, []).append(call.first_moment)
             elif not self.model.observes(operation.input, UNKNOWN):
                 # An unknown operation that only observes has neither a response nor an effect, and is left out.
@@ -196,14 +196,14 @@ class Timeline:
             last_moment=last_moment,
         )
 
-    def _add_moment(self, call: Placeable, under_way: Iterable[Placeable]) -> None:
+    def _add_moment(self, call: Placeable, in_flight: Iterable[Placeable]) -> None:
         """Append the response of a call, with the calls that are running at that moment."""
-        calls = sorted(under_way, key=_last_moment)
+        calls = sorted(in_flight, key=_last_moment)
         numbered = sorted((number, call.bit, call) for call in calls if (number := call.number) is not None)
         self.moments.append(
             Response(
                 call=call,
-                under_way=tuple(calls),
+                in_flight=tuple(calls),
                 observers=tuple(call for call in calls if call.observes),
                 numbered=tuple(call for _, _, call in numbered),
                 unknown_count=self._unknown_count,
@@ -302,10 +302,10 @@ class Search:
         # The stack: for each node of the current walk, its successors that are not tried yet.
         self._untried: list[Iterator[WalkPosition]] = [iter((start,))]
 
-    def run(self, patience: int = sys.maxsize) -> Ordered | Stuck | OutOfSteps:
+    def run(self, stall_steps: int = sys.maxsize) -> Ordered | Stuck | OutOfSteps:
         """Search until there is a result, the budget is used up, or this many steps made no progress."""
         moments = self._timeline.moments
-        give_up_at = self._budget.left - patience
+        give_up_at = self._budget.left - stall_steps
         while self._untried:
             if self._budget.left < max(0, give_up_at):
                 return OutOfSteps(moments[self._furthest.moment].call.operation)
@@ -319,7 +319,7 @@ class Search:
             if self._is_known(node):
                 continue
             if node.moment > self._furthest.moment:
-                give_up_at = self._budget.left - patience
+                give_up_at = self._budget.left - stall_steps
             self._furthest = max(self._furthest, node, key=_progress)
             self._untried.append(self._successors(node))
         return Stuck(_order(self._furthest.trail), moments[self._furthest.moment].call.operation)
@@ -370,12 +370,12 @@ class Search:
         is_next = due.number is None or due.number == lowest
         if after is not None and is_next:
             yield from self._place(node, due, after)
-        self._budget.left -= 1 + len(moment.under_way)
+        self._budget.left -= 1 + len(moment.in_flight)
         stuck = [] if after is not None else [due]
         possible: list[tuple[Placeable, Any]] = []
         # Of calls that differ only in their times, it is enough to try the one that responds first.
         kinds = {due.kind}
-        for call in moment.under_way:
+        for call in moment.in_flight:
             if node.placed & call.bit or call.kind in kinds:
                 continue
             kinds.add(call.kind)

@@ -16,9 +16,9 @@ from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.scenarios.fault_kinds import (
     CLONED,
     EMPTIED,
-    FOUNDER,
     LOG_REVERTED,
     MEMORY_REVERTED,
+    SECOND_BOOTSTRAP,
     STOPPED_COPY,
 )
 from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
@@ -26,12 +26,12 @@ from redpaxos.simulation.world.cluster import SimulatedCluster
 from redpaxos.simulation.world.disks import Disk
 from redpaxos.simulation.world.node import SimulatedNode
 
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 _EMPTY_SECONDS = 0.2
 
 
 class Copies:
-    """Injects the faults COPIES, EMPTIED and FOUNDER."""
+    """Injects the faults COPIES, EMPTIED and SECOND_BOOTSTRAP."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Copies:
         begin_history: Callable[[], None],
     ) -> None:
         """`begin_history` creates new checkers for the cluster that bootstraps after all disks are wiped."""
-        self._calm_at = plan.chaos_seconds
+        self._recovery_at = plan.chaos_seconds
         self._cluster = cluster
         self._world = cluster.world
         self._nodes = nodes
@@ -51,15 +51,15 @@ class Copies:
 
     def inject(self, fault: Fault) -> None:
         """Take the copies that a fault needs, and schedule their use."""
-        # EMPTIED and FOUNDER need no copy.
+        # EMPTIED and SECOND_BOOTSTRAP need no copy.
         if fault.kind == EMPTIED:
-            return self._once_turned(fault, partial(self._prepare_emptying, fault))
-        if fault.kind == FOUNDER:
-            return self._once_turned(fault, partial(self._start_founder, fault))
+            return self._once_finalized(fault, partial(self._prepare_emptying, fault))
+        if fault.kind == SECOND_BOOTSTRAP:
+            return self._once_finalized(fault, partial(self._start_second_bootstrap, fault))
         for node in (self._nodes[name] for name in fault.targets):
             if node.is_up and not node.has_store_mismatch:
                 self._world.note("nemesis", f"copies the disks of {node.name}")
-                self._world.after(fault.seconds, partial(self._once_turned, fault, self._copy(node, fault)))
+                self._world.after(fault.seconds, partial(self._once_finalized, fault, self._copy(node, fault)))
         return None
 
     def _copy(self, node: SimulatedNode, fault: Fault) -> Callable[[], None]:
@@ -79,12 +79,12 @@ class Copies:
         resume = node.save_memory(disks) if fault.kind == MEMORY_REVERTED else None
         return partial(self._revert, node, disks, fault.amount, resume)
 
-    def _once_turned(self, fault: Fault, act: Callable[[], None]) -> None:
+    def _once_finalized(self, fault: Fault, act: Callable[[], None]) -> None:
         """Call `act` as soon as all running nodes have finalized the release with rollback detection.
 
         If the recovery phase begins first, the fault is dropped.
         """
-        if self._world.now >= self._calm_at:
+        if self._world.now >= self._recovery_at:
             return
         # A store records its release beside the ids of its peers' stores.
         stores = [store for node in self._nodes.values() if node.is_up for store in node.stores.values()]
@@ -93,7 +93,7 @@ class Copies:
             self._world.note("nemesis", f"{fault.kind} {' '.join(fault.targets)}")
             act()
         else:
-            self._world.after(_LOOK_SECONDS, partial(self._once_turned, fault, act))
+            self._world.after(_POLL_SECONDS, partial(self._once_finalized, fault, act))
 
     def _revert(
         self, node: SimulatedNode, disks: dict[str, Disk], down_seconds: float, resume: Callable[[], bool] | None
@@ -105,25 +105,25 @@ class Copies:
         elif disks:
             node.crash()
             node.put_back_disks(node.disks | disks)
-            self._world.after(down_seconds, lambda: node.start() if self._world.now < self._calm_at else None)
+            self._world.after(down_seconds, lambda: node.start() if self._world.now < self._recovery_at else None)
 
     def _clone(self, node: SimulatedNode, disks: dict[str, Disk], life_seconds: float) -> None:
         """Start a clone on the copied disks. Crash it after `life_seconds`, or when the recovery phase begins."""
         clone = SimulatedNode(node.plan, self._cluster, is_clone=True)
         clone.disks = disks
-        end = min(self._world.now + life_seconds, self._calm_at)
+        end = min(self._world.now + life_seconds, self._recovery_at)
         # An original that starts before this time may detect its clone and stop, which is not a violation.
         node.cloned_until = max(node.cloned_until, end)
         # This starts the clone.
         clone.become_member(node.membership)
         self._world.at(end, clone.crash)
 
-    def _start_founder(self, fault: Fault) -> None:
+    def _start_second_bootstrap(self, fault: Fault) -> None:
         """Start a node that tries to bootstrap alone under the same cluster name. It must not decide anything."""
-        founder = SimulatedNode(NodePlan("founder", release=RELEASE), self._cluster)
+        node = SimulatedNode(NodePlan("founder", release=RELEASE), self._cluster)
         # This starts the node.
-        founder.become_member(first_members((founder.name,)))
-        self._world.at(min(self._world.now + fault.seconds, self._calm_at), founder.crash)
+        node.become_member(first_members((node.name,)))
+        self._world.at(min(self._world.now + fault.seconds, self._recovery_at), node.crash)
 
     def _prepare_emptying(self, fault: Fault) -> None:
         """Drop the frames in flight, and schedule the wiping of all disks.
@@ -136,7 +136,7 @@ class Copies:
         for client in self._clients:
             client.cut_off_unless_protected()
         # The disks have to be wiped before the recovery phase begins, so wait at most half of the time until then.
-        self._world.after(min(_EMPTY_SECONDS, self._calm_at - self._world.now) / 2, partial(self._empty, fault))
+        self._world.after(min(_EMPTY_SECONDS, self._recovery_at - self._world.now) / 2, partial(self._empty, fault))
 
     def _empty(self, fault: Fault) -> None:
         """Wipe all disks, so that the nodes bootstrap a new cluster.
@@ -151,7 +151,7 @@ class Copies:
             self._world.after(fault.seconds, node.start)
         self._begin_history()
         if fault.amount:
-            self._world.after(fault.seconds + _LOOK_SECONDS, partial(self._watch_first_start, fault, set()))
+            self._world.after(fault.seconds + _POLL_SECONDS, partial(self._watch_first_start, fault, set()))
 
     def _watch_first_start(self, fault: Fault, admitted: set[str]) -> None:
         """Wipe all disks again if a delayed frame blocks the bootstrap, as the node's warning advises an operator.
@@ -163,8 +163,8 @@ class Copies:
         admitted.update(node.name for node in running if node.is_admitted)
         if quorum.accepted(admitted):
             return
-        if any(node.founds_no_cluster for node in running):
+        if any(node.refuses_to_bootstrap for node in running):
             self._world.fired["begun afresh"] += 1
             self._empty(replace(fault, amount=0.0))
         else:
-            self._world.after(_LOOK_SECONDS, partial(self._watch_first_start, fault, admitted))
+            self._world.after(_POLL_SECONDS, partial(self._watch_first_start, fault, admitted))

@@ -43,7 +43,7 @@ class LatentDamage:
         self._world = world
         self._nodes = nodes
         self._fail = fail
-        self._chance = world.stream("damage")
+        self._rng = world.stream("damage")
         # The key-value stores in which a bit has flipped, by node.
         self._flipped_keys: dict[str, KeyValue] = {}
 
@@ -63,19 +63,19 @@ class LatentDamage:
 
     def _flip_row(self, node: SimulatedNode) -> Damage | None:
         stores = _simulated_stores(node)
-        return self._chance.choice(stores).flip_any_row(self._chance) if stores else None
+        return self._rng.choice(stores).flip_any_row(self._rng) if stores else None
 
     def _lose_page(self, node: SimulatedNode) -> str:
         """Stop the node, so that all its writes have reached their pages, and restore an earlier version of a page."""
         node.stop()
-        return self._chance.choice(list(node.disks.values())).lose_page(self._chance)
+        return self._rng.choice(list(node.disks.values())).lose_page(self._rng)
 
     def _flip_key(self, node: SimulatedNode) -> str:
         keys = _keys_of(node)
         item = None if keys is None else keys.quota.items.find(UNREAD_KEY)
         if keys is None or item is None or self._has_flipped_key(node):
             return ""
-        keys.quota.items.by_key[UNREAD_KEY] = replace(item, value=flipped(item.value, self._chance))
+        keys.quota.items.by_key[UNREAD_KEY] = replace(item, value=flipped(item.value, self._rng))
         self._flipped_keys[node.name] = keys
         return UNREAD_KEY
 

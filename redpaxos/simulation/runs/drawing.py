@@ -30,7 +30,7 @@ _FIRST_START = "starts incarnation 1"
 
 def picture(result: Result, *, row_limit: int = 400) -> str:
     """Return a sequence diagram of all delivered messages, followed by the violation."""
-    builder = _LadderBuilder(_usual_group(result))
+    builder = _DiagramBuilder(_default_group(result))
     for time, who, what in result.trace.notes:
         builder.add(time, who, what)
     left_out = len(builder.rows) - row_limit
@@ -62,37 +62,37 @@ def page(result: Result, machines: Machines = MACHINES) -> str:
     )
 
 
-class _LadderBuilder:
+class _DiagramBuilder:
     """Collects the rows of a sequence diagram, and counts the omitted ones."""
 
-    def __init__(self, usual_group: str) -> None:
+    def __init__(self, default_group: str) -> None:
         self.rows: list[Row] = []
-        self._usual_group = usual_group
+        self._default_group = default_group
         self._chatter_count = 0
         self._repeated_count = 0
         # The row of each message's arrow, by the id of its envelope and by its label.
         self._arrow_rows: dict[tuple[int, str], int] = {}
         # The rows that were drawn in the recovery phase.
-        self._calm_rows: set[Row] = set()
-        self._is_calm = False
+        self._recovery_rows: set[Row] = set()
+        self._is_recovering = False
 
     def add(self, time: float, who: str, what: object) -> None:
         """Add the rows for one line of the trace."""
         # Only delivered messages are drawn.
         if " -x " in who:
             return
-        self._is_calm = self._is_calm or (who == "nemesis" and str(what).startswith("calm"))
-        rows = list(_rows(time, who, what, self._usual_group))
+        self._is_recovering = self._is_recovering or (who == "nemesis" and str(what).startswith("calm"))
+        rows = list(_rows(time, who, what, self._default_group))
         if " -> " in who and not rows:
             self._chatter_count += 1
         for row in rows:
-            if self._is_calm and row in self._calm_rows:
+            if self._is_recovering and row in self._recovery_rows:
                 self._repeated_count += 1
             # _extend_arrow() merges an arrow into the row of the same message if it can. All else gets a new row.
             elif not (isinstance(row, Arrow) and self._extend_arrow(row, id(what))):
                 self.rows.append(row)
-            if self._is_calm:
-                self._calm_rows.add(row)
+            if self._is_recovering:
+                self._recovery_rows.add(row)
 
     def remarks(self) -> Iterator[Remark]:
         """Yield how many rows and messages are not drawn."""
@@ -114,7 +114,7 @@ class _LadderBuilder:
         return True
 
 
-def _usual_group(result: Result) -> str:
+def _default_group(result: Result) -> str:
     """Return the default group, which labels omit: the only group in the diagram, or else the log."""
     envelopes = [what for _, who, what in result.trace.notes if isinstance(what, Envelope) and " -> " in who]
     groups = {
@@ -126,7 +126,7 @@ def _usual_group(result: Result) -> str:
     return groups.pop() if len(groups) == 1 else LOG
 
 
-def _rows(time: float, who: str, what: object, usual_group: str) -> Iterator[Row]:
+def _rows(time: float, who: str, what: object, default_group: str) -> Iterator[Row]:
     """Yield the rows for one line of the trace: a fault, an event of one node, or each message of a frame."""
     source, arrow, target = who.partition(" -> ")
     if who == "nemesis":
@@ -138,7 +138,7 @@ def _rows(time: float, who: str, what: object, usual_group: str) -> Iterator[Row
     elif isinstance(what, Envelope):
         for group_message in what.messages:
             if type(group_message.message).__name__ not in CHATTER:
-                of_group = "" if group_message.group == usual_group else f" of {group_message.group}"
+                of_group = "" if group_message.group == default_group else f" of {group_message.group}"
                 label = shorten(describe(group_message.message) + of_group, _LABEL_CHARACTERS)
                 yield ActorEvent(source, f"to itself: {label}") if source == target else Arrow(source, (target,), label)
     elif source != target:

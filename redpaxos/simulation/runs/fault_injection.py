@@ -22,13 +22,13 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     EMPTIED,
     ERROR,
     FLIPPED,
-    FOUNDER,
     FULL,
     JOINED,
     LATENT,
     LINKS,
     OUTAGES,
     REPLACED,
+    SECOND_BOOTSTRAP,
     SNAPSHOT_LOST,
     Pair,
     cut_links,
@@ -59,11 +59,11 @@ class Nemesis:
         self._world = world
         self._network = network
         self._nodes = nodes
-        self._chance = world.stream("nemesis")
+        self._rng = world.stream("nemesis")
         # An endpoint outside the cluster that publishes garbage.
         self._foreign_endpoint = network.endpoint("evil")
         # Whether the fault phase is over.
-        self._is_calm = False
+        self._is_recovering = False
         # Whether any disk was lost, damaged or replaced by a stale copy.
         self._has_lost_disk = False
         # The nodes that have joined the members, or are about to.
@@ -99,7 +99,7 @@ class Nemesis:
             "garbage frame": self._garbage,
             "subscriptions lost": self._lose_subscriptions,
             "subscriber cut off": self._lose_subscriptions,
-            **dict.fromkeys((*COPIES, EMPTIED, FOUNDER), self._copy),
+            **dict.fromkeys((*COPIES, EMPTIED, SECOND_BOOTSTRAP), self._copy),
             **dict.fromkeys(LATENT, self._damage),
             **dict.fromkeys(BURSTS, self._burst),
             **dict.fromkeys(("server down", "server killed", "server frozen", *OUTAGES), self._server_fault),
@@ -112,7 +112,7 @@ class Nemesis:
         for fault in (fault for fault in self._plan.faults if fault.kind not in MEMBER_CHANGES):
             self._world.at(fault.at, partial(self._inject, fault))
         if self._plan.calm_seconds:
-            self._world.at(self._plan.chaos_seconds, self.calm)
+            self._world.at(self._plan.chaos_seconds, self.begin_recovery)
 
     def _inject(self, fault: Fault) -> None:
         """Inject a fault now, resolving the target LEADER to the current leader."""
@@ -131,7 +131,7 @@ class Nemesis:
 
     def _later(self, seconds: float, act: Callable[[], None]) -> None:
         """Call `act` after this time, unless the recovery phase has begun."""
-        self._world.after(seconds, lambda: None if self._is_calm else act())
+        self._world.after(seconds, lambda: None if self._is_recovering else act())
 
     # ---- nodes -------------------------------------------------------------------------------------------------------
 
@@ -293,12 +293,10 @@ class Nemesis:
             node.crash()
             # An absent node ignores the start below.
             node.is_absent = not fault.amount
-            self._later(fault.seconds + self._chance.random(), node.start)
+            self._later(fault.seconds + self._rng.random(), node.start)
         # The change is made even if the recovery phase has begun by then. It starts from the membership of a random
         # other member.
-        self._world.after(
-            fault.seconds, lambda: self.add_member(new_node, lost, self._chance.choice(others).membership)
-        )
+        self._world.after(fault.seconds, lambda: self.add_member(new_node, lost, self._rng.choice(others).membership))
 
     def _flip_bit(self, fault: Fault) -> None:
         """Crash each target with a flipped bit, and restart it later. Only disks with real files count the fault."""
@@ -347,7 +345,7 @@ class Nemesis:
         def again() -> None:
             self._change(cut, by=-1)
             if self._world.now < until:
-                fresh = [(a, b) for a in self._nodes for b in self._nodes if a != b and self._chance.random() < 0.4]
+                fresh = [(a, b) for a in self._nodes for b in self._nodes if a != b and self._rng.random() < 0.4]
                 self._change(fresh, by=1)
                 self._patch(fresh, period_seconds, until)
 
@@ -372,8 +370,8 @@ class Nemesis:
         for target in (ACCEPTORS, PROPOSERS, LEARNERS, EVERYONE, *fault.targets):
             self._record_fault(fault)
             channel = CHANNELS.outgoing(target, "evil")
-            start = self._chance.choice((b"", b"rp", None))
-            body = self._chance.randbytes(self._chance.randint(0, 60))
+            start = self._rng.choice((b"", b"rp", None))
+            body = self._rng.randbytes(self._rng.randint(0, 60))
             payload = codec.frame(body, RELEASE, channel) if start is None else start + body
             with contextlib.suppress(TransportError):
                 self._foreign_endpoint.publish(channel, payload)
@@ -382,7 +380,7 @@ class Nemesis:
         """Drop the subscriptions of the targets, or of all if there are none, each for a random time."""
         self._record_fault(fault)
         self._network.drop_subscriptions(
-            fault.targets or self._network.names, lambda: self._chance.random() * fault.seconds
+            fault.targets or self._network.names, lambda: self._rng.random() * fault.seconds
         )
 
     def _server_fault(self, fault: Fault) -> None:
@@ -403,9 +401,7 @@ class Nemesis:
         if fault.kind == "server killed":
             # A killed server is down as above. It also loses the messages in flight, and all subscriptions.
             network.killed_at = now
-            network.drop_subscriptions(
-                network.names, lambda: fault.seconds + self._chance.random() * _RESUBSCRIBE_SECONDS
-            )
+            network.drop_subscriptions(network.names, lambda: fault.seconds + self._rng.random() * _RESUBSCRIBE_SECONDS)
 
     # ---- recovery phase ----------------------------------------------------------------------------------------------
 
@@ -417,15 +413,15 @@ class Nemesis:
         """
         return not self._has_lost_disk or self._is_core_admitted()
 
-    def calm(self) -> None:
+    def begin_recovery(self) -> None:
         """End all faults, and start the core. Stop all other nodes, as soon as the core is admitted."""
-        self._is_calm = True
+        self._is_recovering = True
         self._world.note("nemesis", f"calm: the core is {' '.join(self._plan.core)}")
         network = self._network
         network.cuts.clear()
         network.is_down = False
         network.frozen_until = 0.0
-        network.calm(self._plan.calm_delay_seconds)
+        network.begin_recovery(self._plan.calm_delay_seconds)
         for node in self._nodes.values():
             node.runner.lag_seconds = node.plan.lag_seconds
             node.set_clock_rate(node.plan.clock_rate)

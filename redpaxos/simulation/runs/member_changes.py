@@ -11,7 +11,7 @@ from redpaxos.simulation.world.cluster import SimulatedCluster
 from redpaxos.simulation.world.node import SimulatedNode
 
 MEMBER_CHANGES = (REMOVED, RETURNED)
-_LOOK_SECONDS = 0.05
+_POLL_SECONDS = 0.05
 
 
 class MemberChanges:
@@ -33,9 +33,9 @@ class MemberChanges:
     def start(self) -> None:
         """Schedule the first change."""
         if self._waiting:
-            self._go_on()
+            self._continue()
 
-    def _go_on(self) -> None:
+    def _continue(self) -> None:
         """Begin the next change when it is due and possible. After the last one, wait until all members may vote."""
         members = max((node.membership for node in self._nodes.values()), key=lambda members: members.number)
         if not self._waiting:
@@ -45,7 +45,7 @@ class MemberChanges:
             # The change calls this method again when it has ended.
             return
         if not self.is_over:
-            self._world.after(_LOOK_SECONDS, self._go_on)
+            self._world.after(_POLL_SECONDS, self._continue)
 
     def _begin(self, fault: Fault, members: Membership) -> bool:
         """Begin a change if enough other members can vote. Return True if it has begun or has been skipped."""
@@ -60,7 +60,7 @@ class MemberChanges:
         has_enough_nodes = proposers and len(others) >= fewest_others
         if not is_possible or not has_enough_nodes:
             # The minimizer has removed something from the plan that this change needs, so skip the change.
-            self._world.after(0.0, self._go_on)
+            self._world.after(0.0, self._continue)
             return True
         # The change can be made, but has to wait until enough of the others are up and may vote: a quorum of the
         # current members or, if the node can still vote, a majority of those that stay.
@@ -73,9 +73,11 @@ class MemberChanges:
         if fault.kind == RETURNED:
             self._empty(node, fault)
             # A node that is still a member replaces itself. One that was removed joins again.
-            self._changer.add_member(node, node.name if node.name in members.members else "", members, self._go_on)
+            self._changer.add_member(node, node.name if node.name in members.members else "", members, self._continue)
         else:
-            self._remove(node, fault, partial(self._changer.remove_member, node.name, members, proposers, self._go_on))
+            self._remove(
+                node, fault, partial(self._changer.remove_member, node.name, members, proposers, self._continue)
+            )
         return True
 
     def _empty(self, node: SimulatedNode, fault: Fault) -> None:

@@ -47,9 +47,9 @@ Change = Callable[[Plan], Plan]
 
 _NAMES = ("n1", "n2", "n3")
 _NOISE = LinkPlan(loss=0.2, duplication=0.05, spread_seconds=0.02, late_chance=0.05, late_seconds=0.5, reorders=True)
-_CHAOS_SECONDS = 1.5
+_FAULT_PHASE_SECONDS = 1.5
 # Any cluster with production settings makes progress much sooner.
-_CALM_SECONDS = 30.0
+_RECOVERY_SECONDS = 30.0
 # Each node crashes briefly four times, one node after the other.
 _CRASHES = tuple(
     Fault(0.2 * number + 0.05 * place, "crash", (name,), seconds=0.05)
@@ -117,7 +117,7 @@ class Minimizer:
         """Apply all passes once."""
         self.best = start
         removals = (
-            self._drop_calm,
+            self._drop_recovery,
             self._drop_faults,
             self._drop_kinds,
             self._drop_deliveries,
@@ -150,7 +150,7 @@ class Minimizer:
         result = run(plan=replace(plan, has_witnesses=False), actors=self._actors, machines=self._machines)
         return result if result.violation is not None and result.violation.invariant == self._invariant else None
 
-    def _drop_calm(self) -> None:
+    def _drop_recovery(self) -> None:
         """Remove the recovery phase, unless the violation is a lack of progress."""
         if self._invariant != "progress":
             self.fails(replace(self.best.plan, calm_seconds=0.0))
@@ -256,9 +256,9 @@ def plain_plans(plan: Plan) -> Iterator[Plan]:
             links=_NOISE,
             clients=tuple(_without_missing_nodes(client, names) for client in clients),
             faults=tuple(fault for fault in faults if fault.targets[0] in names),
-            chaos_seconds=max(_CHAOS_SECONDS, plan.chaos_seconds),
+            chaos_seconds=max(_FAULT_PHASE_SECONDS, plan.chaos_seconds),
             core=names,
-            calm_seconds=_CALM_SECONDS if plan.calm_seconds else 0.0,
+            calm_seconds=_RECOVERY_SECONDS if plan.calm_seconds else 0.0,
             is_admitted=True,
             is_founded=plan.is_founded,
         )
@@ -284,7 +284,7 @@ def _readers(plan: Plan) -> Iterator[tuple[ClientPlan, ...]]:
 def as_in_production(plan: Plan) -> Plan:
     """Return the plan with production settings, and extend its recovery phase, if any, to match."""
     return replace(
-        plan, settings=Settings(), calm_seconds=max(plan.calm_seconds, _CALM_SECONDS) if plan.calm_seconds else 0.0
+        plan, settings=Settings(), calm_seconds=max(plan.calm_seconds, _RECOVERY_SECONDS) if plan.calm_seconds else 0.0
     )
 
 

@@ -34,7 +34,7 @@ from redpaxos.simulation.runs.fault_injection import Nemesis
 from redpaxos.simulation.runs.member_changes import MemberChanges
 from redpaxos.simulation.runs.rounds import RoundNetwork, draw_rounds
 from redpaxos.simulation.scenarios.fault_kinds import LATENT
-from redpaxos.simulation.scenarios.limits import limits_in_calm, overridden
+from redpaxos.simulation.scenarios.limits import limits_in_recovery, overridden
 from redpaxos.simulation.scenarios.plan import (
     CHANNELS,
     ROUNDS,
@@ -48,7 +48,7 @@ from redpaxos.simulation.scenarios.plan import (
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.world.cluster import PRODUCTION, Actors, SimulatedCluster
 from redpaxos.simulation.world.network import Network
-from redpaxos.simulation.world.node import SimulatedNode, admit, found
+from redpaxos.simulation.world.node import SimulatedNode, admit, bootstrap
 from redpaxos.simulation.world.real_stores import temporary_disks
 from redpaxos.simulation.world.trace import Trace
 from redpaxos.simulation.world.world import World
@@ -126,7 +126,7 @@ class Simulation:
         self.nemesis.leader = lambda: self._observer.leader.node
         changer = MembershipChanger(self.world, self.network, self.cluster.codec, self.invariants, self.nodes)
         self.nemesis.add_member = changer.add_member
-        self._seat_changes = MemberChanges(plan, self.cluster, self.nodes, changer)
+        self._member_changes = MemberChanges(plan, self.cluster, self.nodes, changer)
         self.clients = [
             SimulatedClient(client, self.world, self.network, self.cluster.codec, self.invariants)
             for client in plan.clients
@@ -143,7 +143,7 @@ class Simulation:
         cluster.disk_observer = self.invariants
         cluster.on_store_opened = self.invariants.opened
         cluster.on_disk_copied = self.invariants.copied
-        cluster.is_outlived = self.invariants.lives.is_outlived
+        cluster.is_outlived = self.invariants.incarnation_tracker.is_outlived
         cluster.on_replica_progress = self._check_replica
         runners = RunnerChecker(self.invariants.group(LOG), self.invariants.fail)
         cluster.on_job_done = runners.job_done
@@ -185,7 +185,7 @@ class Simulation:
         with overridden(self.plan.limits):
             self._begin()
             self._until(self.plan.chaos_seconds, is_over=lambda: False)
-        with overridden(limits_in_calm(self.plan.limits)):
+        with overridden(limits_in_recovery(self.plan.limits)):
             recovery_seconds = self._recover() if self.plan.calm_seconds else 0.0
         self.judge()
         return self._result(recovery_seconds)
@@ -195,10 +195,12 @@ class Simulation:
         self.prober.start()
         deadline = self.plan.chaos_seconds + self.plan.calm_seconds
         # A node that has adopted the previous cluster's id may block all progress.
-        self._until(deadline, lambda: self._has_progressed() or self.invariants.has_heard_former)
+        self._until(deadline, lambda: self._has_progressed() or self.invariants.has_adopted_former_id)
         # After a violation no progress is required. The failed node may have closed its stores.
         must_progress = (
-            self.invariants.violation is None and self.nemesis.must_progress and not self.invariants.has_heard_former
+            self.invariants.violation is None
+            and self.nemesis.must_progress
+            and not self.invariants.has_adopted_former_id
         )
         recovery_seconds = self.world.now - self.plan.chaos_seconds if must_progress else 0.0
         if must_progress and not self._has_progressed():
@@ -215,9 +217,9 @@ class Simulation:
         if self.plan.is_admitted:
             admit(self.nodes.values(), self.cluster)
         if self.plan.is_founded:
-            self.invariants.given_ids = [found(self.nodes.values())]
+            self.invariants.given_ids = [bootstrap(self.nodes.values())]
         self.nemesis.schedule_faults()
-        self._seat_changes.start()
+        self._member_changes.start()
         for node in self.nodes.values():
             node.start()
         for client in self.clients:
@@ -253,7 +255,7 @@ class Simulation:
 
     def _has_progressed(self) -> bool:
         """Return whether all probes and membership changes succeeded, and the core has learned the whole log."""
-        if not self._seat_changes.is_over or not self.prober.is_done:
+        if not self._member_changes.is_over or not self.prober.is_done:
             return False
         # The probes run sequentially, and each is retried until it succeeds, so checking the last one is enough.
         if self.prober.told[-1].outcome is not OutcomeKind.DONE:
@@ -277,8 +279,8 @@ class Simulation:
             f"{one.request.id} {one.outcome.name if one.outcome is not None else 'waits'}" for one in self.prober.told
         )
         behind = " ".join(name for name in self.plan.core if not self._is_complete(self.nodes[name]))
-        seats = "" if self._seat_changes.is_over else "; a membership change has not finished"
-        return f"{told}; behind: {behind or 'none'}{seats}"
+        changes = "" if self._member_changes.is_over else "; a membership change has not finished"
+        return f"{told}; behind: {behind or 'none'}{changes}"
 
     def _fail_node(self, node: str, error: BaseException) -> None:
         self.invariants.fail(
@@ -297,7 +299,7 @@ class Simulation:
             if inconsistency := judge(told, history.group(LOG), self._machines):
                 self.invariants.fail(LINEARIZABILITY, inconsistency.text)
         # This plan asserts that each quorum has a witness: a member that can detect a stale store.
-        if self.plan.has_witnesses and self.invariants.lives.is_unwitnessed:
+        if self.plan.has_witnesses and self.invariants.incarnation_tracker.is_unwitnessed:
             self.invariants.fail(
                 "witnesses", "a copy that is behind met a quorum in which no member had recorded its later incarnation"
             )
@@ -315,7 +317,7 @@ class Simulation:
         is_excused = self.invariants.is_excused and not self.plan.has_witnesses
         counts = {
             "log truncated": self.invariants.truncation_count,
-            "quorum without a witness": int(self.invariants.lives.is_unwitnessed),
+            "quorum without a witness": int(self.invariants.incarnation_tracker.is_unwitnessed),
             "harm without a witness": int(is_excused),
         }
         return Result(

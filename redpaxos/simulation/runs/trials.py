@@ -120,8 +120,8 @@ class Simulate:
             if not isinstance(body, bytes):
                 raise TypeError(f"commands and questions must be bytes, found {body!r}")
         plan = plan_of(seed, scheduler)
-        chance = Random(f"trial {seed}")
-        clients = draw_machine_clients(chance, plan.chaos_seconds, plan.nodes, work)
+        rng = Random(f"trial {seed}")
+        clients = draw_machine_clients(rng, plan.chaos_seconds, plan.nodes, work)
         # `has_witnesses` asserts that the members can detect stale stores. That depended on the writes of the plan's
         # own clients, which are replaced here.
         return replace(

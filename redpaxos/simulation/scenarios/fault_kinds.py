@@ -50,7 +50,7 @@ LOG_REVERTED = "log reverted"
 MEMORY_REVERTED = "machine reverted"
 CLONED = "node cloned"
 EMPTIED = "all disks emptied"
-FOUNDER = "second founder"
+SECOND_BOOTSTRAP = "second founder"
 COPIES = (REVERTED, STOPPED_COPY, LOG_REVERTED, MEMORY_REVERTED, CLONED)
 """Faults that copy disks, and use the copies after `seconds`.
 
@@ -112,7 +112,7 @@ FAULTS = {
     LOG_REVERTED: "a node restarts on a snapshot of its log's store, beside the present store of its acceptor",
     MEMORY_REVERTED: "a machine is reverted to a snapshot of its disks and memory, and continues without a restart",
     CLONED: "a second process starts on a snapshot of a node's volume",
-    FOUNDER: (
+    SECOND_BOOTSTRAP: (
         "a node starts on empty disks beside the running cluster, as the only member of a cluster of the same name"
     ),
     EMPTIED: "all nodes restart with empty disks, while the clients continue",

@@ -29,23 +29,21 @@ _MOVED_MODULES = {"redpaxos.actors.base": "redpaxos.actors.cycle"}
 
 # These two may prevent progress. A learner drops votes beyond its horizon, so with a low one the leader has to send its
 # proposals again. An actor that takes one message in each cycle cannot keep up if a cycle takes time.
-_ONLY_IN_CHAOS = {"_HORIZON_SLOTS", "_CYCLE_MESSAGE_COUNT"}
+_ONLY_IN_FAULT_PHASE = {"_HORIZON_SLOTS", "_CYCLE_MESSAGE_COUNT"}
 
 
-def draw_limits(chance: Random) -> tuple[Limit, ...]:
+def draw_limits(rng: Random) -> tuple[Limit, ...]:
     """Draw lowered limits. Half of the runs have none; in the others, each is lowered with probability 0.5."""
-    if chance.random() < 0.5:
+    if rng.random() < 0.5:
         return ()
     return tuple(
-        (module, name, chance.choice(values))
-        for (module, name), values in _SMALL_VALUES.items()
-        if chance.random() < 0.5
+        (module, name, rng.choice(values)) for (module, name), values in _SMALL_VALUES.items() if rng.random() < 0.5
     )
 
 
-def limits_in_calm(limits: Iterable[Limit]) -> tuple[Limit, ...]:
+def limits_in_recovery(limits: Iterable[Limit]) -> tuple[Limit, ...]:
     """Return the limits that stay lowered in the recovery phase, because they do not prevent progress."""
-    return tuple(limit for limit in limits if limit[1] not in _ONLY_IN_CHAOS)
+    return tuple(limit for limit in limits if limit[1] not in _ONLY_IN_FAULT_PHASE)
 
 
 @contextlib.contextmanager

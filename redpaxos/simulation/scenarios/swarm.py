@@ -38,7 +38,7 @@ from redpaxos.simulation.scenarios.targeted.sequential import (
     draw_copy_under_caller,
     draw_sequential_nodes,
     sequential,
-    with_other_ways,
+    with_general_paths,
 )
 from redpaxos.simulation.scenarios.targeted.upgrades import with_releases
 from redpaxos.simulation.scenarios.workloads import draw_clients, with_fresh_values
@@ -81,18 +81,18 @@ _ADDITIONS = (
 
 def draw(seed: int) -> Plan:
     """Return the plan of this seed. One plan in five has a sequential caller."""
-    chance = Random(f"one caller {seed}")
-    drawn = chance.random()
+    rng = Random(f"one caller {seed}")
+    drawn = rng.random()
     # Each threshold is the upper bound of one share of the seeds. The first two shares get no additions.
     if drawn < 0.03:
-        plan = draw_copy_under_caller(seed, chance)
+        plan = draw_copy_under_caller(seed, rng)
     elif drawn < 0.1:
         plan = draw_sequential(seed, has_copies=drawn < 0.07)
     elif drawn < 0.2:
         plan = _with_additions(draw_sequential(seed))
     else:
         plan = _with_additions(_draw_kind(seed))
-    return with_other_ways(plan)
+    return with_general_paths(plan)
 
 
 def _with_additions(plan: Plan) -> Plan:
@@ -106,69 +106,69 @@ def draw_sequential(seed: int, *, has_copies: bool = False) -> Plan:
 
     In either case, the caller starts once the cluster has probably finalized the latest release.
     """
-    chance = Random(f"sequential {seed}")
-    nodes = draw_sequential_nodes(chance)
+    rng = Random(f"sequential {seed}")
+    nodes = draw_sequential_nodes(rng)
     members = tuple(node.name for node in nodes)
-    plan = sequential(_draw_for(chance, seed, nodes, members), chance)
-    with_copy = copying(plan, chance) if has_copies else plan
+    plan = sequential(_draw_for(rng, seed, nodes, members), rng)
+    with_copy = copying(plan, rng) if has_copies else plan
     # copying() defers the requests itself, unless it returns the plan unchanged.
     return after_finalization(plan) if with_copy is plan else with_copy
 
 
 def _draw_kind(seed: int) -> Plan:
     """Draw a random cluster, or a plan for a situation that random clusters rarely reach."""
-    chance = Random(f"plan {seed}")
+    rng = Random(f"plan {seed}")
     # Each threshold below is the upper bound of one plan's share of the seeds. From 0.7 to 0.97 the random cluster
     # stays as it is.
-    kind = chance.random()
-    plan = draw_any(chance, seed)
+    kind = rng.random()
+    plan = draw_any(rng, seed)
     if kind < 0.2:
-        return duel_for_decrees(plan, chance)
+        return duel_for_decrees(plan, rng)
     if kind < 0.32:
-        return duel_for_the_log(plan, chance)
+        return duel_for_the_log(plan, rng)
     if kind < 0.52:
-        return duel_for_the_store(plan, chance)
+        return duel_for_the_store(plan, rng)
     if kind < 0.57:
-        return lose_disk_of_voter(plan, chance)
+        return lose_disk_of_voter(plan, rng)
     if kind < 0.65:
-        return with_priorities(plan, chance)
+        return with_priorities(plan, rng)
     if kind > 0.98:
-        return read_at_former_leader(plan, chance)
+        return read_at_former_leader(plan, rng)
     if kind > 0.97:
-        return leave_successor_behind(plan, chance)
-    return roll_back_proposer(plan, chance) if kind < 0.7 else plan
+        return leave_successor_behind(plan, rng)
+    return roll_back_proposer(plan, rng) if kind < 0.7 else plan
 
 
-def with_priorities(plan: Plan, chance: Random) -> Plan:
+def with_priorities(plan: Plan, rng: Random) -> Plan:
     """Draw priorities, and lower the shortest wait before a node of higher priority offers to lead.
 
     One node may get priority 0, if another proposer of the core can lead.
     """
-    priorities = {node.name: chance.choice((1, 1, 2, 3)) for node in plan.nodes}
+    priorities = {node.name: rng.choice((1, 1, 2, 3)) for node in plan.nodes}
     able = [node.name for node in plan.nodes if node.name in plan.core and "proposer" in node.roles]
-    if len(able) > 1 and chance.random() < 0.4:
-        priorities[chance.choice(able)] = 0
+    if len(able) > 1 and rng.random() < 0.4:
+        priorities[rng.choice(able)] = 0
     nodes = tuple(replace(node, priority=priorities[node.name]) for node in plan.nodes)
     return replace(
         plan,
         nodes=nodes,
-        limits=(*plan.limits, ("redpaxos.paxos.election.transferee", "_MIN_HEARTBEATS", chance.choice((1, 3)))),
+        limits=(*plan.limits, ("redpaxos.paxos.election.transferee", "_MIN_HEARTBEATS", rng.choice((1, 3)))),
     )
 
 
-def draw_any(chance: Random, seed: int) -> Plan:
+def draw_any(rng: Random, seed: int) -> Plan:
     """Draw a random cluster with random faults and requests."""
-    nodes, members = _draw_nodes(chance)
-    return _draw_for(chance, seed, nodes, members)
+    nodes, members = _draw_nodes(rng)
+    return _draw_for(rng, seed, nodes, members)
 
 
-def _draw_for(chance: Random, seed: int, nodes: tuple[NodePlan, ...], members: tuple[str, ...]) -> Plan:
+def _draw_for(rng: Random, seed: int, nodes: tuple[NodePlan, ...], members: tuple[str, ...]) -> Plan:
     """Draw random faults and requests for these nodes."""
-    core = _draw_core(chance, nodes, members)
+    core = _draw_core(rng, nodes, members)
     # Most runs are short, because many short runs find more than a few long ones. Some faults need a long run to do
     # harm.
-    chaos_seconds = chance.uniform(0.4, 1.2) if chance.random() < 0.75 else chance.uniform(1.5, 3.0)
-    settings = _draw_settings(chance, seed)
+    chaos_seconds = rng.uniform(0.4, 1.2) if rng.random() < 0.75 else rng.uniform(1.5, 3.0)
+    settings = _draw_settings(rng, seed)
     # The recovery phase is long enough for some election timeouts, and for clients and messages still in flight. A
     # learner on the slowest clock may ask several times for missing slots, because the first nodes are down or do not
     # know them.
@@ -179,79 +179,77 @@ def _draw_for(chance: Random, seed: int, nodes: tuple[NodePlan, ...], members: t
         nodes=nodes,
         members=members,
         settings=settings,
-        links=_draw_links(chance),
-        clients=draw_clients(chance, chaos_seconds, nodes),
-        faults=_draw_faults(chance, [node.name for node in nodes], core, chaos_seconds),
+        links=_draw_links(rng),
+        clients=draw_clients(rng, chaos_seconds, nodes),
+        faults=_draw_faults(rng, [node.name for node in nodes], core, chaos_seconds),
         chaos_seconds=chaos_seconds,
         core=core,
         calm_seconds=5.0 + 4 * election_seconds + catch_up_seconds,
-        limits=draw_limits(chance),
-        secret=b"secret" if chance.random() < 0.2 else b"",
+        limits=draw_limits(rng),
+        secret=b"secret" if rng.random() < 0.2 else b"",
     )
 
 
-def _draw_nodes(chance: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...]]:
+def _draw_nodes(rng: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...]]:
     """Draw nodes that have all roles, nodes that have one role each, or a random mixture.
 
     Return them and the members.
     """
-    layout = chance.choice(("together", "together", "spread", "mixed"))
+    layout = rng.choice(("together", "together", "spread", "mixed"))
     roles: dict[str, tuple[str, ...]] = {}
     if layout == "together":
-        roles = {f"n{number}": ROLES for number in range(1, chance.choice((1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7)) + 1)}
+        roles = {f"n{number}": ROLES for number in range(1, rng.choice((1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7)) + 1)}
     elif layout == "spread":
-        roles = {f"a{number}": ("acceptor",) for number in range(1, chance.choice((1, 2, 3, 3, 4)) + 1)}
-        roles |= {f"p{number}": ("proposer",) for number in range(1, chance.choice((1, 2, 2, 3)) + 1)}
-        roles |= {f"l{number}": ("learner",) for number in range(1, chance.choice((0, 0, 1, 2)) + 1)}
+        roles = {f"a{number}": ("acceptor",) for number in range(1, rng.choice((1, 2, 3, 3, 4)) + 1)}
+        roles |= {f"p{number}": ("proposer",) for number in range(1, rng.choice((1, 2, 2, 3)) + 1)}
+        roles |= {f"l{number}": ("learner",) for number in range(1, rng.choice((0, 0, 1, 2)) + 1)}
     else:
-        for number in range(1, chance.randint(2, 6) + 1):
-            roles[f"n{number}"] = tuple(sorted(chance.sample(ROLES, chance.randint(1, 3))))
+        for number in range(1, rng.randint(2, 6) + 1):
+            roles[f"n{number}"] = tuple(sorted(rng.sample(ROLES, rng.randint(1, 3))))
         # Every cluster needs an acceptor and a proposer.
         roles["n1"] = tuple(sorted({*roles["n1"], "acceptor"}))
         roles["n2"] = tuple(sorted({*roles["n2"], "proposer"}))
-    drifts = chance.random() < 0.3
-    lags = chance.choice((0.0, 0.0, 0.002, 0.02))
+    drifts = rng.random() < 0.3
+    lags = rng.choice((0.0, 0.0, 0.002, 0.02))
     nodes = tuple(
-        NodePlan(
-            name, played, clock_rate=chance.uniform(0.7, 1.4) if drifts else 1.0, lag_seconds=lags * chance.random()
-        )
+        NodePlan(name, played, clock_rate=rng.uniform(0.7, 1.4) if drifts else 1.0, lag_seconds=lags * rng.random())
         for name, played in roles.items()
     )
     return nodes, tuple(name for name, played in roles.items() if "acceptor" in played)
 
 
-def _draw_core(chance: Random, nodes: tuple[NodePlan, ...], members: tuple[str, ...]) -> tuple[str, ...]:
+def _draw_core(rng: Random, nodes: tuple[NodePlan, ...], members: tuple[str, ...]) -> tuple[str, ...]:
     """Draw a quorum of acceptors, at least one proposer, and perhaps more nodes."""
-    core = set(chance.sample(members, majority(members).accept_count))
+    core = set(rng.sample(members, majority(members).accept_count))
     proposers = [node.name for node in nodes if "proposer" in node.roles]
     if not core & set(proposers):
-        core.add(chance.choice(proposers))
-    core |= {node.name for node in nodes if chance.random() < 0.3}
+        core.add(rng.choice(proposers))
+    core |= {node.name for node in nodes if rng.random() < 0.3}
     return tuple(node.name for node in nodes if node.name in core)
 
 
-def _draw_settings(chance: Random, seed: int) -> Settings:
+def _draw_settings(rng: Random, seed: int) -> Settings:
     """Draw the timeouts and limits of the nodes. Half of the runs are `tight`: their limits are tiny."""
-    heartbeat = chance.choice((0.1, 0.2, 0.3))
-    timeout = heartbeat * chance.choice((2.0, 2.5, 4.0))
-    tight = chance.random() < 0.5
+    heartbeat = rng.choice((0.1, 0.2, 0.3))
+    timeout = heartbeat * rng.choice((2.0, 2.5, 4.0))
+    tight = rng.random() < 0.5
     return Settings(
         heartbeat_seconds=heartbeat,
         election_timeout_seconds=timeout,
         # With little jitter, candidates campaign at the same time and collide repeatedly.
-        election_jitter_seconds=chance.choice((0.05, 0.3 * timeout, 0.6 * timeout, timeout)),
-        retry_seconds=chance.choice((0.05, 0.25, 0.6)),
-        backoff_base_seconds=chance.choice((0.001, 0.02, 0.1)),
-        backoff_cap_seconds=chance.choice((0.05, 1.0)),
-        request_timeout_seconds=chance.choice((0.5, 1.0, 3.0)),
-        fetch_backoff_seconds=chance.choice((0.02, 0.05, 0.3)),
-        batch_bytes=chance.choice((1, 40, 1000)) if tight else 64 * 1024,
-        window_slots=chance.choice((1, 2, 5)) if tight else 64,
-        window_bytes=chance.choice((1, 100, 10_000)) if tight else 8 * 1024 * 1024,
-        waiting_bytes=chance.choice((300, 600, 10_000)) if tight else 64 * 1024 * 1024,
-        value_bytes=chance.choice((16, 1024)) if tight else 1024 * 1024,
-        page_bytes=chance.choice((1, 64, 512)) if tight else 256 * 1024,
-        snapshot_bytes=chance.choice((1, 300, 16 * 1024 * 1024)),
+        election_jitter_seconds=rng.choice((0.05, 0.3 * timeout, 0.6 * timeout, timeout)),
+        retry_seconds=rng.choice((0.05, 0.25, 0.6)),
+        backoff_base_seconds=rng.choice((0.001, 0.02, 0.1)),
+        backoff_cap_seconds=rng.choice((0.05, 1.0)),
+        request_timeout_seconds=rng.choice((0.5, 1.0, 3.0)),
+        fetch_backoff_seconds=rng.choice((0.02, 0.05, 0.3)),
+        batch_bytes=rng.choice((1, 40, 1000)) if tight else 64 * 1024,
+        window_slots=rng.choice((1, 2, 5)) if tight else 64,
+        window_bytes=rng.choice((1, 100, 10_000)) if tight else 8 * 1024 * 1024,
+        waiting_bytes=rng.choice((300, 600, 10_000)) if tight else 64 * 1024 * 1024,
+        value_bytes=rng.choice((16, 1024)) if tight else 1024 * 1024,
+        page_bytes=rng.choice((1, 64, 512)) if tight else 256 * 1024,
+        snapshot_bytes=rng.choice((1, 300, 16 * 1024 * 1024)),
         # Replicas compare their digests many times in a run, or never. This and the next setting have random streams of
         # their own, which leave all other draws unchanged.
         audit_seconds=Random(f"audits {seed}").choice((0.05, 0.2, 3600.0, 3600.0)),
@@ -260,77 +258,75 @@ def _draw_settings(chance: Random, seed: int) -> Settings:
     )
 
 
-def _draw_links(chance: Random) -> LinkPlan:
+def _draw_links(rng: Random) -> LinkPlan:
     """Draw the quality of the links. `some` picks one of the given levels, or 0."""
 
     def some(*levels: float) -> float:
-        return chance.choice((0.0, *levels))
+        return rng.choice((0.0, *levels))
 
-    errors = chance.random() < 0.2
+    errors = rng.random() < 0.2
     return LinkPlan(
         loss=some(0.02, 0.1, 0.3),
         duplication=some(0.05, 0.3),
-        delay_seconds=chance.choice((0.0, 0.001, 0.01)),
+        delay_seconds=rng.choice((0.0, 0.001, 0.01)),
         spread_seconds=some(0.005, 0.05, 0.4),
         late_chance=some(0.02, 0.1),
-        late_seconds=chance.choice((0.5, 2.0)),
-        reorders=chance.random() < 0.7,
-        error_delivered=chance.choice((0.0, 0.05)) if errors else 0.0,
-        error_lost=chance.choice((0.0, 0.05)) if errors else 0.0,
+        late_seconds=rng.choice((0.5, 2.0)),
+        reorders=rng.random() < 0.7,
+        error_delivered=rng.choice((0.0, 0.05)) if errors else 0.0,
+        error_lost=rng.choice((0.0, 0.05)) if errors else 0.0,
     )
 
 
 # ---- faults ----------------------------------------------------------------------------------------------------------
 
 
-def _draw_faults(chance: Random, names: list[str], core: tuple[str, ...], chaos_seconds: float) -> tuple[Fault, ...]:
+def _draw_faults(rng: Random, names: list[str], core: tuple[str, ...], chaos_seconds: float) -> tuple[Fault, ...]:
     """Draw the kinds of fault that a run has, and then its faults. Only a node outside the core may lose its disks."""
-    kinds = [kind for kind in (*_NODE_FAULTS, *_SERVER_FAULTS, *_PARTICIPANT_FAULTS, *LINKS) if chance.random() < 0.25]
-    count = chance.choice((0, 2, 6, 12))
-    faults = [_draw_fault(chance, chance.choice(kinds), names, chaos_seconds) for _ in range(count) if kinds]
+    kinds = [kind for kind in (*_NODE_FAULTS, *_SERVER_FAULTS, *_PARTICIPANT_FAULTS, *LINKS) if rng.random() < 0.25]
+    count = rng.choice((0, 2, 6, 12))
+    faults = [_draw_fault(rng, rng.choice(kinds), names, chaos_seconds) for _ in range(count) if kinds]
     spare = [name for name in names if name not in core]
-    if spare and chance.random() < 0.25:
-        kind = chance.choice(("wipe", "wrong disk", "old copy"))
-        faults.append(
-            Fault(chance.uniform(0.1, chaos_seconds), kind, (chance.choice(spare),), seconds=chance.uniform(0.0, 0.3))
-        )
+    if spare and rng.random() < 0.25:
+        kind = rng.choice(("wipe", "wrong disk", "old copy"))
+        faults.append(Fault(rng.uniform(0.1, chaos_seconds), kind, (rng.choice(spare),), seconds=rng.uniform(0.0, 0.3)))
     return tuple(sorted(faults, key=lambda fault: fault.at))
 
 
-def _draw_fault(chance: Random, kind: str, names: list[str], chaos_seconds: float) -> Fault:
+def _draw_fault(rng: Random, kind: str, names: list[str], chaos_seconds: float) -> Fault:
     """Draw the time, length, amount and targets of one fault. Some faults are aimed at the leader."""
-    at = chance.uniform(0.0, chaos_seconds)
-    seconds = chance.choice((0.02, 0.2, 0.6, 1.2)) * chance.uniform(0.5, 1.5)
+    at = rng.uniform(0.0, chaos_seconds)
+    seconds = rng.choice((0.02, 0.2, 0.6, 1.2)) * rng.uniform(0.5, 1.5)
     # What the amount means depends on the kind. All amounts are drawn, so that later numbers do not depend on the kind.
     amount = {
-        "slow node": chance.choice((0.02, 0.2)),
-        "fast clock": chance.choice((0.3, 0.6)),
-        "slow clock": chance.choice((2.0, 4.0)),
-        "clock jump": chance.choice((-1.0, 0.5, 3.0, 3600.0)),
-        "slow disk": chance.choice((0.005, 0.05, 0.3)),
-        "restart loop": chance.choice((0.02, 0.1)),
-        "duplication burst": chance.choice((0.5, 1.0)),
-        "delay burst": chance.choice((0.1, 0.5)),
-        "reordering burst": chance.choice((0.1, 0.5)),
-        "frame corrupted": chance.choice((0.1, 0.5)),
-        "power cut while sending": float(chance.choice((0, 0, 1, 2, 5))),
-        "storm": chance.choice((0.3, 0.7, 1.0)),
-        "patchwork": chance.choice((0.02, 0.05, 0.2)),
-        "split": float(chance.randint(1, max(1, len(names) - 1))),
+        "slow node": rng.choice((0.02, 0.2)),
+        "fast clock": rng.choice((0.3, 0.6)),
+        "slow clock": rng.choice((2.0, 4.0)),
+        "clock jump": rng.choice((-1.0, 0.5, 3.0, 3600.0)),
+        "slow disk": rng.choice((0.005, 0.05, 0.3)),
+        "restart loop": rng.choice((0.02, 0.1)),
+        "duplication burst": rng.choice((0.5, 1.0)),
+        "delay burst": rng.choice((0.1, 0.5)),
+        "reordering burst": rng.choice((0.1, 0.5)),
+        "frame corrupted": rng.choice((0.1, 0.5)),
+        "power cut while sending": float(rng.choice((0, 0, 1, 2, 5))),
+        "storm": rng.choice((0.3, 0.7, 1.0)),
+        "patchwork": rng.choice((0.02, 0.05, 0.2)),
+        "split": float(rng.randint(1, max(1, len(names) - 1))),
     }.get(kind, 0.0)
     # A partition needs all nodes, in a random order. A fault of the server has no targets.
     if kind in LINKS:
-        targets = chance.sample(names, len(names))
+        targets = rng.sample(names, len(names))
     elif kind in _SERVER_FAULTS:
         targets = []
     elif kind == "crash":
-        targets = chance.sample(names, chance.choice((1, 1, 1, chance.randint(1, len(names)), len(names))))
+        targets = rng.sample(names, rng.choice((1, 1, 1, rng.randint(1, len(names)), len(names))))
     else:
-        targets = [chance.choice(names)]
+        targets = [rng.choice(names)]
     # LEADER stands for the node that leads when the fault strikes. A partition centres on its first target.
     strikes_only_some = 0 < len(targets) < len(names)
-    if strikes_only_some and chance.random() < 0.4:
+    if strikes_only_some and rng.random() < 0.4:
         targets[0] = LEADER
-    elif kind in LINKS and chance.random() < 0.4:
+    elif kind in LINKS and rng.random() < 0.4:
         targets = [LEADER, *targets]
     return Fault(at, kind, tuple(targets), seconds, amount)

@@ -49,70 +49,68 @@ _SEQUENTIAL_READ_SHARE = 0.04
 _SEQUENTIAL_KEYS = ["k0", "k1", "k2"]
 
 
-def draw_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...]) -> tuple[ClientPlan, ...]:
+def draw_clients(rng: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...]) -> tuple[ClientPlan, ...]:
     """Draw clients for the log and its decrees, for the key-value store, or for both."""
     proposers = [node.name for node in nodes if "proposer" in node.roles]
-    kind = chance.choice(("log", "log", "store", "both"))
+    kind = rng.choice(("log", "log", "store", "both"))
     clients: tuple[ClientPlan, ...] = ()
     if kind != "store":
-        clients += _draw_log_clients(chance, chaos_seconds, proposers)
+        clients += _draw_log_clients(rng, chaos_seconds, proposers)
     if kind != "log":
-        clients += draw_store_clients(chance, chaos_seconds, nodes)
+        clients += draw_store_clients(rng, chaos_seconds, nodes)
     return clients
 
 
-def _draw_log_clients(chance: Random, chaos_seconds: float, proposers: list[str]) -> tuple[ClientPlan, ...]:
+def _draw_log_clients(rng: Random, chaos_seconds: float, proposers: list[str]) -> tuple[ClientPlan, ...]:
     """Draw clients of the log and its decrees. Some runs share ids between clients, or pin each client to a node."""
-    verbs = [verb for verb in _VERBS if chance.random() < 0.5] or ["propose", "decide"]
-    shared = chance.random() < 0.5
-    decrees = [f"d{number}" for number in range(1, chance.choice((1, 3, 8)) + 1)]
+    verbs = [verb for verb in _VERBS if rng.random() < 0.5] or ["propose", "decide"]
+    shared = rng.random() < 0.5
+    decrees = [f"d{number}" for number in range(1, rng.choice((1, 3, 8)) + 1)]
     # Clients that send at the same time compete, most of all if each asks another node.
-    moments = [chance.uniform(0.0, chaos_seconds) for _ in range(chance.choice((2, 5, 10)))]
-    pinned = chance.random() < 0.5
+    moments = [rng.uniform(0.0, chaos_seconds) for _ in range(rng.choice((2, 5, 10)))]
+    pinned = rng.random() < 0.5
     clients = []
-    for number in range(1, chance.randint(1, 5) + 1):
+    for number in range(1, rng.randint(1, 5) + 1):
         name = f"c{number}"
         requests = []
-        for count, at in enumerate(sorted(chance.choice(moments) for _ in range(chance.randint(1, 8)))):
-            request_id = f"shared-{chance.randint(1, 2)}" if shared and chance.random() < 0.5 else f"{name}-{count}"
-            requests.append(_draw_request(chance, chance.choice(verbs), request_id, at, chance.choice(decrees)))
+        for count, at in enumerate(sorted(rng.choice(moments) for _ in range(rng.randint(1, 8)))):
+            request_id = f"shared-{rng.randint(1, 2)}" if shared and rng.random() < 0.5 else f"{name}-{count}"
+            requests.append(_draw_request(rng, rng.choice(verbs), request_id, at, rng.choice(decrees)))
         clients.append(ClientPlan(name, tuple(requests), proposers[number % len(proposers)] if pinned else ""))
     return tuple(clients)
 
 
-def _draw_request(chance: Random, verb: str, request_id: str, at: float, decree: str) -> Request:
+def _draw_request(rng: Random, verb: str, request_id: str, at: float, decree: str) -> Request:
     """Draw a request of this verb for the log or the decree. Its value is a JSON number or text."""
-    value = (
-        b"%d" % chance.randint(0, 99) if chance.random() < 0.8 else b'"%b"' % (b"x" * chance.choice((0, 5, 30, 200)))
-    )
-    timeout = chance.choice((0.3, 1.0, 3.0))
+    value = b"%d" % rng.randint(0, 99) if rng.random() < 0.8 else b'"%b"' % (b"x" * rng.choice((0, 5, 30, 200)))
+    timeout = rng.choice((0.3, 1.0, 3.0))
     match verb:
         case "query":
             # Clients may share `request_id`, so the time is added to tell their queries apart.
             return Request(at, verb, decree, f"{request_id}-at-{at}", timeout=timeout)
         case "read":
             # For a read, any id means that it waits for new entries, and the value is its first revision.
-            waits = "waits" if chance.random() < 0.3 else ""
-            key = chance.choice(("", "", decree))
-            first_revision = chance.randint(1, 6)
+            waits = "waits" if rng.random() < 0.3 else ""
+            key = rng.choice(("", "", decree))
+            first_revision = rng.randint(1, 6)
             if not key and first_revision >= _END_REVISION:
                 return Request(at, "end", timeout=timeout)
             return Request(at, verb, key, waits, b"%d" % first_revision, timeout)
         case "garbage":
             # For garbage, the request's `key` is the channel.
-            return Request(at, verb, *_draw_garbage(chance))
+            return Request(at, verb, *_draw_garbage(rng))
         case "door" | "door-decree":
             key = decree if verb == "door-decree" else ""
-            return Request(at, verb, key, chance.choice((request_id, request_id, "")), value)
+            return Request(at, verb, key, rng.choice((request_id, request_id, "")), value)
         case "door-ask":
             return Request(at, verb, decree)
     return Request(at, verb, decree if verb == "decide" else "", request_id, value, timeout)
 
 
-def _draw_garbage(chance: Random) -> tuple[str, str, bytes]:
+def _draw_garbage(rng: Random) -> tuple[str, str, bytes]:
     """Draw a channel, an empty id, and a payload that is malformed, of another cluster, or from a forged sender."""
     messages = (GroupMessage(LOG, FindLeader()),)
-    channel = chance.choice(
+    channel = rng.choice(
         (CHANNELS.outgoing(ACCEPTORS, "evil"), CHANNELS.outgoing(PROPOSERS, "evil"), CHANNELS.json_channel("propose"))
     )
     foreign = Codec("elsewhere").encode(
@@ -121,8 +119,8 @@ def _draw_garbage(chance: Random) -> tuple[str, str, bytes]:
     forged = Codec(CLUSTER).encode(
         Envelope(CLUSTER, "n1", store="acceptor", store_id="no-store", incarnation=1, sequence=1, messages=messages)
     )
-    payload = chance.choice(
-        (foreign, forged, forged[:-3], b"rp\x01\x00", b"", chance.randbytes(40), b'{"value": }', b'{"decree": 7}')
+    payload = rng.choice(
+        (foreign, forged, forged[:-3], b"rp\x01\x00", b"", rng.randbytes(40), b'{"value": }', b'{"decree": 7}')
     )
     return channel, "", payload
 
@@ -139,121 +137,123 @@ class MachineWork(Struct, frozen=True):
 
 
 def draw_machine_clients(
-    chance: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...], work: MachineWork
+    rng: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...], work: MachineWork
 ) -> tuple[ClientPlan, ...]:
     """Draw clients that send commands to a state machine and query its replicas."""
     readers = [node.name for node in nodes if {"proposer", "learner"} & set(node.roles)]
     clients = []
-    for number in range(1, chance.randint(2, 4) + 1):
+    for number in range(1, rng.randint(2, 4) + 1):
         requests = []
-        for count, at in enumerate(sorted(chance.uniform(0.0, chaos_seconds) for _ in range(chance.randint(3, 10)))):
-            asks = bool(work.questions) and chance.random() < 0.4
-            node = chance.choice(readers) if asks and chance.random() < 0.6 else ""
-            body = chance.choice(work.questions if asks else work.calls)
-            timeout = chance.choice((0.3, 1.0, 3.0))
+        for count, at in enumerate(sorted(rng.uniform(0.0, chaos_seconds) for _ in range(rng.randint(3, 10)))):
+            asks = bool(work.questions) and rng.random() < 0.4
+            node = rng.choice(readers) if asks and rng.random() < 0.6 else ""
+            body = rng.choice(work.questions if asks else work.calls)
+            timeout = rng.choice((0.3, 1.0, 3.0))
             requests.append(
                 Request(at, "ask" if asks else "call", work.machine, f"m{number}-{count}", body, timeout, node=node)
             )
-        clients.append(_with_session(chance, f"m{number}", requests))
+        clients.append(_with_session(rng, f"m{number}", requests))
     return tuple(clients)
 
 
-def _with_session(chance: Random, name: str, requests: list[Request]) -> ClientPlan:
+def _with_session(rng: Random, name: str, requests: list[Request]) -> ClientPlan:
     """Return a client with a random number of callers, session expiry and retry timeout."""
-    lane_count = chance.choice((1, 1, 3))
-    expiry = chance.choice((0.5, 2.0, 60.0))
-    patience = chance.choice((0.02, 0.25))
-    return ClientPlan(name, tuple(requests), lane_count=lane_count, expiry_seconds=expiry, patience_seconds=patience)
+    lane_count = rng.choice((1, 1, 3))
+    expiry = rng.choice((0.5, 2.0, 60.0))
+    retry_seconds = rng.choice((0.02, 0.25))
+    return ClientPlan(
+        name, tuple(requests), lane_count=lane_count, expiry_seconds=expiry, patience_seconds=retry_seconds
+    )
 
 
 # ---- the key-value store ---------------------------------------------------------------------------------------------
 
 
-def draw_store_clients(chance: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...]) -> tuple[ClientPlan, ...]:
+def draw_store_clients(rng: Random, chaos_seconds: float, nodes: tuple[NodePlan, ...]) -> tuple[ClientPlan, ...]:
     """Draw key-value clients that query any replica, and differ in session expiry, retry timeout and callers."""
     readers = [node.name for node in nodes if {"proposer", "learner"} & set(node.roles)]
-    commands = [command for command in _COMMANDS if chance.random() < 0.6] or ["put"]
-    keys = [f"k{number}" for number in range(chance.choice((1, 2, 3)))]
-    query_share = chance.choice((0.2, 0.5))
-    moments = [chance.uniform(0.0, chaos_seconds) for _ in range(chance.choice((2, 5, 10)))]
+    commands = [command for command in _COMMANDS if rng.random() < 0.6] or ["put"]
+    keys = [f"k{number}" for number in range(rng.choice((1, 2, 3)))]
+    query_share = rng.choice((0.2, 0.5))
+    moments = [rng.uniform(0.0, chaos_seconds) for _ in range(rng.choice((2, 5, 10)))]
     clients = []
-    for number in range(1, chance.randint(1, 4) + 1):
+    for number in range(1, rng.randint(1, 4) + 1):
         name = f"s{number}"
-        times = sorted(chance.choice(moments) for _ in range(chance.randint(2, 10)))
+        times = sorted(rng.choice(moments) for _ in range(rng.randint(2, 10)))
         requests = []
         for count, at in enumerate(times):
-            timeout = chance.choice((0.3, 1.0, 3.0))
-            if chance.random() < query_share:
-                verb, question, node = _draw_question(chance, keys, readers)
-                requests.append(Request(at, verb, KEY_VALUE, f"{name}-{count}", question, timeout, node=node))
+            timeout = rng.choice((0.3, 1.0, 3.0))
+            if rng.random() < query_share:
+                verb, query, node = _draw_query(rng, keys, readers)
+                requests.append(Request(at, verb, KEY_VALUE, f"{name}-{count}", query, timeout, node=node))
             else:
                 value = (
-                    chance.choice(_SMALL_VALUES)
-                    if chance.random() < 0.3
-                    else b"%d-%d-%d" % (chance.randint(0, 99), number, count)
+                    rng.choice(_SMALL_VALUES)
+                    if rng.random() < 0.3
+                    else b"%d-%d-%d" % (rng.randint(0, 99), number, count)
                 )
-                body = encode(_draw_command(chance, chance.choice(commands), keys, value))
+                body = encode(_draw_command(rng, rng.choice(commands), keys, value))
                 requests.append(Request(at, "call", KEY_VALUE, f"{name}-{count}", body, timeout))
-        clients.append(_with_session(chance, name, requests))
+        clients.append(_with_session(rng, name, requests))
     return tuple(clients)
 
 
-def draw_sequential_caller(chance: Random, start: float, end: float) -> ClientPlan:
+def draw_sequential_caller(rng: Random, start: float, end: float) -> ClientPlan:
     """Draw a client that sends sequential operations, mostly writes, in bursts between `start` and `end`."""
     count = min(round((end - start) * _OPERATIONS_A_SECOND), _MOST_OPERATIONS)
-    burst_count = chance.choice((1, 4, 10))
-    timeout = chance.choice((0.3, 1.0))
+    burst_count = rng.choice((1, 4, 10))
+    timeout = rng.choice((0.3, 1.0))
     requests = []
     for number in range(count):
         # All requests of a burst are due at the same time, and so follow each other without a pause.
         first_of_burst = number - number % burst_count
         at = start + (end - start) * first_of_burst / count
-        if chance.random() < _SEQUENTIAL_READ_SHARE:
+        if rng.random() < _SEQUENTIAL_READ_SHARE:
             verb = "ask"
-            body = encode(Get(chance.choice(_SEQUENTIAL_KEYS)))
+            body = encode(Get(rng.choice(_SEQUENTIAL_KEYS)))
         else:
             verb = "call"
-            command = chance.choice(("put", "put", "put", "create", "delete"))
-            body = encode(_draw_command(chance, command, _SEQUENTIAL_KEYS, b"%d-%d" % (chance.randint(0, 99), number)))
+            command = rng.choice(("put", "put", "put", "create", "delete"))
+            body = encode(_draw_command(rng, command, _SEQUENTIAL_KEYS, b"%d-%d" % (rng.randint(0, 99), number)))
         requests.append(Request(at, verb, KEY_VALUE, f"caller-{number}", body, timeout))
     # A simulated client keeps its session alive or not, depending on its name. These two names give one of each.
-    name = chance.choice(("caller1", "caller2"))
-    return replace(_with_session(chance, name, requests), lane_count=1)
+    name = rng.choice(("caller1", "caller2"))
+    return replace(_with_session(rng, name, requests), lane_count=1)
 
 
-def _draw_command(chance: Random, command: str, keys: list[str], value: bytes) -> KeyValueCommand:
+def _draw_command(rng: Random, command: str, keys: list[str], value: bytes) -> KeyValueCommand:
     """Draw the key-value command for this entry of `_COMMANDS`. All keys begin with `k`."""
-    key = chance.choice(keys)
+    key = rng.choice(keys)
     match command:
         case "get":
             return Get(key)
         case "delete":
-            return Delete(key, previous=chance.random() < 0.5)
+            return Delete(key, previous=rng.random() < 0.5)
         case "delete all":
             return Delete("k", prefix=True)
         case "create":
             # A missing key has revision 0.
             return CompareAndSet(key, 0, value)
         case "replace":
-            return CompareAndSet(key, chance.randint(1, 6), value)
+            return CompareAndSet(key, rng.randint(1, 6), value)
         case "swap":
-            expected = Condition(key, Subject.VALUE, "=", chance.choice((b"", *_SMALL_VALUES)))
+            expected = Condition(key, Subject.VALUE, "=", rng.choice((b"", *_SMALL_VALUES)))
             return Transaction((expected,), (Put(key, value),), (Get(key),))
         case "pair":
             return Transaction((), tuple(Put(each, value) for each in keys[:2]), ())
         case "range":
             return Range("k")
-    return Put(key, value, previous=chance.random() < 0.5)
+    return Put(key, value, previous=rng.random() < 0.5)
 
 
-def _draw_question(chance: Random, keys: list[str], readers: list[str]) -> tuple[str, bytes, str]:
+def _draw_query(rng: Random, keys: list[str], readers: list[str]) -> tuple[str, bytes, str]:
     """Draw a verb, a query and the node to ask. The query is a linearizable read, a stale read or a watch."""
-    verb = chance.choice(("ask", "ask", "ask", "ask-stale", "watch"))
-    question: KeyValueQuestion = Range("k") if chance.random() < 0.3 else Get(chance.choice(keys))
+    verb = rng.choice(("ask", "ask", "ask", "ask-stale", "watch"))
+    query: KeyValueQuestion = Range("k") if rng.random() < 0.3 else Get(rng.choice(keys))
     if verb == "watch":
         # A watch names a prefix, which is empty for all keys, and its first revision.
-        question = Changes(chance.choice(("", chance.choice(keys))), chance.randint(1, 5))
-    return verb, encode(question), chance.choice(readers) if chance.random() < 0.6 else ""
+        query = Changes(rng.choice(("", rng.choice(keys))), rng.randint(1, 5))
+    return verb, encode(query), rng.choice(readers) if rng.random() < 0.6 else ""
 
 
 def with_fresh_values(plan: Plan) -> Plan:

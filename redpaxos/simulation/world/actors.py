@@ -70,11 +70,11 @@ class Entrances:
     def __init__(self, cluster: SimulatedCluster, machine: str) -> None:
         self._cluster = cluster
         self._world = cluster.world
-        self._chance = cluster.world.stream(f"busy {machine}")
+        self._rng = cluster.world.stream(f"busy {machine}")
 
     def is_busy(self) -> bool:
         """Decide at random whether an actor's thread is busy, so that a frame has to be queued."""
-        return self._chance.random() < self._cluster.busy_chance
+        return self._rng.random() < self._cluster.busy_chance
 
     def connect(self, endpoint: Endpoint, sender: Wiring, receiver: SimulatedActor) -> None:
         """Connect one actor of a node directly to the other."""
@@ -92,7 +92,7 @@ class Entrances:
             self._count_calls(actor.entrance, "inline_cycle", VISIT, bool)
         # A leader sends a single proposal only to its thrifty quorum, and to all acceptors if a member stays silent.
         if actor.log_partners is not None:
-            self._count_calls(actor.log_partners, "propose", THRIFTY_PROPOSAL, _sends_to_partners)
+            self._count_calls(actor.log_partners, "propose", THRIFTY_PROPOSAL, _sends_to_thrifty_quorum)
             self._count_calls(actor.log_partners, "handle", THRIFTY_TIMEOUT, _sends_to_all)
         # A real actor releases this lock while its thread waits for a message. No thread waits here.
         simulated_actor.wiring.mailbox.running.release()
@@ -157,7 +157,7 @@ class _RunningNode(Protocol):
 class ActorRunner:
     """Replaces the threads of a node: schedules and runs its actors."""
 
-    def __init__(self, node: _RunningNode, cluster: SimulatedCluster, chance: Random, lag_seconds: float) -> None:
+    def __init__(self, node: _RunningNode, cluster: SimulatedCluster, rng: Random, lag_seconds: float) -> None:
         # The actors of the current incarnation.
         self.actors: list[SimulatedActor] = []
         # The longest time until an actor processes a message that has arrived.
@@ -169,7 +169,7 @@ class ActorRunner:
         self._node = node
         self._cluster = cluster
         self._world = cluster.world
-        self._chance = chance
+        self._rng = rng
         self._entrances = Entrances(cluster, node.machine)
 
     def start(self, kind: type[Cycle], wiring: Wiring) -> None:
@@ -241,7 +241,7 @@ class ActorRunner:
             next_round = int(now / round_seconds + 0.5)
             self._world.at((next_round + 0.5) * round_seconds, process)
         elif is_delayed and not self._is_paused:
-            self._world.at(max(self._node.endpoint.busy_until, now + self.lag_seconds * self._chance.random()), process)
+            self._world.at(max(self._node.endpoint.busy_until, now + self.lag_seconds * self._rng.random()), process)
         elif self.is_running:
             # A step of this node is in progress, and cycles must not nest.
             self._world.at(now, process)
@@ -285,5 +285,5 @@ def _sends_to_all(effects: Effects) -> bool:
     return any(send.target == ACCEPTORS for send in effects.send)
 
 
-def _sends_to_partners(effects: Effects) -> bool:
+def _sends_to_thrifty_quorum(effects: Effects) -> bool:
     return not _sends_to_all(effects)

@@ -130,10 +130,10 @@ class Disk:
         for records in fresh:
             self._disk_observer.durable(self, records)
 
-    def lose_power(self, chance: Random) -> int:
+    def lose_power(self, rng: Random) -> int:
         """Lose a random number of unsynced batches, the latest first, and return how many."""
         unsynced = len(self._batches) - self._durable_count
-        lost = chance.randint(0, unsynced)
+        lost = rng.randint(0, unsynced)
         if lost:
             del self._batches[-lost:]
             self.flips = [(min(count, len(self._batches)), row, value) for count, row, value in self.flips]
@@ -167,13 +167,13 @@ class Disk:
         self.is_stale = bool(self._batches)
         self.is_bad = self.is_stale
 
-    def roll_back(self, chance: Random) -> None:
+    def roll_back(self, rng: Random) -> None:
         """Roll back to a random earlier batch undetected by the guard, as when a whole directory is restored."""
         self.is_rolled_back = True
-        self._durable_count = chance.randint(0, len(self._batches))
+        self._durable_count = rng.randint(0, len(self._batches))
         del self._batches[self._durable_count :]
         # A stale copy has counted fewer starts. Former snapshots are not kept here, so the copy gets none.
-        self.boot_count = chance.randint(1, self.boot_count)
+        self.boot_count = rng.randint(1, self.boot_count)
         self.snapshot_file = MemorySnapshotFile()
 
     def lose_snapshot(self) -> None:
@@ -188,21 +188,21 @@ class Disk:
         """Keep a row's damaged value across restarts, until a later batch replaces the row."""
         self.flips.append((len(self._batches), row, value))
 
-    def lose_page(self, chance: Random) -> str:
+    def lose_page(self, rng: Random) -> str:
         """Lose a synced row, often the latest, and describe it; empty if there is none. The node must be down."""
         rows = SimulatedStorage(self, self._batches).intact_rows()
         if not rows:
             return ""
-        row = max(rows, key=lambda row: row.slot) if chance.random() < 0.5 else chance.choice(rows)
+        row = max(rows, key=lambda row: row.slot) if rng.random() < 0.5 else rng.choice(rows)
         self.lost_rows.append(row)
         self.has_fatal_damage = True
         return str(row)
 
 
-def flipped(content: bytes, chance: Random) -> bytes:
+def flipped(content: bytes, rng: Random) -> bytes:
     """Return the bytes with one bit flipped."""
     damaged = bytearray(content)
-    damaged[chance.randrange(len(damaged))] ^= 1 << chance.randrange(8)
+    damaged[rng.randrange(len(damaged))] ^= 1 << rng.randrange(8)
     return bytes(damaged)
 
 
@@ -234,15 +234,15 @@ class SimulatedStorage(MemoryStorage):
         learned = [Damage("learned", group, slot) for group, slots in self._learned.items() for slot in slots.by_slot]
         return [row for row in (*votes, *learned) if row not in self._flipped]
 
-    def flip_any_row(self, chance: Random) -> Damage | None:
+    def flip_any_row(self, rng: Random) -> Damage | None:
         """Flip a bit in the value of a random row, and return the row. Repairable rows are preferred."""
         rows = self.intact_rows()
-        if chance.random() < 0.8:
+        if rng.random() < 0.8:
             rows = [row for row in rows if not self._is_open_vote(row)]
         if not rows:
             return None
-        row = chance.choice(rows)
-        value = flipped(self._slots_of(row).by_slot[row.slot].value, chance)
+        row = rng.choice(rows)
+        value = flipped(self._slots_of(row).by_slot[row.slot].value, rng)
         self._damage(row, value)
         self.disk.note_flip(row, value)
         self._note_fatal_damage()

@@ -56,20 +56,20 @@ class FileSystem:
             path.write_bytes(content)
             self.note_synced(path, content)
 
-    def after_failure(self, directory: Path, chance: Random) -> Files:
+    def after_failure(self, directory: Path, rng: Random) -> Files:
         """Return the files of a directory as they are after a power failure."""
         left: Files = {}
-        kept = chance.choice((0.1, 0.5, 0.9))  # The share of the changed sectors that reach the disk.
+        kept = rng.choice((0.1, 0.5, 0.9))  # The share of the changed sectors that reach the disk.
         for name, content in read_files(directory).items():
             synced = self._synced.get((directory / name).stat().st_ino)
-            if synced is None and chance.random() < _GONE_CHANCE:
+            if synced is None and rng.random() < _GONE_CHANCE:
                 continue
             left[name] = (
-                content if content == synced else self._after_power_loss(name, synced or b"", content, chance, kept)
+                content if content == synced else self._after_power_loss(name, synced or b"", content, rng, kept)
             )
         return left
 
-    def _after_power_loss(self, name: str, synced: bytes, content: bytes, chance: Random, kept: float) -> bytes:
+    def _after_power_loss(self, name: str, synced: bytes, content: bytes, rng: Random, kept: float) -> bytes:
         """Return the content of a file after a power failure.
 
         Each sector is written with the chance `kept`, perhaps only in part. The rest is as last synced, or zero.
@@ -83,9 +83,9 @@ class FileSystem:
         is_reordered = False
         for before, after in zip_longest(_sectors(synced[: len(content)]), _sectors(content), fillvalue=b""):
             # Drawn for every sector, so that later random numbers do not depend on the content.
-            is_written = chance.random() < kept
-            is_torn = chance.random() < torn
-            cut = chance.randrange(SECTOR_BYTES)
+            is_written = rng.random() < kept
+            is_torn = rng.random() < torn
+            cut = rng.randrange(SECTOR_BYTES)
             written = 0
             if is_written:
                 written = cut if is_torn else SECTOR_BYTES

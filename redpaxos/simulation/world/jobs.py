@@ -31,7 +31,7 @@ class VirtualJobs(ClassThreads):
         super().__init__(wiring.context.node, wiring.mailbox, start_thread=None)
         self._timers = cast(TimerSource, wiring.timers)
         self._cluster = cluster
-        self._chance = cluster.world.stream(f"jobs {self._node} {wiring.context.incarnation}")
+        self._rng = cluster.world.stream(f"jobs {self._node} {wiring.context.incarnation}")
 
     def run(self, job: RunJob) -> None:
         """Run the job, report it to the checkers, and put its outcome into the mailbox after a random time."""
@@ -45,7 +45,7 @@ class VirtualJobs(ClassThreads):
             case _:
                 # The conversion of an old state has no runner.
                 done = work()
-        seconds = self._chance.choice(_LONGEST_SECONDS) * self._chance.random()
+        seconds = self._rng.choice(_LONGEST_SECONDS) * self._rng.random()
         self._timers.after(seconds, partial(self._mailbox.put_local, LocalDelivery(LOG, done)))
 
     def _run_checked(self, work: Callable[[RunnerJob], JobDone], runner: Runner, job: RunnerJob) -> JobDone:

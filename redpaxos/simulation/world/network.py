@@ -37,7 +37,7 @@ class PowerCutError(BaseException):
 class _Link(Struct):
     """One direction between two endpoints."""
 
-    chance: Callable[[], float]
+    rng: Callable[[], float]
     # How many deliveries of each kind of message there were; this numbers the deliveries.
     counts: Counter[str]
     # On a link that keeps the order, nothing arrives before this time.
@@ -102,7 +102,7 @@ class LinkQuality:
 class Network:
     """Connects all endpoints, and tracks which links are cut."""
 
-    def __init__(self, world: World, links: LinkPlan, heard: Iterable[Delivery] | None = None) -> None:
+    def __init__(self, world: World, links: LinkPlan, allowed: Iterable[Delivery] | None = None) -> None:
         self.world = world
         self.quality = LinkQuality(links)
         # A placeholder, which a simulation replaces by its checker of messages.
@@ -123,8 +123,8 @@ class Network:
         # How many faults now cut each link.
         self.cuts: Counter[tuple[str, str]] = Counter()
         # The only deliveries that may arrive before the recovery phase, or None for all.
-        self._heard = None if heard is None else frozenset(heard)
-        self._is_calm = False
+        self._allowed = None if allowed is None else frozenset(allowed)
+        self._is_recovering = False
         # Until this time at least one endpoint has no subscriptions.
         self._unsubscribed_until = 0.0
         self._endpoints: list[Endpoint] = []
@@ -141,10 +141,10 @@ class Network:
         self._endpoints.append(endpoint)
         return endpoint
 
-    def calm(self, delay_seconds: float) -> None:
+    def begin_recovery(self, delay_seconds: float) -> None:
         """Make all links reliable from now on, with about this delay. Payloads in flight are not affected."""
-        self._is_calm = True
-        self._heard = None
+        self._is_recovering = True
+        self._allowed = None
         self.outages.clear()
         self._unsubscribed_until = 0.0
         self.quality.reset(LinkPlan(delay_seconds=delay_seconds, spread_seconds=0.004))
@@ -249,17 +249,17 @@ class Network:
         """Deliver, drop, corrupt or duplicate one payload on one link."""
         plan = self.quality.plan
         source = packet.source.name
-        heard_by = target.name
-        link, delivery = self._next_delivery(source, heard_by, packet.kind)
+        receiver = target.name
+        link, delivery = self._next_delivery(source, receiver, packet.kind)
         # Each delivery takes exactly two random numbers, so that removing one delivery does not change the next.
         # Further decisions use their later digits: `number * prime % 1` is another number from 0 to 1.
-        fate = link.chance()
-        pace = link.chance()
+        fate = link.rng()
+        pace = link.rng()
         # These cheap tests only avoid calling _is_lost() for most deliveries.
         has_link_faults = self.cuts or self._unsubscribed_until > self.world.now
-        may_be_lost = has_link_faults or fate < plan.loss or self._heard is not None
+        may_be_lost = has_link_faults or fate < plan.loss or self._allowed is not None
         if may_be_lost and self._is_lost(target, delivery, fate):
-            self.world.note(f"{source} -x {heard_by}", packet.traced)
+            self.world.note(f"{source} -x {receiver}", packet.traced)
             return
         self._note_carried(delivery)
         if plan.corruption and fate * 10_009 % 1 < plan.corruption:
@@ -281,7 +281,7 @@ class Network:
         return link, (source, target, kind, link.counts[kind])
 
     def _note_carried(self, delivery: Delivery) -> None:
-        if not self._is_calm:
+        if not self._is_recovering:
             self.carried.append(delivery)
 
     def _is_lost(self, target: "Endpoint", delivery: Delivery, drawn: float) -> bool:
@@ -295,7 +295,7 @@ class Network:
         if drawn < self.quality.plan.loss:
             self.world.fired["loss"] += 1
             return True
-        return self._heard is not None and delivery not in self._heard
+        return self._allowed is not None and delivery not in self._allowed
 
     def _send(self, link: _Link, drawn: float, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
         """Schedule the arrival of a payload after a random delay.

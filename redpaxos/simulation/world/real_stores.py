@@ -105,7 +105,7 @@ class RealStoreDisk(Disk):
         self._undo = undo
         undo.callback(self.abandon)
         self._fired = world.fired
-        self._chance = world.stream(f"disk {store_id}")
+        self._rng = world.stream(f"disk {store_id}")
         self._file_system = file_system
         self._path = file_system.path / store_id / f"{store}.sqlite3"
         # The open store, or None while the node is down.
@@ -127,9 +127,9 @@ class RealStoreDisk(Disk):
         """Open the store for the next incarnation of its node, at random with a journal or without."""
         self._kill_process()
         self.opening_count += 1
-        kind = _InterceptedStore if self._chance.random() < _PLAIN_CHANCE else _Journaled
+        kind = _InterceptedStore if self._rng.random() < _PLAIN_CHANCE else _Journaled
         try:
-            with seeded_secrets(self._chance, self.store_id):
+            with seeded_secrets(self._rng, self.store_id):
                 storage = kind.open(self._path, cluster=self.cluster, node=self.node)
         except StorageError:
             # A flipped bit is counted once, at the next opening: as refused here, or as harmless below.
@@ -151,16 +151,16 @@ class RealStoreDisk(Disk):
         self._storage = None
         self.sync()
 
-    def lose_power(self, chance: Random) -> int:
+    def lose_power(self, rng: Random) -> int:
         """Lose, tear and reorder unsynced writes. Return 0, since only the next `open` finds out how many are lost.
 
-        The node's `chance` is not used: this disk has a random stream of its own.
+        The node's `rng` is not used: this disk has a random stream of its own.
         """
         self.next_fault = ""
         if self._storage is not None:
             # Keep the guard as it is before the failure: restore_stale_copy() needs one that is newer than the backup.
             self._guard = beside(self._path, "-guard").read_bytes()
-            self._replace_files(self._file_system.after_failure(self._path.parent, self._chance))
+            self._replace_files(self._file_system.after_failure(self._path.parent, self._rng))
         return 0
 
     def abandon(self) -> None:
@@ -189,7 +189,7 @@ class RealStoreDisk(Disk):
         self._storage = None
         self._queries = dict(self._queries)
         # The copy needs a random stream of its own, or its draws would shift those of the original.
-        self._chance = Random(f"{key} {self._chance.random()}")
+        self._rng = Random(f"{key} {self._rng.random()}")
         self._path.parent.mkdir()
         self._replace_files(files)
         self._undo.callback(self.abandon)
@@ -199,7 +199,7 @@ class RealStoreDisk(Disk):
         self.is_bad = True
         self._replace_files(self._backup[0] | {beside(self._path, "-guard").name: self._guard})
 
-    def roll_back(self, chance: Random) -> None:
+    def roll_back(self, rng: Random) -> None:
         """Restore the backup's files with their guard, so that opening the store detects nothing."""
         self.is_rolled_back = True
         files, self._durable_count = self._backup
@@ -215,15 +215,15 @@ class RealStoreDisk(Disk):
         """Kill the process, and flip a bit in one of the files."""
         self._kill_process()
         files = read_files(self._path.parent)
-        name = self._chance.choice([name for name, content in files.items() if content])
+        name = self._rng.choice([name for name, content in files.items() if content])
         content = bytearray(files[name])
-        content[self._chance.randrange(len(content))] ^= 1 << self._chance.randrange(8)
+        content[self._rng.randrange(len(content))] ^= 1 << self._rng.randrange(8)
         self._replace_files(files | {name: bytes(content)})
         self.is_bad = True
         self._has_new_flip = True
         return True
 
-    def lose_page(self, chance: Random) -> str:
+    def lose_page(self, rng: Random) -> str:
         """Revert one changed database page to its backup. Return a description, or "" if no page has changed."""
         self._kill_process()
         files = read_files(self._path.parent)
@@ -233,7 +233,7 @@ class RealStoreDisk(Disk):
         changed = [page for page in pages if earlier[page] != content[page]]
         if not changed:
             return ""
-        page = chance.choice(changed)
+        page = rng.choice(changed)
         content[page] = earlier[page]
         self._replace_files(files | {self._path.name: bytes(content)})
         self.has_fatal_damage = True
@@ -246,7 +246,7 @@ class RealStoreDisk(Disk):
         assert self._storage is not None
         self._storage.write_through(records, sync=sync)
         self._queries.update(dict.fromkeys(_queries(records)))
-        if self._chance.random() < _BACKUP_CHANCE:
+        if self._rng.random() < _BACKUP_CHANCE:
             # The files have this batch already, and `_batches` gets it next.
             self._backup = read_files(self._path.parent), len(self._batches) + 1
 

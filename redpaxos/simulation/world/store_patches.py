@@ -44,9 +44,9 @@ def reporting_syncs(file_system: FileSystem) -> contextlib.AbstractContextManage
     )
 
 
-def seeded_secrets(chance: Random, store_id: str) -> contextlib.AbstractContextManager[None]:
+def seeded_secrets(rng: Random, store_id: str) -> contextlib.AbstractContextManager[None]:
     """Seed the random numbers of the stores, and give this id to a newly created store."""
-    secrets = _Secrets(chance, store_id)
+    secrets = _Secrets(rng, store_id)
     return overridden(
         (f"redpaxos.actors.storage.{module}", "secrets", secrets) for module in ("opening", "journal", "sqlite")
     )
@@ -108,10 +108,10 @@ class SynchronousExecutor:
 class _Secrets:
     """Replaces the functions of the `secrets` module that a store uses."""
 
-    def __init__(self, chance: Random, store_id: str) -> None:
+    def __init__(self, rng: Random, store_id: str) -> None:
         self._store_id = store_id
-        self.token_bytes = chance.randbytes
-        self.randbits = chance.getrandbits
+        self.token_bytes = rng.randbytes
+        self.randbits = rng.getrandbits
 
     def token_hex(self, _: int) -> str:
         """Return the id for a new store."""

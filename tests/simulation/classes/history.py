@@ -18,14 +18,14 @@ from tests.simulation.classes.books import Line, Receipt, TippedAccount, checksu
 from tests.simulation.classes.plans import BOOK, question_of
 
 
-def untruths(told: list[RecordedRequest], book: Machine) -> Iterator[str]:
+def inconsistencies(records: list[RecordedRequest], book: Machine) -> Iterator[str]:
     """Yield the errors in the responses or in the book, a replica's state machine with the second version."""
     everything = decode(book.query(question_of("everything")), type=Answer)
     if isinstance(everything, NoResult):
         yield f"the book cannot be read: {everything.reason}"
         return
     lines, accounts, tip_count = decode(everything, type=tuple[list[Line], dict[str, TippedAccount], int])
-    requests = [one for one in told if one.request.key == BOOK]
+    requests = [one for one in records if one.request.key == BOOK]
     yield from _miscounted_calls(requests, lines)
     yield from _wrong_receipts(requests, lines)
     yield from _wrong_order(requests, lines)

@@ -38,18 +38,18 @@ def question_of(method: str) -> bytes:
 
 def draw(seed: int) -> tuple[Plan, list[Deployment]]:
     """Return the plan of a seed, and its deployments. One cluster in four begins as release 4."""
-    chance = Random(f"classes {seed}")
-    kind = chance.choice(("any", "duel", "rotation", "upgrade"))
-    plan = upgraded(plan_of(seed) if kind == "any" else duel_for_the_store(draw_any(chance, seed), chance))
+    rng = Random(f"classes {seed}")
+    kind = rng.choice(("any", "duel", "rotation", "upgrade"))
+    plan = upgraded(plan_of(seed) if kind == "any" else duel_for_the_store(draw_any(rng, seed), rng))
     if kind == "rotation":
-        plan = _rotating(plan, chance)
+        plan = _rotating(plan, rng)
     elif kind == "upgrade":
-        plan = _upgrading(plan, chance)
-    deployments = _draw_deployments(chance, plan)
-    restarts = [_restart(chance, one.node, one.at) for one in deployments if one.at]
+        plan = _upgrading(plan, rng)
+    deployments = _draw_deployments(rng, plan)
+    restarts = [_restart(rng, one.node, one.at) for one in deployments if one.at]
     plan = replace(
         plan,
-        clients=tuple(_draw_caller(chance, f"c{number}", plan) for number in range(chance.randint(2, 4))),
+        clients=tuple(_draw_caller(rng, f"c{number}", plan) for number in range(rng.randint(2, 4))),
         faults=tuple(sorted([*plan.faults, *restarts], key=lambda fault: fault.at)),
         settings=replace(plan.settings, value_bytes=1024),
         # The witnesses depended on the writes of the replaced clients.
@@ -59,7 +59,7 @@ def draw(seed: int) -> tuple[Plan, list[Deployment]]:
     return plan, deployments
 
 
-def _rotating(plan: Plan, chance: Random) -> Plan:
+def _rotating(plan: Plan, rng: Random) -> Plan:
     """Return the plan with leaders that are cut off one after the other, and with a slot for each change.
 
     A leader that is cut off still receives client requests, so it proposes changes that only its own acceptor knows.
@@ -71,54 +71,54 @@ def _rotating(plan: Plan, chance: Random) -> Plan:
         plan,
         faults=tuple(faults),
         chaos_seconds=0.15 + len(faults) * seconds,
-        links=LinkPlan(loss=chance.choice((0.0, 0.05)), spread_seconds=0.004, reorders=True),
+        links=LinkPlan(loss=rng.choice((0.0, 0.05)), spread_seconds=0.004, reorders=True),
         settings=replace(plan.settings, batch_bytes=1, window_slots=64, window_bytes=100_000, waiting_bytes=100_000),
         is_founded=True,
     )
 
 
-def _upgrading(plan: Plan, chance: Random) -> Plan:
+def _upgrading(plan: Plan, rng: Random) -> Plan:
     """Return a longer plan with nodes of release 4, which are upgraded one by one after the first calls."""
-    nodes = [replace(node, release=CHANGES_RELEASE - 1, upgraded_at=chance.uniform(0.3, 0.6)) for node in plan.nodes]
+    nodes = [replace(node, release=CHANGES_RELEASE - 1, upgraded_at=rng.uniform(0.3, 0.6)) for node in plan.nodes]
     # The other faults come later, so that some of them coincide with the finalization.
-    delay_seconds = chance.uniform(0.5, 0.9)
+    delay_seconds = rng.uniform(0.5, 0.9)
     faults = [replace(fault, at=fault.at + delay_seconds) for fault in plan.faults]
-    faults += [_restart(chance, node.name, node.upgraded_at) for node in nodes]
+    faults += [_restart(rng, node.name, node.upgraded_at) for node in nodes]
     return replace(plan, nodes=tuple(nodes), faults=tuple(faults), chaos_seconds=plan.chaos_seconds + delay_seconds)
 
 
-def _restart(chance: Random, node: str, at: float) -> Fault:
-    return Fault(at, chance.choice(("stop", "crash")), (node,), chance.choice((0.0, 0.05)))
+def _restart(rng: Random, node: str, at: float) -> Fault:
+    return Fault(at, rng.choice(("stop", "crash")), (node,), rng.choice((0.0, 0.05)))
 
 
-def _draw_deployments(chance: Random, plan: Plan) -> list[Deployment]:
+def _draw_deployments(rng: Random, plan: Plan) -> list[Deployment]:
     """Draw each node's first version, and some later ones. These may be older: a rollback."""
     names = [node.name for node in plan.nodes]
-    first = [Deployment(0.0, name, chance.choice(_VERSIONS)) for name in names]
-    times = [plan.chaos_seconds * chance.triangular(0.1, 1.0, 0.8) for _ in range(chance.choice((0, 2, 5)))]
-    return first + [Deployment(at, chance.choice(names), chance.choice(_VERSIONS)) for at in times]
+    first = [Deployment(0.0, name, rng.choice(_VERSIONS)) for name in names]
+    times = [plan.chaos_seconds * rng.triangular(0.1, 1.0, 0.8) for _ in range(rng.choice((0, 2, 5)))]
+    return first + [Deployment(at, rng.choice(names), rng.choice(_VERSIONS)) for at in times]
 
 
-def _draw_caller(chance: Random, name: str, plan: Plan) -> ClientPlan:
+def _draw_caller(rng: Random, name: str, plan: Plan) -> ClientPlan:
     """Draw a client whose calls all have different tokens. Many come at the same time, so that they share a job."""
     readers = [node.name for node in plan.nodes if {"proposer", "learner"} & set(node.roles)]
     # The last requests are made in the recovery phase.
-    moments = [chance.uniform(0.0, plan.chaos_seconds + 0.1) for _ in range(8)]
+    moments = [rng.uniform(0.0, plan.chaos_seconds + 0.1) for _ in range(8)]
     requests = []
-    for number, at in enumerate(sorted(chance.choices(moments, k=chance.randint(6, 16)))):
+    for number, at in enumerate(sorted(rng.choices(moments, k=rng.randint(6, 16)))):
         token = f"{name}-{number}"
-        timeout = chance.choice((0.3, 1.0, 3.0))
-        if chance.random() < 0.35:
-            verb = chance.choice(("ask", "ask", "ask", "ask-stale"))
-            node = chance.choice(("", chance.choice(readers)))
+        timeout = rng.choice((0.3, 1.0, 3.0))
+        if rng.random() < 0.35:
+            verb = rng.choice(("ask", "ask", "ask", "ask-stale"))
+            node = rng.choice(("", rng.choice(readers)))
             requests.append(Request(at, verb, BOOK, token, question_of("totals"), timeout, node=node))
         else:
-            call = call_of(chance.choice(_METHODS), token, chance.choice("abc"))
+            call = call_of(rng.choice(_METHODS), token, rng.choice("abc"))
             requests.append(Request(at, "call", BOOK, token, call, timeout))
     return ClientPlan(
         name,
         tuple(requests),
-        lane_count=chance.choice((1, 3, 6)),
-        expiry_seconds=chance.choice((0.5, 2.0, 60.0)),
-        patience_seconds=chance.choice((0.02, 0.25)),
+        lane_count=rng.choice((1, 3, 6)),
+        expiry_seconds=rng.choice((0.5, 2.0, 60.0)),
+        patience_seconds=rng.choice((0.02, 0.25)),
     )

@@ -14,7 +14,7 @@ from redpaxos.simulation.runs.simulation import Result, Simulation
 from redpaxos.simulation.scenarios.plan import ClientPlan, Request
 from tests.parts import Ended
 from tests.simulation.classes.books import DICE, FirstBook, SecondBook
-from tests.simulation.classes.history import answer_to, has_raised, untruths
+from tests.simulation.classes.history import answer_to, has_raised, inconsistencies
 from tests.simulation.classes.plans import BOOK, Deployment, call_of, draw, question_of
 
 SITUATIONS = ("deployment", "old state converted", "stale change", "call raised", "call rejected", "receipt")
@@ -85,9 +85,9 @@ class ClassSimulation(Simulation):
         """Check the book of each history too. A cluster whose disks were wiped has two."""
         clients = (*self.clients, self.prober)
         for history in dict.fromkeys(client.invariants for client in clients):
-            told = [one for client in clients if client.invariants is history for one in client.told]
-            for untruth in untruths(told, history.group(LOG).reference.machines[BOOK]):
-                self.invariants.fail("told stays true", untruth)
+            records = [one for client in clients if client.invariants is history for one in client.told]
+            for inconsistency in inconsistencies(records, history.group(LOG).reference.machines[BOOK]):
+                self.invariants.fail("told stays true", inconsistency)
         super().judge()
         self._count_situations()
 

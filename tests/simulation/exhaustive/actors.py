@@ -28,7 +28,7 @@ State = int
 """The number of an actor's state."""
 
 
-class Heard(Struct, frozen=True):
+class Received(Struct, frozen=True):
     """An actor received a message, from another actor or from its own node."""
 
     source: str
@@ -42,7 +42,7 @@ class Crashed(Struct, frozen=True):
     kept: int | None = None
 
 
-Event = Heard | Crashed
+Event = Received | Crashed
 
 
 class ActorState(Struct):
@@ -179,7 +179,7 @@ class _History:
             self._driver.crash(loses_unsynced=event.loses_unsynced, kept=event.kept)
             self._has_forgotten |= event.kept is not None
         else:
-            self._hear(event)
+            self._receive(event)
         if self._kind == "acceptor":
             self._checker.inspect(self._driver.role(Acceptor))
         if self._checker.first_violation:
@@ -206,7 +206,7 @@ class _History:
 
     # ---- effects -----------------------------------------------------------------------------------------------------
 
-    def _hear(self, event: Heard) -> None:
+    def _receive(self, event: Received) -> None:
         message = event.message
         if isinstance(message, Expired):
             self._driver.timers.discard(message.timer)
@@ -249,9 +249,9 @@ class _History:
         """
         here = self._case.node_of(self._kind)
         for timer in sorted(self._driver.timers & self._case.timers):
-            yield Heard(here, Expired(timer))
+            yield Received(here, Expired(timer))
         if self._kind.startswith("proposer"):
-            yield from (Heard(here, message) for message in self._work(here))
+            yield from (Received(here, message) for message in self._work(here))
 
     def _work(self, here: str) -> Iterable[Message]:
         proposer = self._driver.role(Proposer)
@@ -276,4 +276,4 @@ def _heard_kinds(role_group: RoleGroup) -> frozenset[type]:
 def _rename(event: Event, new_names: dict[str, str]) -> Event:
     if isinstance(event, Crashed):
         return event
-    return Heard(new_names.get(event.source, event.source), event.message)
+    return Received(new_names.get(event.source, event.source), event.message)

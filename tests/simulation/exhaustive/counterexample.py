@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from redpaxos.paxos.messages.local import Expired, StartCampaign
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Remark, Row, describe, draw
-from tests.simulation.exhaustive.actors import Event, Heard
+from tests.simulation.exhaustive.actors import Event, Received
 
 
 class Happened(Struct, frozen=True):
@@ -16,14 +16,14 @@ class Happened(Struct, frozen=True):
     event: Event
 
 
-def tell(actors: Sequence[str], happened: Sequence[Happened], ending: str) -> str:
+def draw_counterexample(actors: Sequence[str], happened: Sequence[Happened], ending: str) -> str:
     """Return the diagram with the proposers on the left, and the violation at the end."""
     ordered = sorted(actors, key=lambda name: (not name.startswith("p"), name))
     return draw(ordered, [*(_row(one.actor, one.event) for one in happened), Remark(ending)])
 
 
 def _row(actor: str, event: Event) -> Row:
-    if not isinstance(event, Heard):
+    if not isinstance(event, Received):
         if event.kept is not None:
             return ActorEvent(actor, "crash, old copy")
         return ActorEvent(actor, "crash, restart" if event.loses_unsynced else "killed, restart")

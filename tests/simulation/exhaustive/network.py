@@ -14,7 +14,7 @@ from typing import Any
 
 from redpaxos.paxos.messages.local import Chosen
 from redpaxos.paxos.messages.wire import Nack
-from tests.simulation.exhaustive.actors import Actors, Event, Heard, State
+from tests.simulation.exhaustive.actors import Actors, Event, Received, State
 from tests.simulation.exhaustive.verdict import chosen_by_votes
 from tests.simulation.scripted.actor_checker import Fact
 
@@ -43,12 +43,12 @@ class Network:
         """Return the numbers of the events that these messages cause."""
         sent, news = waiting
         actors = self._actors
-        heard = (
-            actors.event(Heard(source, actors.messages[number]))
+        received = (
+            actors.event(Received(source, actors.messages[number]))
             for source, bits in zip(actors.names, sent, strict=True)
             for number in _positions(bits)
         )
-        return [*heard, *news]
+        return [*received, *news]
 
     def facts(self, states: Sequence[State]) -> list[tuple[str, Fact]]:
         """Return what the first actors of a system have voted for, proposed and learned."""
@@ -72,10 +72,10 @@ class Network:
         actor_states = self._actors.actor_states
         known = {} if self._case.proposers_learn else chosen_by_votes(self.facts(acceptors), self._case.majority_count)
         for slot, values in known.items():
-            yield from (Heard(name, Chosen(slot, ballot, value)) for value, ballot in values.items())
+            yield from (Received(name, Chosen(slot, ballot, value)) for value, ballot in values.items())
         for acceptor, speaking in zip(self._case.acceptors, acceptors, strict=True):
             pairs = product(sorted(actor_states[state].ballots), sorted(actor_states[speaking].ballots))
-            yield from (Heard(acceptor, Nack(ballot, higher)) for ballot, higher in pairs if ballot < higher)
+            yield from (Received(acceptor, Nack(ballot, higher)) for ballot, higher in pairs if ballot < higher)
 
 
 def _positions(bits: int) -> Iterator[int]:

@@ -19,9 +19,9 @@ from itertools import groupby, pairwise, permutations, product
 
 from msgspec import Struct
 
-from tests.simulation.exhaustive.actors import Actors, Crashed, Event, Heard, State
+from tests.simulation.exhaustive.actors import Actors, Crashed, Event, Received, State
 from tests.simulation.exhaustive.case import DECREE, Case
-from tests.simulation.exhaustive.counterexample import Happened, tell
+from tests.simulation.exhaustive.counterexample import Happened, draw_counterexample
 from tests.simulation.exhaustive.network import Network, System, Waiting
 from tests.simulation.exhaustive.verdict import judge
 
@@ -240,7 +240,7 @@ class _Search:
             called = {
                 name: called[self._case.acceptors[old]] for name, old in zip(self._case.acceptors, order, strict=True)
             }
-        return Counterexample(violation, len(happened), tell(self._actors.names, happened, violation))
+        return Counterexample(violation, len(happened), draw_counterexample(self._actors.names, happened, violation))
 
     def _shortest_move(self, system: System, child: System) -> tuple[int, tuple[int, ...], tuple[int, ...]]:
         """Return the shortest move between two systems, as the actor's position, the events and the permutation."""
@@ -268,4 +268,4 @@ def _sorting_orders(numbers: Sequence[int]) -> Iterator[tuple[int, ...]]:
 
 
 def _renamed(event: Event, called: dict[str, str]) -> Event:
-    return event if isinstance(event, Crashed) else Heard(called.get(event.source, event.source), event.message)
+    return event if isinstance(event, Crashed) else Received(called.get(event.source, event.source), event.message)

@@ -20,10 +20,10 @@ def _findings(facts: list[tuple[str, Fact]], majority_count: int) -> Iterator[tu
     chosen = chosen_by_votes(facts, majority_count)
     for slot, values in chosen.items():
         if len(values) > 1:
-            told = " and ".join(
+            description = " and ".join(
                 f"{describe_value(value)} at {describe_ballot(ballot)}" for value, ballot in values.items()
             )
-            yield "agreement", f"agreement: slot {slot} has two chosen values, {told}"
+            yield "agreement", f"agreement: slot {slot} has two chosen values, {description}"
     for actor, fact in facts:
         if fact.kind == "learned" and fact.value not in chosen.get(fact.slot, {}):
             yield (

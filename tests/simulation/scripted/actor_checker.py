@@ -36,15 +36,15 @@ class ActorChecker:
         # The first broken promise, or an empty string.
         self.first_violation = ""
 
-    def observe(self, heard: Message, effects: Effects) -> None:
+    def observe(self, received: Message, effects: Effects) -> None:
         """Record what the actor did after a message."""
         for send in effects.send:
             self._note(send.message)
-            if isinstance(send.message, Accepted) and isinstance(heard, Accept):
-                self.facts.add(Fact("voted", heard.slot, send.message.ballot, heard.value))
-        for told in effects.send_local:
-            if isinstance(told, Chosen):
-                self.facts.add(Fact("learned", told.slot, told.ballot, told.value))
+            if isinstance(send.message, Accepted) and isinstance(received, Accept):
+                self.facts.add(Fact("voted", received.slot, send.message.ballot, received.value))
+        for local_message in effects.send_local:
+            if isinstance(local_message, Chosen):
+                self.facts.add(Fact("learned", local_message.slot, local_message.ballot, local_message.value))
 
     def inspect(self, acceptor: Acceptor) -> None:
         """Compare an acceptor's state with the messages that it has sent."""

@@ -96,7 +96,7 @@ class ScriptedCluster:
         }
         self._drivers = {name: self._driver(name) for name in self.actors}
         self._checkers = {name: ActorChecker() for name in self.actors}
-        self._letters: list[GroupMessage] = []
+        self._messages: list[GroupMessage] = []
         self._rows: list[Row] = []
         self._answers: list[tuple[str, Outcome]] = []
         # The responses to each client's reads; None if the node could not answer.
@@ -281,7 +281,7 @@ class ScriptedCluster:
         self._judge(actor)
         own = [
             group_message
-            for group_message in self._letters
+            for group_message in self._messages
             if group_message.source == group_message.target == actor and not group_message.delivered_count
         ]
         for group_message in own:
@@ -290,7 +290,7 @@ class ScriptedCluster:
 
     def _record_effects(self, actor: str, effects: Effects) -> None:
         for send in effects.send:
-            self._letters += (GroupMessage(actor, target, send.message) for target in self._targets(send))
+            self._messages += (GroupMessage(actor, target, send.message) for target in self._targets(send))
             if isinstance(send.message, Outcome):
                 self._answers.append((send.target, send.message))
             if isinstance(send.message, Answer):
@@ -301,9 +301,9 @@ class ScriptedCluster:
                         actor, f"cannot tell {send.target}" if value is None else f"tells {send.target}: {value}"
                     )
                 )
-        for told in effects.send_local:
-            if isinstance(told, Executed):
-                self._executed[actor] += (entry.value.decode() for entry in told.entries)
+        for local_message in effects.send_local:
+            if isinstance(local_message, Executed):
+                self._executed[actor] += (entry.value.decode() for entry in local_message.entries)
 
     def _targets(self, send: Send) -> Iterator[str]:
         for name in self._audiences.get(send.target, (send.target,)):
@@ -331,7 +331,7 @@ class ScriptedCluster:
             raise ScriptError(f"not of the form 'p1 -> a1 a2: Prepare 1.p1': {what}")
         candidates = [
             group_message
-            for group_message in self._letters
+            for group_message in self._messages
             if fits(group_message) and _words(words) <= _words(describe(group_message.message))
         ]
         return [
@@ -361,7 +361,7 @@ class ScriptedCluster:
         self._rows += (Arrow(source, tuple(targets), label, is_lost) for (source, label), targets in grouped.items())
 
     def _pending_text(self) -> str:
-        waiting = (group_message for group_message in self._letters if _waits(group_message))
+        waiting = (group_message for group_message in self._messages if _waits(group_message))
         return "".join(
             f"  {group_message.source} -> {group_message.target}: {describe(group_message.message)}\n"
             for group_message in waiting

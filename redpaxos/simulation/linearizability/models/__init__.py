@@ -7,9 +7,9 @@ log        an append-only log
 sum        a counter
 """
 
-from redpaxos.simulation.linearizability.models.base import ANYTHING, NOTHING, UNKNOWN, Heard, Model
+from redpaxos.simulation.linearizability.models.base import ANYTHING, NOTHING, UNKNOWN, Model, ObservedOutput
 from redpaxos.simulation.linearizability.models.decree import Decree
 from redpaxos.simulation.linearizability.models.key_value import KeyValueModel
 from redpaxos.simulation.linearizability.models.log import AppendOnlyLog
 
-__all__ = ["ANYTHING", "NOTHING", "UNKNOWN", "AppendOnlyLog", "Decree", "Heard", "KeyValueModel", "Model"]
+__all__ = ["ANYTHING", "NOTHING", "UNKNOWN", "AppendOnlyLog", "Decree", "KeyValueModel", "Model", "ObservedOutput"]

@@ -32,7 +32,7 @@ UNSEEN: Final = Sign.UNSEEN
 ANYTHING: Final = Sign.ANYTHING
 NOTHING: Final = Sign.NOTHING
 
-Heard = Output | Sign
+ObservedOutput = Output | Sign
 
 
 class Model(ABC, Generic[State]):
@@ -49,13 +49,13 @@ class Model(ABC, Generic[State]):
         """Return the state before the first operation."""
 
     @abstractmethod
-    def step(self, state: State, input: Input, output: Heard) -> State | None:
+    def step(self, state: State, input: Input, output: ObservedOutput) -> State | None:
         """Return the state after an operation with this output, or None if that is impossible.
 
         The output UNKNOWN means that the operation took effect, with any result.
         """
 
-    def validate(self, input: Input, output: Heard) -> None:
+    def validate(self, input: Input, output: ObservedOutput) -> None:
         """Raise HistoryError if this model does not support the operation."""
 
     def for_history(self, operations: Sequence[Operation]) -> Self:
@@ -79,14 +79,14 @@ class Model(ABC, Generic[State]):
         """
         return input
 
-    def observes(self, input: Input, output: Heard) -> bool:
+    def observes(self, input: Input, output: ObservedOutput) -> bool:
         """Return whether the operation only reads.
 
         Contract: with this output it never changes the object, whatever its state.
         """
         return False
 
-    def needs(self, input: Input, output: Heard) -> Hashable:
+    def needs(self, input: Input, output: ObservedOutput) -> Hashable:
         """Return the value that the object must show for this operation to be possible.
 
         Contract: if the operation is impossible, only an operation that `shows` this value can enable it.
@@ -104,7 +104,7 @@ class Model(ABC, Generic[State]):
         """
         return ANYTHING
 
-    def number(self, input: Input, output: Heard) -> int | None:
+    def number(self, input: Input, output: ObservedOutput) -> int | None:
         """Return the sequence number in the output, or None.
 
         Contract: operations with a sequence number take effect in increasing order.
@@ -119,7 +119,7 @@ class Model(ABC, Generic[State]):
         return [
             frozenset((index,))
             for index, operation in enumerate(operations)
-            if self.observes(operation.input, heard(operation))
+            if self.observes(operation.input, observed_output(operation))
         ]
 
     def describe(self, state: State) -> str:
@@ -127,15 +127,15 @@ class Model(ABC, Generic[State]):
         return text_of(state)
 
 
-def heard(operation: Operation) -> Heard:
+def observed_output(operation: Operation) -> ObservedOutput:
     """Return the output that the client received, or UNKNOWN."""
     return operation.output if operation.outcome is RecordedOutcome.DONE else UNKNOWN
 
 
-def refuse(model: Model[State], input: Input, output: Heard, usage: str) -> HistoryError:
+def refuse(model: Model[State], input: Input, output: ObservedOutput, usage: str) -> HistoryError:
     """Return the error for an operation that the model does not support."""
-    told = "" if output is UNKNOWN else f" → {text_of(output)}"
-    return HistoryError(f"the {model.name} model has no operation {text_of(input)}{told}; it has {usage}")
+    description = "" if output is UNKNOWN else f" → {text_of(output)}"
+    return HistoryError(f"the {model.name} model has no operation {text_of(input)}{description}; it has {usage}")
 
 
 def is_number(value: object) -> bool:

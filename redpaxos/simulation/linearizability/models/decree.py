@@ -8,7 +8,7 @@ The methods are explained in `Model`. The output UNKNOWN stands for an operation
 from collections.abc import Hashable
 
 from redpaxos.simulation.linearizability.history import Input, text_of
-from redpaxos.simulation.linearizability.models.base import NOTHING, UNKNOWN, Heard, Model, is_value, refuse
+from redpaxos.simulation.linearizability.models.base import NOTHING, UNKNOWN, Model, ObservedOutput, is_value, refuse
 
 _USAGE = "decide(value) and query(); no value is null"
 
@@ -29,7 +29,7 @@ class Decree(Model[Winner]):
     def initial(self) -> Winner:
         return ()
 
-    def step(self, state: Winner, input: Input, output: Heard) -> Winner | None:
+    def step(self, state: Winner, input: Input, output: ObservedOutput) -> Winner | None:
         match input:
             case ("query",):
                 decided = state[0] if state else None
@@ -39,7 +39,7 @@ class Decree(Model[Winner]):
                 return winner if output is UNKNOWN or output == winner[0] else None
         raise refuse(self, input, output, _USAGE)
 
-    def validate(self, input: Input, output: Heard) -> None:
+    def validate(self, input: Input, output: ObservedOutput) -> None:
         match input:
             case ("query",):
                 good = output is UNKNOWN or is_value(output)
@@ -50,11 +50,11 @@ class Decree(Model[Winner]):
         if not good:
             raise refuse(self, input, output, _USAGE)
 
-    def observes(self, input: Input, output: Heard) -> bool:
+    def observes(self, input: Input, output: ObservedOutput) -> bool:
         # A decide that returned another value has lost, and therefore changed nothing.
         return input[0] == "query" or (output is not UNKNOWN and output != input[1])
 
-    def needs(self, input: Input, output: Heard) -> Hashable:
+    def needs(self, input: Input, output: ObservedOutput) -> Hashable:
         # No operation can enable a query that found the decree undecided, and one without a response is always
         # possible.
         return NOTHING if output is None or output is UNKNOWN else output

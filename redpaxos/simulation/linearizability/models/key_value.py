@@ -20,8 +20,8 @@ from redpaxos.simulation.linearizability.models.base import (
     NOTHING,
     UNKNOWN,
     UNSEEN,
-    Heard,
     Model,
+    ObservedOutput,
     is_number,
     is_value,
     refuse,
@@ -37,14 +37,14 @@ class Number(NamedTuple):
     """
 
     # The number itself if `exact`, else a lower number from some response.
-    told: int
+    reported: int
     exact: bool
     # Numbers that an inexact number cannot be.
     ruled_out: frozenset[int] = frozenset()
 
     def may_be(self, number: int) -> bool:
         """Return whether the history allows this to be the given number."""
-        return number == self.told if self.exact else number > self.told and number not in self.ruled_out
+        return number == self.reported if self.exact else number > self.reported and number not in self.ruled_out
 
     def is_not(self, number: int) -> "Number | None":
         """Return this number with the given one ruled out, or None if it is known to be exactly that."""
@@ -58,8 +58,8 @@ class Number(NamedTuple):
         Return None if it is not higher.
         """
         if isinstance(output, int) and not isinstance(output, bool):
-            return Number(output, exact=True) if output > self.told else None
-        return Number(self.told, exact=False)
+            return Number(output, exact=True) if output > self.reported else None
+        return Number(self.reported, exact=False)
 
     @classmethod
     def first(cls) -> Self:
@@ -95,7 +95,7 @@ class KeyValueModel(Model[KeyState]):
     def initial(self) -> KeyState:
         return self._initial
 
-    def step(self, state: KeyState, input: Input, output: Heard) -> KeyState | None:
+    def step(self, state: KeyState, input: Input, output: ObservedOutput) -> KeyState | None:
         if state.value is ANYTHING:
             return self._step_midway(state, input, output)
         match input:
@@ -117,7 +117,7 @@ class KeyValueModel(Model[KeyState]):
                 return _write_at_revision(state, expected, value, output)
         raise refuse(self, input, output, _USAGE)
 
-    def _step_midway(self, state: KeyState, input: Input, output: Heard) -> KeyState | None:
+    def _step_midway(self, state: KeyState, input: Input, output: ObservedOutput) -> KeyState | None:
         """Apply an operation to an unknown state, assuming that the key has the value that the operation needs.
 
         If it needs no particular value, the value stays unknown or is overwritten.
@@ -131,7 +131,7 @@ class KeyValueModel(Model[KeyState]):
         # The remaining case is a write that needs no particular value. Assume that it took effect.
         return _write(state, None if input[0] == "delete" else input[-1], output)
 
-    def validate(self, input: Input, output: Heard) -> None:
+    def validate(self, input: Input, output: ObservedOutput) -> None:
         match input:
             case ("get",):
                 good = output is UNKNOWN or is_value(output) or (isinstance(output, tuple) and _is_pair(output))
@@ -164,11 +164,11 @@ class KeyValueModel(Model[KeyState]):
         is_unseen = self._mentioned is not None and value not in self._mentioned
         return (*rest, UNSEEN) if has_value and is_unseen else input
 
-    def observes(self, input: Input, output: Heard) -> bool:
+    def observes(self, input: Input, output: ObservedOutput) -> bool:
         # False is the output of a failed compare-and-set, or of a delete that found no key.
         return input[0] == "get" or (output is False and input[0] != "put")
 
-    def needs(self, input: Input, output: Heard) -> Hashable:
+    def needs(self, input: Input, output: ObservedOutput) -> Hashable:
         """Return the value that the key must have, or None if it must be missing.
 
         A put needs NOTHING. ANYTHING means that no single value can be named.
@@ -195,7 +195,7 @@ class KeyValueModel(Model[KeyState]):
     def shown(self, state: KeyState) -> Hashable:
         return state.value
 
-    def number(self, input: Input, output: Heard) -> int | None:
+    def number(self, input: Input, output: ObservedOutput) -> int | None:
         # Only the revision of a write counts. A number from a get is the key's value.
         if input[0] == "get" or isinstance(output, bool):
             return None
@@ -210,11 +210,11 @@ class KeyValueModel(Model[KeyState]):
         if state.value is ANYTHING:
             return "anything"
         if state.revision.exact:
-            return f"{text_of(state.value)} at revision {state.revision.told}"
+            return f"{text_of(state.value)} at revision {state.revision.reported}"
         return text_of(state.value)
 
 
-def _get(state: KeyState, output: Heard) -> KeyState | None:
+def _get(state: KeyState, output: ObservedOutput) -> KeyState | None:
     """Return the state after a get with this output, or None if that is impossible. A get may reveal the revision."""
     if output is UNKNOWN:
         return state
@@ -230,13 +230,13 @@ def _get(state: KeyState, output: Heard) -> KeyState | None:
     return state if state.revision.exact else KeyState(value, Number(revision, exact=True))
 
 
-def _write(state: KeyState, value: object, output: Heard) -> KeyState | None:
+def _write(state: KeyState, value: object, output: ObservedOutput) -> KeyState | None:
     """Return the state after a write, or None if the revision in its output is not higher than the key's."""
     revision = state.revision.next(output)
     return None if revision is None else KeyState(value, revision)
 
 
-def _write_at_revision(state: KeyState, expected: int, value: Scalar, output: Heard) -> KeyState | None:
+def _write_at_revision(state: KeyState, expected: int, value: Scalar, output: ObservedOutput) -> KeyState | None:
     """Return the state after a compare-and-set by revision with this output, or None if that is impossible."""
     # A missing key has revision 0, and a key that exists never has it.
     if state.value is None or expected == 0:
@@ -271,13 +271,13 @@ def _families(operations: Sequence[Operation]) -> list[frozenset[int]]:
     observe the difference. This does not hold if an operation observed that a value was *not* there, in which case no
     families are returned.
     """
-    told = {revision for operation in operations for revision in _told_revisions(operation)}
+    reported = {revision for operation in operations for revision in _reported_revisions(operation)}
     # A trait is a value or a revision. The traits of one operation are joined, as in a union-find, so that any one of
     # them then stands for the operation's family.
     roots: dict[Hashable, Hashable] = {}
     first_traits: list[Hashable] = []
     for operation in operations:
-        traits = _traits(operation, told)
+        traits = _traits(operation, reported)
         if traits is None:
             return []
         first, *others = traits
@@ -299,22 +299,22 @@ def _root(roots: dict[Hashable, Hashable], trait: Hashable) -> Hashable:
     return trait
 
 
-def _told_revisions(operation: Operation) -> Iterator[Scalar]:
+def _reported_revisions(operation: Operation) -> Iterator[Scalar]:
     """Yield the revision in the operation's response, if there is one."""
-    told = operation.output
-    if isinstance(told, tuple):
-        yield told[1]
-    elif operation.input[0] != "get" and is_number(told):
-        yield told
+    reported = operation.output
+    if isinstance(reported, tuple):
+        yield reported[1]
+    elif operation.input[0] != "get" and is_number(reported):
+        yield reported
 
 
-def _traits(operation: Operation, told: set[Scalar]) -> set[Hashable] | None:
+def _traits(operation: Operation, reported: set[Scalar]) -> set[Hashable] | None:
     """Return the values and revisions that an operation writes or reads.
 
     `reported` holds the revisions that occur in responses. Return None if the operation observed an absence, or depends
     on a value that it does not specify.
     """
-    traits: set[Hashable] = {("revision", revision) for revision in _told_revisions(operation)}
+    traits: set[Hashable] = {("revision", revision) for revision in _reported_revisions(operation)}
     output = operation.output
     match operation.input:
         case ("get",):
@@ -326,7 +326,7 @@ def _traits(operation: Operation, told: set[Scalar]) -> set[Hashable] | None:
         case ("compare_and_set_revision", 0, value) if output is not False:
             return traits | {("value", None), ("value", value)}
         # The expected revision links this operation to the write before it, but only if a response names that revision.
-        case ("compare_and_set_revision", expected, value) if output is not False and expected in told:
+        case ("compare_and_set_revision", expected, value) if output is not False and expected in reported:
             return traits | {("revision", expected), ("value", value)}
         case ("delete",) if output is None:
             return {("value", None)}

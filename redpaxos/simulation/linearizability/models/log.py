@@ -14,7 +14,15 @@ from collections.abc import Sequence
 from typing import Self
 
 from redpaxos.simulation.linearizability.history import Input, Operation, RecordedOutcome, Scalar, text_of
-from redpaxos.simulation.linearizability.models.base import UNKNOWN, UNSEEN, Heard, Model, is_number, is_value, refuse
+from redpaxos.simulation.linearizability.models.base import (
+    UNKNOWN,
+    UNSEEN,
+    Model,
+    ObservedOutput,
+    is_number,
+    is_value,
+    refuse,
+)
 
 _USAGE = "propose(value) → revision, read(first, count) → values and length() → revision"
 
@@ -71,12 +79,12 @@ class AppendOnlyLog(Model[Entries]):
 
     def __init__(
         self,
-        told: dict[int, Scalar] | None = None,
+        reported: dict[int, Scalar] | None = None,
         seen: frozenset[Scalar] | None = None,
         reserved: frozenset[Scalar] = frozenset(),
     ) -> None:
         # The values at the revisions that any response mentions. Every order must have them there.
-        self._told = {} if told is None else told
+        self._reported = {} if reported is None else reported
         # All these values, or None if the history is not known.
         self._seen = seen
         # Values that are proposed no more often than answers mention them. They cannot be at any other revision.
@@ -85,7 +93,7 @@ class AppendOnlyLog(Model[Entries]):
     def initial(self) -> Entries:
         return Entries()
 
-    def step(self, state: Entries, input: Input, output: Heard) -> Entries | None:
+    def step(self, state: Entries, input: Input, output: ObservedOutput) -> Entries | None:
         match input:
             case ("propose", value):
                 return self._propose(state, value, output)
@@ -95,7 +103,7 @@ class AppendOnlyLog(Model[Entries]):
                 return state if output is UNKNOWN or _holds(state, first, count, output) else None
         raise refuse(self, input, output, _USAGE)
 
-    def _propose(self, state: Entries, value: Scalar, output: Heard) -> Entries | None:
+    def _propose(self, state: Entries, value: Scalar, output: ObservedOutput) -> Entries | None:
         """Return the log with the value appended, or None if any response of the history contradicts that.
 
         The responses of later operations count too, which prunes invalid orders early.
@@ -103,11 +111,11 @@ class AppendOnlyLog(Model[Entries]):
         revision = state.length + 1
         if output is not UNKNOWN and output != revision:
             return None
-        if revision in self._told:
-            return state.append(value) if self._told[revision] == value else None
+        if revision in self._reported:
+            return state.append(value) if self._reported[revision] == value else None
         return None if value in self._reserved else state.append(value)
 
-    def validate(self, input: Input, output: Heard) -> None:
+    def validate(self, input: Input, output: ObservedOutput) -> None:
         match input:
             case ("propose", value):
                 good = is_value(value) and (output is UNKNOWN or is_number(output))
@@ -124,13 +132,13 @@ class AppendOnlyLog(Model[Entries]):
 
     def for_history(self, operations: Sequence[Operation]) -> Self:
         """Return a model that knows which value the responses report at each revision."""
-        told: dict[int, Scalar] = {}
+        reported: dict[int, Scalar] = {}
         for operation in operations:
-            told |= _told(operation)
+            reported |= _reported(operation)
         proposed = Counter(operation.input[1] for operation in operations if operation.input[0] == "propose")
-        needed = Counter(told.values())
+        needed = Counter(reported.values())
         return type(self)(
-            told,
+            reported,
             seen=frozenset(needed),
             reserved=frozenset(value for value in needed if proposed[value] <= needed[value]),
         )
@@ -140,10 +148,10 @@ class AppendOnlyLog(Model[Entries]):
         hidden = input[0] == "propose" and self._seen is not None and input[1] not in self._seen
         return ("propose", UNSEEN) if hidden else input
 
-    def observes(self, input: Input, output: Heard) -> bool:
+    def observes(self, input: Input, output: ObservedOutput) -> bool:
         return input[0] != "propose"
 
-    def number(self, input: Input, output: Heard) -> int | None:
+    def number(self, input: Input, output: ObservedOutput) -> int | None:
         return output if input[0] == "propose" and isinstance(output, int) else None
 
     def describe(self, state: Entries) -> str:
@@ -153,7 +161,7 @@ class AppendOnlyLog(Model[Entries]):
         return f"{state.length} entries{', the last ' if shown else ''}{' '.join(shown)}"
 
 
-def _holds(state: Entries, first: int, count: int, output: Heard) -> bool:
+def _holds(state: Entries, first: int, count: int, output: ObservedOutput) -> bool:
     """Return whether a read of `count` entries from revision `first` gives this output."""
     last = min(first + count - 1, state.length)
     if not isinstance(output, tuple) or len(output) != max(0, last - first + 1):
@@ -161,7 +169,7 @@ def _holds(state: Entries, first: int, count: int, output: Heard) -> bool:
     return all(state.at(first + offset) == value for offset, value in enumerate(output))
 
 
-def _told(operation: Operation) -> dict[int, Scalar]:
+def _reported(operation: Operation) -> dict[int, Scalar]:
     """Return the values that the operation's response reports, by revision."""
     output = operation.output
     if operation.outcome is not RecordedOutcome.DONE:

@@ -4,7 +4,7 @@ add(amount) → the new sum
 """
 
 from redpaxos.simulation.linearizability.history import Input
-from redpaxos.simulation.linearizability.models.base import UNKNOWN, Heard, Model, refuse
+from redpaxos.simulation.linearizability.models.base import UNKNOWN, Model, ObservedOutput, refuse
 
 
 class Sum(Model[int]):
@@ -15,7 +15,7 @@ class Sum(Model[int]):
     def initial(self) -> int:
         return 0
 
-    def step(self, state: int, input: Input, output: Heard) -> int | None:
+    def step(self, state: int, input: Input, output: ObservedOutput) -> int | None:
         match input:
             case ("add", int(amount)):
                 return state + amount if output in (UNKNOWN, state + amount) else None

@@ -25,79 +25,79 @@ def with_appends(plan: Plan) -> Plan:
 
     A separate random stream leaves all other draws unchanged.
     """
-    chance = Random(f"log appends {plan.seed}")
+    rng = Random(f"log appends {plan.seed}")
     settings = plan.settings
     trims = settings.retention_entries or settings.retention_bytes or settings.retention_days
     # A published request names no cluster id, so it could reach the cluster that follows the wiped disks.
     is_emptied = any(fault.kind == EMPTIED for fault in plan.faults)
-    is_drawn = chance.random() < (_TRIMMING_RUN_SHARE if trims else _RUN_SHARE)
-    return appending(plan, chance) if is_drawn and not is_emptied else plan
+    is_drawn = rng.random() < (_TRIMMING_RUN_SHARE if trims else _RUN_SHARE)
+    return appending(plan, rng) if is_drawn and not is_emptied else plan
 
 
-def appending(plan: Plan, chance: Random) -> Plan:
+def appending(plan: Plan, rng: Random) -> Plan:
     """Return the plan with writers that compete for ids and revisions, and a publisher of ordered appends."""
     values = (b"%d" % number for number in count(_FIRST_VALUE))
     # Requests that are sent at the same time share a slot, or wait together for a leader.
-    moments = [chance.uniform(0.2, 1.0) * plan.chaos_seconds for _ in range(chance.choice((3, 8, 20)))]
+    moments = [rng.uniform(0.2, 1.0) * plan.chaos_seconds for _ in range(rng.choice((3, 8, 20)))]
     requests: list[Request] = []
-    for _ in range(chance.choice((10, 25, 40))):
+    for _ in range(rng.choice((10, 25, 40))):
         # A request that comes alone is more likely to name the right revision.
-        at = chance.choice(moments) if chance.random() < 0.6 else chance.uniform(0.3, 1.0) * plan.chaos_seconds
-        if requests and chance.random() < 0.35:
-            requests.append(_draw_retry(chance, chance.choice(requests), at, values))
+        at = rng.choice(moments) if rng.random() < 0.6 else rng.uniform(0.3, 1.0) * plan.chaos_seconds
+        if requests and rng.random() < 0.35:
+            requests.append(_draw_retry(rng, rng.choice(requests), at, values))
         else:
-            requests.append(_draw_append(chance, at, f"w{len(requests)}", values))
+            requests.append(_draw_append(rng, at, f"w{len(requests)}", values))
     requests.sort(key=lambda request: request.at)
     writers = [ClientPlan(f"writer{first}", tuple(requests[first::2]), lane_count=4) for first in range(2)]
-    publisher = ClientPlan("ordered", _draw_pipeline(chance, moments, values))
+    publisher = ClientPlan("ordered", _draw_pipeline(rng, moments, values))
     return replace(plan, clients=(*plan.clients, *writers, publisher))
 
 
-def _draw_append(chance: Random, at: float, own_id: str, values: Iterator[bytes]) -> Request:
+def _draw_append(rng: Random, at: float, own_id: str, values: Iterator[bytes]) -> Request:
     """Draw an append with any combination of `values`, `after` and `revision_offset`, or none."""
-    verb = chance.choice(("append", "door-append"))
-    ids = [own_id, _draw_shared_id(chance), *([""] if verb == "door-append" else [])]
-    request = Request(at, verb, id=chance.choice(ids), timeout=_TIMEOUT_SECONDS, wants_reply=chance.random() < 0.8)
-    return _with_conditions(chance, _with_values(chance, request, values))
+    verb = rng.choice(("append", "door-append"))
+    ids = [own_id, _draw_shared_id(rng), *([""] if verb == "door-append" else [])]
+    request = Request(at, verb, id=rng.choice(ids), timeout=_TIMEOUT_SECONDS, wants_reply=rng.random() < 0.8)
+    return _with_conditions(rng, _with_values(rng, request, values))
 
 
-def _draw_shared_id(chance: Random) -> str:
-    return f"both-{chance.randrange(_SHARED_ID_COUNT)}"
+def _draw_shared_id(rng: Random) -> str:
+    return f"both-{rng.randrange(_SHARED_ID_COUNT)}"
 
 
-def _with_values(chance: Random, request: Request, values: Iterator[bytes]) -> Request:
+def _with_values(rng: Random, request: Request, values: Iterator[bytes]) -> Request:
     """Return the request with a new value, or a list of them. The longest list exceeds the lowest `value_bytes`."""
-    if chance.random() < 0.5:
+    if rng.random() < 0.5:
         return replace(request, value=next(values), values=())
-    return replace(request, value=b"", values=tuple(next(values) for _ in range(chance.choice((1, 2, 2, 3, 5)))))
+    return replace(request, value=b"", values=tuple(next(values) for _ in range(rng.choice((1, 2, 2, 3, 5)))))
 
 
-def _with_conditions(chance: Random, request: Request) -> Request:
+def _with_conditions(rng: Random, request: Request) -> Request:
     """Return the request with new conditions. The expected revision is often correct, and otherwise too low or high."""
     return replace(
         request,
-        revision_offset=chance.choice((0, 0, 0, -1, 1, 2)) if chance.random() < 0.5 else None,
-        after=chance.choice((_draw_shared_id(chance), "chain-0")) if chance.random() < 0.4 else "",
+        revision_offset=rng.choice((0, 0, 0, -1, 1, 2)) if rng.random() < 0.5 else None,
+        after=rng.choice((_draw_shared_id(rng), "chain-0")) if rng.random() < 0.4 else "",
     )
 
 
-def _draw_retry(chance: Random, request: Request, at: float, values: Iterator[bytes]) -> Request:
+def _draw_retry(rng: Random, request: Request, at: float, values: Iterator[bytes]) -> Request:
     """Draw a request that reuses an earlier id, with the same or different values and conditions."""
-    verb = chance.choice(("append", "door-append")) if request.id else request.verb
-    retry = replace(request, at=chance.choice((at, request.at)), verb=verb)
-    if chance.random() < 0.3:
-        retry = _with_values(chance, retry, values)
-    return _with_conditions(chance, retry) if chance.random() < 0.4 else retry
+    verb = rng.choice(("append", "door-append")) if request.id else request.verb
+    retry = replace(request, at=rng.choice((at, request.at)), verb=verb)
+    if rng.random() < 0.3:
+        retry = _with_values(rng, retry, values)
+    return _with_conditions(rng, retry) if rng.random() < 0.4 else retry
 
 
-def _draw_pipeline(chance: Random, moments: list[float], values: Iterator[bytes]) -> tuple[Request, ...]:
+def _draw_pipeline(rng: Random, moments: list[float], values: Iterator[bytes]) -> tuple[Request, ...]:
     """Draw a chain of ordered appends. They are published in overlapping windows, without waiting for replies."""
     chain = []
-    for number in range(chance.choice((3, 8))):
+    for number in range(rng.choice((3, 8))):
         after = f"chain-{number - 1}" if number else ""
         request = Request(0.0, "door-append", id=f"chain-{number}", after=after, wants_reply=True)
-        chain.append(_with_values(chance, request, values))
-    times = sorted(chance.choices(moments, k=4))
+        chain.append(_with_values(rng, request, values))
+    times = sorted(rng.choices(moments, k=4))
     return tuple(
         replace(request, at=at) for first, at in enumerate(times) for request in chain[first // 2 : 2 * first + 3]
     )

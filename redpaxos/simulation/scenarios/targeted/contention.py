@@ -40,34 +40,34 @@ def with_contention(plan: Plan) -> Plan:
 
     A separate random stream leaves all other draws unchanged.
     """
-    chance = Random(f"contention {plan.seed}")
+    rng = Random(f"contention {plan.seed}")
     has_keys = any(request.key == KEY_VALUE for client in plan.clients for request in client.requests)
     may_get_release = any(node.release >= CLAIM_RELEASE or node.upgraded_at is not None for node in plan.nodes)
     if not has_keys or not may_get_release:
         return plan
-    return contending(plan, chance) if chance.random() < _RUN_SHARE else plan
+    return contending(plan, rng) if rng.random() < _RUN_SHARE else plan
 
 
-def contending(plan: Plan, chance: Random) -> Plan:
+def contending(plan: Plan, rng: Random) -> Plan:
     """Return the plan with clients that send requests at the same times.
 
     Some have sessions so short that their claims expire.
     """
-    times = sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(_REQUEST_COUNT))
+    times = sorted(rng.uniform(0.0, plan.chaos_seconds) for _ in range(_REQUEST_COUNT))
     clients = list(plan.clients)
     for name in (f"rival{number}" for number in range(_CLIENT_COUNT)):
-        requests = tuple(_request(chance, at, f"{name}-{number}") for number, at in enumerate(times))
-        clients.append(ClientPlan(name, requests, expiry_seconds=chance.choice((0.3, 60.0))))
+        requests = tuple(_request(rng, at, f"{name}-{number}") for number, at in enumerate(times))
+        clients.append(ClientPlan(name, requests, expiry_seconds=rng.choice((0.3, 60.0))))
     return replace(plan, clients=tuple(clients))
 
 
-def _request(chance: Random, at: float, name: str) -> Request:
+def _request(rng: Random, at: float, name: str) -> Request:
     """Draw one request: add to the number, create a key, list or claim free keys, or delete a key's claims."""
-    key = chance.choice(JOB_KEYS)
-    free = Free(_JOBS, limit=chance.randint(1, 2))
-    add = Add("sum", chance.randint(-9, 9))
+    key = rng.choice(JOB_KEYS)
+    free = Free(_JOBS, limit=rng.randint(1, 2))
+    add = Add("sum", rng.randint(-9, 9))
     claim = ClaimFree(free, name.encode())
     create = CompareAndSet(key, 0, b"")
     # What is listed twice is twice as likely. `free` is the only query; all others are commands.
-    asked = chance.choice((add, add, claim, claim, create, create, Delete(key + CLAIM_MARK, prefix=True), free))
+    asked = rng.choice((add, add, claim, claim, create, create, Delete(key + CLAIM_MARK, prefix=True), free))
     return Request(at, "ask" if asked is free else "call", KEY_VALUE, name, encode(asked), timeout=1.0)

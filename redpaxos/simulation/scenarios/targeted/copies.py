@@ -23,9 +23,9 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     CLONED,
     COPIES,
     EMPTIED,
-    FOUNDER,
     MEMORY_REVERTED,
     REVERTED,
+    SECOND_BOOTSTRAP,
     STOPPED_COPY,
 )
 from redpaxos.simulation.scenarios.plan import CLONE, LEADER, ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
@@ -35,7 +35,7 @@ from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.scenarios.workloads import with_fresh_values
 
 # How long a new cluster on reliable links takes to elect a leader and finalize the latest release.
-TURN_SECONDS = 0.8
+FINALIZATION_SECONDS = 0.8
 # How long members must receive messages from a store before they have recorded its incarnation.
 _WITNESS_SECONDS = 1.0
 # How many of its requests a client repeats after all disks were wiped, and how long it waits for each.
@@ -55,18 +55,18 @@ def with_copies(plan: Plan) -> Plan:
 
     A separate random stream leaves all other draws unchanged.
     """
-    chance = Random(f"copies {plan.seed}")
-    drawn = chance.random()
+    rng = Random(f"copies {plan.seed}")
+    drawn = rng.random()
     # The shares are cumulative: each change gets the draws between the previous threshold and its own.
     for share, change in ((0.08, copying), (0.1, revert_voter), (0.11, clone_beside_original), (0.13, emptying)):
         if drawn < share:
-            changed = change(plan, chance)
+            changed = change(plan, rng)
             # The change may have added proposals, and each proposal needs a value of its own.
             return plan if changed is plan else with_fresh_values(changed)
     return plan
 
 
-def copying(plan: Plan, chance: Random) -> Plan:
+def copying(plan: Plan, rng: Random) -> Plan:
     """Add faults that copy the disks of a node outside the core, and later revert or clone the node from that copy.
 
     Return the same plan if its cluster cannot afford to lose a node.
@@ -76,26 +76,24 @@ def copying(plan: Plan, chance: Random) -> Plan:
         return plan
     plan = after_finalization(plan)
     faults = []
-    for _ in range(chance.choice((1, 1, 2, 3))):
-        kind = chance.choice((*COPIES, CLONED))
-        name = chance.choice(spare)
-        used_at = chance.uniform(TURN_SECONDS, plan.chaos_seconds - 0.1)
-        copied_at = max(0.0, used_at - chance.choice((0.0, 0.05, 0.3, 1.0)) * chance.uniform(0.5, 1.5))
+    for _ in range(rng.choice((1, 1, 2, 3))):
+        kind = rng.choice((*COPIES, CLONED))
+        name = rng.choice(spare)
+        used_at = rng.uniform(FINALIZATION_SECONDS, plan.chaos_seconds - 0.1)
+        copied_at = max(0.0, used_at - rng.choice((0.0, 0.05, 0.3, 1.0)) * rng.uniform(0.5, 1.5))
         # How long the clone runs, or how long the reverted node is down.
-        after_use_seconds = chance.choice((0.1, 9.0) if kind == CLONED else (0.0, 0.1))
+        after_use_seconds = rng.choice((0.1, 9.0) if kind == CLONED else (0.0, 0.1))
         faults.append(Fault(copied_at, kind, (name,), seconds=used_at - copied_at, amount=after_use_seconds))
-        if chance.random() < 0.3:
+        if rng.random() < 0.3:
             # The network splits into two random halves just as the copy is used, so that it reaches only some nodes.
             machines = [name + CLONE, *(node.name for node in plan.nodes)]
-            chance.shuffle(machines)
+            rng.shuffle(machines)
             side_count = float(len(machines) // 2)
-            faults.append(
-                Fault(used_at, "split", tuple(machines), seconds=chance.choice((0.1, 0.6)), amount=side_count)
-            )
+            faults.append(Fault(used_at, "split", tuple(machines), seconds=rng.choice((0.1, 0.6)), amount=side_count))
     return _with_faults(plan, *faults)
 
 
-def emptying(plan: Plan, chance: Random) -> Plan:
+def emptying(plan: Plan, rng: Random) -> Plan:
     """Add a fault that wipes all disks, so that the nodes bootstrap a second cluster. Each client contacts both.
 
     The first cluster's clients must have no effect on the second. Return the plan unchanged if it has too few members,
@@ -111,20 +109,20 @@ def emptying(plan: Plan, chance: Random) -> Plan:
         for client in plan.clients
     )
     # By then the second cluster has had time to finalize its release, however late the disks were wiped.
-    return_at = plan.chaos_seconds + TURN_SECONDS
+    return_at = plan.chaos_seconds + FINALIZATION_SECONDS
     clients = tuple(_asking_both_clusters(client, return_at) for client in clients)
     # The nodes are down for `seconds`. With an `amount` of 1, frames of the former cluster may still reach the new one.
     fault = Fault(
-        chance.uniform(TURN_SECONDS, plan.chaos_seconds),
+        rng.uniform(FINALIZATION_SECONDS, plan.chaos_seconds),
         EMPTIED,
         (),
-        seconds=chance.choice((0.0, 0.1)),
-        amount=chance.choice((0.0, 1.0)),
+        seconds=rng.choice((0.0, 0.1)),
+        amount=rng.choice((0.0, 1.0)),
     )
     # A new node that receives a frame of the previous cluster does not bootstrap, so all disks are wiped again.
     # Alternatively, the others bootstrap and invite the node when it next registers its store. The recovery phase must
     # allow time for both.
-    wait_seconds = TURN_SECONDS + 2 * plan.settings.backoff_cap_seconds
+    wait_seconds = FINALIZATION_SECONDS + 2 * plan.settings.backoff_cap_seconds
     longer_seconds = (
         wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
     )
@@ -135,8 +133,8 @@ def emptying(plan: Plan, chance: Random) -> Plan:
 
 def _asking_both_clusters(client: ClientPlan, return_at: float) -> ClientPlan:
     """Return the client with a read before the disks are wiped, and its first requests repeated at `return_at`."""
-    # No disk is wiped before TURN_SECONDS, so this read from revision 1 goes to the first cluster.
-    early_read = Request(0.9 * TURN_SECONDS, "read", value=b"1", timeout=0.2)
+    # No disk is wiped before FINALIZATION_SECONDS, so this read from revision 1 goes to the first cluster.
+    early_read = Request(0.9 * FINALIZATION_SECONDS, "read", value=b"1", timeout=0.2)
     repeated = (
         replace(one, at=return_at, id=f"{one.id}-again" if one.id else "", timeout=_REPEATED_TIMEOUT_SECONDS)
         for one in client.requests[:_REPEATED_COUNT]
@@ -144,31 +142,36 @@ def _asking_both_clusters(client: ClientPlan, return_at: float) -> ClientPlan:
     return replace(client, requests=(early_read, *client.requests, *repeated))
 
 
-def revert_voter(plan: Plan, chance: Random) -> Plan:
+def revert_voter(plan: Plan, rng: Random) -> Plan:
     """Return a plan in which a voter is reverted after a decision that only crashed nodes know."""
-    plan = _healthy(plan, chance)
-    names = chance.sample(plan.members, len(plan.members))
+    plan = _healthy(plan, rng)
+    names = rng.sample(plan.members, len(plan.members))
     size = majority(names).accept_count
     voter, *voters = names[:size]
     others = names[size:]
-    split_at = TURN_SECONDS + _WITNESS_SECONDS
-    reverted_at = split_at + chance.uniform(0.2, 0.4)
-    healed_at = reverted_at + chance.choice((0.0, 0.3))
-    kind = chance.choice((REVERTED, STOPPED_COPY, MEMORY_REVERTED))
+    split_at = FINALIZATION_SECONDS + _WITNESS_SECONDS
+    reverted_at = split_at + rng.uniform(0.2, 0.4)
+    healed_at = reverted_at + rng.choice((0.0, 0.3))
+    kind = rng.choice((REVERTED, STOPPED_COPY, MEMORY_REVERTED))
     # The voter's disks are copied. The first `size` nodes are split off and decide. Then the copy is used, and the
     # other voters crash.
     faults = [
-        Fault(TURN_SECONDS, kind, (voter,), seconds=reverted_at - TURN_SECONDS),
+        Fault(FINALIZATION_SECONDS, kind, (voter,), seconds=reverted_at - FINALIZATION_SECONDS),
         Fault(split_at, "split", tuple(names), seconds=healed_at - split_at, amount=float(size)),
         Fault(reverted_at, "crash", tuple(voters), seconds=9.0),
     ]
     if healed_at > reverted_at and kind != MEMORY_REVERTED:
         # Many restarts give the copy more starts and writes than the original had, before it reaches a witness.
         faults.append(Fault(reverted_at + 0.01, "restart loop", (voter,), seconds=0.2, amount=0.005))
-    if len(others) > 1 and chance.random() < 0.7:
+    if len(others) > 1 and rng.random() < 0.7:
         # The next proposer is not a witness itself, and the witness never reaches the copy.
         faults.append(
-            Fault(TURN_SECONDS, "isolated", (others[0], *names[:size], *others[1:]), seconds=healed_at - TURN_SECONDS)
+            Fault(
+                FINALIZATION_SECONDS,
+                "isolated",
+                (others[0], *names[:size], *others[1:]),
+                seconds=healed_at - FINALIZATION_SECONDS,
+            )
         )
         faults.append(Fault(healed_at - 0.01, "star", (others[0], voter, others[1]), seconds=9.0))
     # These requests make a voter that is reverted with its memory write more often than its original had, without a
@@ -186,31 +189,31 @@ def revert_voter(plan: Plan, chance: Random) -> Plan:
     )
 
 
-def clone_beside_original(plan: Plan, chance: Random) -> Plan:
+def clone_beside_original(plan: Plan, rng: Random) -> Plan:
     """Return a plan in which clones of one or all nodes start alongside the originals, which are all in the core."""
-    plan = _healthy(plan, chance)
-    targets = chance.choice(((LEADER,), (chance.choice(plan.members),), plan.members))
-    fault = Fault(TURN_SECONDS, CLONED, targets, seconds=chance.choice((0.0, 0.05, 0.5)), amount=9.0)
-    founder = Fault(TURN_SECONDS + chance.random(), FOUNDER, (), seconds=0.5)
-    clients = (_writer(plan.members[0], TURN_SECONDS + 1.0),) if chance.random() < 0.7 else ()
-    return _with_faults(replace(plan, clients=clients, chaos_seconds=TURN_SECONDS + 1.5), fault, founder)
+    plan = _healthy(plan, rng)
+    targets = rng.choice(((LEADER,), (rng.choice(plan.members),), plan.members))
+    fault = Fault(FINALIZATION_SECONDS, CLONED, targets, seconds=rng.choice((0.0, 0.05, 0.5)), amount=9.0)
+    founder = Fault(FINALIZATION_SECONDS + rng.random(), SECOND_BOOTSTRAP, (), seconds=0.5)
+    clients = (_writer(plan.members[0], FINALIZATION_SECONDS + 1.0),) if rng.random() < 0.7 else ()
+    return _with_faults(replace(plan, clients=clients, chaos_seconds=FINALIZATION_SECONDS + 1.5), fault, founder)
 
 
-def _healthy(plan: Plan, chance: Random) -> Plan:
+def _healthy(plan: Plan, rng: Random) -> Plan:
     """Return a plan of three or five nodes of the latest release, on links that lose nothing."""
-    names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1))
-    links = LinkPlan(spread_seconds=chance.choice((0.0, 0.01)), duplication=chance.choice((0.0, 0.1)), reorders=True)
+    names = tuple(f"n{number}" for number in range(1, rng.choice((3, 3, 5)) + 1))
+    links = LinkPlan(spread_seconds=rng.choice((0.0, 0.01)), duplication=rng.choice((0.0, 0.1)), reorders=True)
     nodes = tuple(map(NodePlan, names))
     return upgraded(Plan(plan.seed, nodes, names, QUICK, links, core=names, calm_seconds=10.0, has_witnesses=True))
 
 
 def _writer(node: str, until: float) -> ClientPlan:
     """Return a client that decides five decrees per second, so that stores get ahead of their copies."""
-    steps = range(round((until - TURN_SECONDS) * 5))
+    steps = range(round((until - FINALIZATION_SECONDS) * 5))
     return ClientPlan(
         "c0",
         tuple(
-            Request(TURN_SECONDS + 0.05 + step / 5, "decide", f"w{step}", f"w{step}", b"0", timeout=0.2)
+            Request(FINALIZATION_SECONDS + 0.05 + step / 5, "decide", f"w{step}", f"w{step}", b"0", timeout=0.2)
             for step in steps
         ),
         node,
@@ -223,11 +226,11 @@ def after_finalization(plan: Plan) -> Plan:
     Its faults and requests are deferred until the cluster has probably finalized that release.
     """
     clients = tuple(
-        replace(client, requests=tuple(replace(one, at=one.at + TURN_SECONDS) for one in client.requests))
+        replace(client, requests=tuple(replace(one, at=one.at + FINALIZATION_SECONDS) for one in client.requests))
         for client in plan.clients
     )
-    faults = tuple(replace(fault, at=fault.at + TURN_SECONDS) for fault in plan.faults)
-    # Short timeouts let the cluster elect a leader and finalize within TURN_SECONDS.
+    faults = tuple(replace(fault, at=fault.at + FINALIZATION_SECONDS) for fault in plan.faults)
+    # Short timeouts let the cluster elect a leader and finalize within FINALIZATION_SECONDS.
     plan = replace(
         plan,
         settings=replace(
@@ -238,7 +241,7 @@ def after_finalization(plan: Plan) -> Plan:
         upgraded(plan),
         clients=clients,
         faults=faults,
-        chaos_seconds=plan.chaos_seconds + TURN_SECONDS,
+        chaos_seconds=plan.chaos_seconds + FINALIZATION_SECONDS,
         is_admitted=True,
     )
 

@@ -12,13 +12,13 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     COPIES,
     EMPTIED,
     FLIPPED,
-    FOUNDER,
     KEY_FLIPPED,
     LATENT,
     PAGE_LOST,
     REMOVED,
     RETURNED,
     ROW_FLIPPED,
+    SECOND_BOOTSTRAP,
     SNAPSHOT_LOST,
 )
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, Plan, Request
@@ -41,15 +41,15 @@ _LOSSES = {
     REMOVED,
     RETURNED,
     EMPTIED,
-    FOUNDER,
+    SECOND_BOOTSTRAP,
     *COPIES,
 }
 
 
 def with_damage(plan: Plan) -> Plan:
     """Return the plan, possibly with damage. A separate random stream leaves all other draws unchanged."""
-    chance = Random(f"damaging {plan.seed}")
-    return damaging(plan, chance) if chance.random() < _RUN_SHARE and can_be_damaged(plan) else plan
+    rng = Random(f"damaging {plan.seed}")
+    return damaging(plan, rng) if rng.random() < _RUN_SHARE and can_be_damaged(plan) else plan
 
 
 def can_be_damaged(plan: Plan) -> bool:
@@ -60,25 +60,25 @@ def can_be_damaged(plan: Plan) -> bool:
     return len(plan.members) >= _LEAST_MEMBER_COUNT and can_lead and not loses_data and plan.calm_seconds > 0
 
 
-def damaging(plan: Plan, chance: Random) -> Plan:
+def damaging(plan: Plan, rng: Random) -> Plan:
     """Return the plan with damage, and with checks that are frequent enough to find it within a run."""
     names = tuple(node.name for node in plan.nodes)
-    victim = chance.choice(names)
+    victim = rng.choice(names)
     chaos_seconds = plan.chaos_seconds + 1.0
     faults = list(plan.faults)
     # A lost page ends the victim's part in the run, so most runs have none.
-    kinds = chance.choice((*[(ROW_FLIPPED,)] * 3, (KEY_FLIPPED,), (ROW_FLIPPED, KEY_FLIPPED), (PAGE_LOST,), LATENT))
-    for kind in chance.choices(kinds, k=chance.choice((1, 3, 6))):
-        target = chance.choice(names) if kind == KEY_FLIPPED else victim
-        at = chance.uniform(0.5, 1.0) * chaos_seconds
-        faults.append(Fault(at, kind, (target,), seconds=chance.choice((0.0, 0.2))))
-        if kind != PAGE_LOST and chance.random() < 0.4:
+    kinds = rng.choice((*[(ROW_FLIPPED,)] * 3, (KEY_FLIPPED,), (ROW_FLIPPED, KEY_FLIPPED), (PAGE_LOST,), LATENT))
+    for kind in rng.choices(kinds, k=rng.choice((1, 3, 6))):
+        target = rng.choice(names) if kind == KEY_FLIPPED else victim
+        at = rng.uniform(0.5, 1.0) * chaos_seconds
+        faults.append(Fault(at, kind, (target,), seconds=rng.choice((0.0, 0.2))))
+        if kind != PAGE_LOST and rng.random() < 0.4:
             # A node that stops gracefully saves a snapshot, and its next start reads the store.
-            faults.append(Fault(at + chance.uniform(0.0, 0.1), chance.choice(("stop", "crash")), (target,), 0.05))
+            faults.append(Fault(at + rng.uniform(0.0, 0.1), rng.choice(("stop", "crash")), (target,), 0.05))
     put = encode(Put(UNREAD_KEY, UNREAD_VALUE))
-    times = (0.0, *sorted(chance.uniform(0.2, 1.0) * chaos_seconds for _ in range(3)))
+    times = (0.0, *sorted(rng.uniform(0.2, 1.0) * chaos_seconds for _ in range(3)))
     writes = tuple(Request(at, "call", KEY_VALUE, f"unread-{number}", put, 1.0) for number, at in enumerate(times))
-    settings = replace(plan.settings, scrub_seconds=chance.choice((0.4, 2.0)), audit_seconds=chance.choice((0.05, 0.2)))
+    settings = replace(plan.settings, scrub_seconds=rng.choice((0.4, 2.0)), audit_seconds=rng.choice((0.05, 0.2)))
     return replace(
         upgraded(plan),
         settings=settings,

@@ -26,70 +26,68 @@ _DECREE_COUNT = 4
 RUN_SHARE = 0.02
 
 
-def roll_back_proposer(plan: Plan, chance: Random) -> Plan:
+def roll_back_proposer(plan: Plan, rng: Random) -> Plan:
     """Return a plan that gives a proposer a stale log. It is either in a duel, or the owner of first ballots."""
-    return roll_back_in_duel(plan, chance) if chance.random() < 0.5 else roll_back_first_ballot_owner(plan, chance)
+    return roll_back_in_duel(plan, rng) if rng.random() < 0.5 else roll_back_first_ballot_owner(plan, rng)
 
 
-def roll_back_in_duel(plan: Plan, chance: Random) -> Plan:
+def roll_back_in_duel(plan: Plan, rng: Random) -> Plan:
     """Return a duel in which one proposer restarts with a stale log while an acceptor is paused."""
-    duel = chance.choice(DUELS)(plan, chance)
-    forgetful = chance.choice([node.name for node in duel.nodes if "proposer" in node.roles])
+    duel = rng.choice(DUELS)(plan, rng)
+    forgetful = rng.choice([node.name for node in duel.nodes if "proposer" in node.roles])
     # Most of these plans omit the duel's own faults.
-    faults = list(duel.faults) if chance.random() < 0.3 else []
-    for _ in range(chance.choice((1, 1, 2, 3))):
-        at = chance.uniform(0.2, duel.chaos_seconds)
+    faults = list(duel.faults) if rng.random() < 0.3 else []
+    for _ in range(rng.choice((1, 1, 2, 3))):
+        at = rng.uniform(0.2, duel.chaos_seconds)
         # The paused acceptor receives the earlier proposals only after the rollback.
-        stands_still = chance.choice([name for name in duel.members if name != forgetful])
+        paused = rng.choice([name for name in duel.members if name != forgetful])
         faults += [
-            Fault(at - chance.uniform(0.0, 0.05), "pause", (stands_still,), seconds=chance.choice((0.02, 0.1, 0.3))),
-            Fault(at, "old log", (forgetful,), seconds=chance.choice((0.0, 0.01, 0.1))),
+            Fault(at - rng.uniform(0.0, 0.05), "pause", (paused,), seconds=rng.choice((0.02, 0.1, 0.3))),
+            Fault(at, "old log", (forgetful,), seconds=rng.choice((0.0, 0.01, 0.1))),
         ]
     return _with_faults(faults, forgetful, replace(duel, chaos_seconds=duel.chaos_seconds + 0.3))
 
 
-def roll_back_first_ballot_owner(plan: Plan, chance: Random) -> Plan:
+def roll_back_first_ballot_owner(plan: Plan, rng: Random) -> Plan:
     """Return a plan in which the owner of first ballots proposes decrees while an acceptor is paused.
 
     The owner then forgets its proposals and proposes other values.
     """
-    names = tuple(f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1))
+    names = tuple(f"n{number}" for number in range(1, rng.choice((3, 3, 5)) + 1))
     owner = first_ballot_owner(names)
-    count = chance.randint(5, 20)
-    first_at = chance.uniform(0.4, 0.7)
+    count = rng.randint(5, 20)
+    first_at = rng.uniform(0.4, 0.7)
     # How long the owner has for its first proposals, before it forgets them.
     seconds = 0.03
-    again_at = first_at + seconds + chance.uniform(0.1, 0.6)
-    paused = chance.choice([name for name in names if name != owner])
-    pause_seconds = again_at - first_at + chance.uniform(-0.02, 0.06)
+    again_at = first_at + seconds + rng.uniform(0.1, 0.6)
+    paused = rng.choice([name for name in names if name != owner])
+    pause_seconds = again_at - first_at + rng.uniform(-0.02, 0.06)
     faults = [
         Fault(first_at - 0.01, "pause", (paused,), seconds=pause_seconds),
         # A patchwork cuts random links, so each proposal reaches other acceptors.
-        Fault(first_at - 0.01, "patchwork", names, seconds=seconds + 0.01, amount=chance.choice((0.005, 0.02))),
+        Fault(first_at - 0.01, "patchwork", names, seconds=seconds + 0.01, amount=rng.choice((0.005, 0.02))),
         Fault(first_at + seconds, "old log", (owner,), seconds=0.0),
-        Fault(
-            again_at - 0.01, "patchwork", names, seconds=chance.choice((0.03, 0.1)), amount=chance.choice((0.005, 0.02))
-        ),
+        Fault(again_at - 0.01, "patchwork", names, seconds=rng.choice((0.03, 0.1)), amount=rng.choice((0.005, 0.02))),
     ]
     forgetting = replace(
         plan,
         nodes=tuple(NodePlan(name) for name in names),
         members=names,
-        settings=replace(with_short_timeouts(plan.settings, chance), retry_seconds=chance.choice((0.1, 0.3))),
-        links=LinkPlan(delay_seconds=0.001, spread_seconds=chance.choice((0.0, 0.005)), reorders=True),
+        settings=replace(with_short_timeouts(plan.settings, rng), retry_seconds=rng.choice((0.1, 0.3))),
+        links=LinkPlan(delay_seconds=0.001, spread_seconds=rng.choice((0.0, 0.005)), reorders=True),
         clients=(
-            ClientPlan("c1", _make_requests(chance, "1", count, first_at, seconds), owner, lane_count=count),
-            ClientPlan("c2", _make_requests(chance, "2", count, again_at, timeout=0.5), owner, lane_count=count),
+            ClientPlan("c1", _make_requests(rng, "1", count, first_at, seconds), owner, lane_count=count),
+            ClientPlan("c2", _make_requests(rng, "2", count, again_at, timeout=0.5), owner, lane_count=count),
         ),
         chaos_seconds=again_at + 0.6,
     )
     return _with_faults(faults, owner, forgetting)
 
 
-def _make_requests(chance: Random, value: str, count: int, at: float, timeout: float) -> tuple[Request, ...]:
+def _make_requests(rng: Random, value: str, count: int, at: float, timeout: float) -> tuple[Request, ...]:
     """Return one request for each decree, at nearly the same time."""
     return tuple(
-        Request(at + chance.uniform(0.0, 0.02), "decide", f"d{number}", f"{number}-{value}", value.encode(), timeout)
+        Request(at + rng.uniform(0.0, 0.02), "decide", f"d{number}", f"{number}-{value}", value.encode(), timeout)
         for number in range(count)
     )
 
@@ -103,28 +101,28 @@ def _with_faults(faults: list[Fault], forgetful: str, plan: Plan) -> Plan:
     return replace(plan, faults=tuple(sorted(faults, key=lambda fault: fault.at)), core=core)
 
 
-def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
+def lose_disk_of_voter(plan: Plan, rng: Random) -> Plan:
     """Return a plan in which a bare majority decides. Then one voter loses its disk, and the other voters crash."""
-    names = [f"n{number}" for number in range(1, chance.choice((3, 3, 5)) + 1)]
-    chance.shuffle(names)
+    names = [f"n{number}" for number in range(1, rng.choice((3, 3, 5)) + 1)]
+    rng.shuffle(names)
     size = majority(names).accept_count
     deciding = names[:size]
     others = names[size:]
     forgetful = deciding[0]
     rest = deciding[1:]
-    cut_at = chance.choice((0.0, 0.0, 0.3, 0.9))
+    cut_at = rng.choice((0.0, 0.0, 0.3, 0.9))
     decided_at = 1.2
-    lost_at = decided_at + chance.uniform(0.1, 0.6)
-    healed_at = lost_at + chance.uniform(-0.1, 0.3)
+    lost_at = decided_at + rng.uniform(0.1, 0.6)
+    healed_at = lost_at + rng.uniform(-0.1, 0.3)
     faults = (
         Fault(cut_at, "split", tuple(names), seconds=healed_at - cut_at, amount=float(size)),
         # The other voters stay down until all faults are over.
         Fault(lost_at, "crash", tuple(rest), seconds=9.0),
-        Fault(lost_at, "wipe", (forgetful,), seconds=chance.uniform(0.0, 0.1)),
+        Fault(lost_at, "wipe", (forgetful,), seconds=rng.uniform(0.0, 0.1)),
     )
     clients = (
-        deciding_client("c1", chance.choice(deciding), b"1", decided_at),
-        deciding_client("c2", chance.choice(others), b"2", healed_at + 0.1),
+        deciding_client("c1", rng.choice(deciding), b"1", decided_at),
+        deciding_client("c2", rng.choice(others), b"2", healed_at + 0.1),
     )
     return replace(
         plan,
@@ -132,8 +130,8 @@ def lose_disk_of_voter(plan: Plan, chance: Random) -> Plan:
         members=tuple(sorted(names)),
         links=LinkPlan(
             delay_seconds=0.001,
-            spread_seconds=chance.choice((0.0, 0.01)),
-            loss=chance.choice((0.0, 0.02)),
+            spread_seconds=rng.choice((0.0, 0.01)),
+            loss=rng.choice((0.0, 0.02)),
             reorders=True,
         ),
         clients=clients,
@@ -156,20 +154,20 @@ def with_real_stores(plan: Plan) -> Plan:
 
     A separate random stream leaves all other draws unchanged.
     """
-    chance = Random(f"real stores {plan.seed}")
-    return on_real_stores(plan, chance) if chance.random() < RUN_SHARE else plan
+    rng = Random(f"real stores {plan.seed}")
+    return on_real_stores(plan, rng) if rng.random() < RUN_SHARE else plan
 
 
-def on_real_stores(plan: Plan, chance: Random) -> Plan:
+def on_real_stores(plan: Plan, rng: Random) -> Plan:
     """Return the plan with production stores and additional disk faults."""
     names = [node.name for node in plan.nodes]
     spare = [name for name in names if name not in plan.core]
-    kinds = [chance.choice((BEFORE, BEFORE, ERROR, "crash")) for _ in range(chance.randint(1, 4))]
-    strikes = [(kind, chance.choice(names)) for kind in kinds]
-    if spare and chance.random() < 0.8:
-        strikes.append((chance.choice((FLIPPED, FLIPPED, "old copy")), chance.choice(spare)))
+    kinds = [rng.choice((BEFORE, BEFORE, ERROR, "crash")) for _ in range(rng.randint(1, 4))]
+    strikes = [(kind, rng.choice(names)) for kind in kinds]
+    if spare and rng.random() < 0.8:
+        strikes.append((rng.choice((FLIPPED, FLIPPED, "old copy")), rng.choice(spare)))
     faults = [
-        Fault(chance.uniform(0.1, plan.chaos_seconds), kind, (name,), seconds=chance.uniform(0.0, 0.3))
+        Fault(rng.uniform(0.1, plan.chaos_seconds), kind, (name,), seconds=rng.uniform(0.0, 0.3))
         for kind, name in strikes
     ]
     return replace(

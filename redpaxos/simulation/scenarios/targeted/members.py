@@ -30,15 +30,15 @@ _OTHER_LOSSES = frozenset(
 _MIN_MEMBER_COUNT = 3
 # The share of new nodes that replace a lost member. The others only join.
 _LOSS_SHARE = 0.7
-_SEAT_CHANGE_SHARE = 0.03
+_MEMBER_CHANGE_SHARE = 0.03
 # How long the recovery phase may take for each change.
 _CHANGE_SECONDS = 10.0
 
 
 def with_replacements(plan: Plan) -> Plan:
     """Return the plan, possibly with new members. A separate random stream leaves all other draws unchanged."""
-    chance = Random(f"replacements {plan.seed}")
-    return replacing(plan, chance) if chance.random() < _REPLACEMENT_SHARE else plan
+    rng = Random(f"replacements {plan.seed}")
+    return replacing(plan, rng) if rng.random() < _REPLACEMENT_SHARE else plan
 
 
 def tolerates_changes(plan: Plan) -> bool:
@@ -50,36 +50,34 @@ def tolerates_changes(plan: Plan) -> bool:
     return len(plan.members) >= _MIN_MEMBER_COUNT
 
 
-def replacing(plan: Plan, chance: Random) -> Plan:
+def replacing(plan: Plan, rng: Random) -> Plan:
     """Return the plan with one or two new members, or the same plan if it cannot tolerate that."""
     if not tolerates_changes(plan):
         return plan
     roles = {node.name: node.roles for node in plan.nodes}
     proposers = {node.name for node in plan.nodes if "proposer" in node.roles and node.priority}
     # The members after the changes so far.
-    there = list(plan.members)
+    current = list(plan.members)
     faults = list(plan.faults)
     new_nodes = list[NodePlan]()
-    for number in range(1, chance.choice((1, 1, 2)) + 1):
+    for number in range(1, rng.choice((1, 1, 2)) + 1):
         name = f"z{number}"
-        at = chance.uniform(0.05, plan.chaos_seconds)
+        at = rng.uniform(0.05, plan.chaos_seconds)
         # At least one other proposer must be left to decide the change.
-        candidates = [member for member in there if proposers - {member}]
-        lost = [chance.choice(candidates)] if candidates and chance.random() < _LOSS_SHARE else []
+        candidates = [member for member in current if proposers - {member}]
+        lost = [rng.choice(candidates)] if candidates and rng.random() < _LOSS_SHARE else []
         # The new node has the roles of the member that it replaces, or of any member.
-        roles[name] = roles[lost[0] if lost else chance.choice(there)]
+        roles[name] = roles[lost[0] if lost else rng.choice(current)]
         proposers = proposers.difference(lost) | ({name} if "proposer" in roles[name] else set())
-        there = [*(member for member in there if member not in lost), name]
+        current = [*(member for member in current if member not in lost), name]
         new_nodes.append(NodePlan(name, roles[name], comes_later=True, release=RELEASE))
         # A fault with an amount lets the replaced member start again later, unaware of the change.
         kind = REPLACED if lost else JOINED
         faults.append(
-            Fault(at, kind, (*lost, name), seconds=chance.choice((0.0, 0.0, 0.2)), amount=float(chance.random() < 0.3))
+            Fault(at, kind, (*lost, name), seconds=rng.choice((0.0, 0.0, 0.2)), amount=float(rng.random() < 0.3))
         )
-        if chance.random() < 0.5:
-            faults.append(
-                Fault(chance.uniform(at, plan.chaos_seconds), "crash", (name,), seconds=chance.choice((0.0, 0.1)))
-            )
+        if rng.random() < 0.5:
+            faults.append(Fault(rng.uniform(at, plan.chaos_seconds), "crash", (name,), seconds=rng.choice((0.0, 0.1))))
     others = [node.name for node in plan.nodes if node.name not in plan.members]
     return replace(
         plan,
@@ -87,7 +85,7 @@ def replacing(plan: Plan, chance: Random) -> Plan:
         faults=tuple(sorted(faults, key=lambda fault: fault.at)),
         # A new member may have to copy votes from more nodes than a bare quorum leaves, so all members run in the
         # recovery phase.
-        core=(*others, *there),
+        core=(*others, *current),
         is_admitted=True,
     )
 
@@ -97,35 +95,35 @@ def with_member_changes(plan: Plan) -> Plan:
 
     A separate random stream leaves all other draws unchanged.
     """
-    chance = Random(f"seats {plan.seed}")
-    return changing_members(plan, chance) if chance.random() < _SEAT_CHANGE_SHARE else plan
+    rng = Random(f"seats {plan.seed}")
+    return changing_members(plan, rng) if rng.random() < _MEMBER_CHANGE_SHARE else plan
 
 
-def changing_members(plan: Plan, chance: Random) -> Plan:
+def changing_members(plan: Plan, rng: Random) -> Plan:
     """Return the plan with up to four changes, or the same plan if it cannot tolerate any."""
     if not tolerates_changes(plan):
         return plan
     proposers = {node.name for node in plan.nodes if "proposer" in node.roles and node.priority}
     # The members after the changes so far.
-    there = set(plan.members)
+    current = set(plan.members)
     changes = list[Fault]()
-    for at in sorted(chance.uniform(0.05, plan.chaos_seconds) for _ in range(chance.randint(1, 4))):
-        gone = {*plan.members} - there
+    for at in sorted(rng.uniform(0.05, plan.chaos_seconds) for _ in range(rng.randint(1, 4))):
+        gone = {*plan.members} - current
         # A node that has changed before is more likely to be drawn again.
-        name = chance.choice([*plan.members, *(fault.targets[0] for fault in changes)])
+        name = rng.choice([*plan.members, *(fault.targets[0] for fault in changes)])
         # Another proposer must be left to decide the change.
         other_proposers = proposers - gone - {name}
-        is_last_member = there == {name}
+        is_last_member = current == {name}
         if not other_proposers or is_last_member:
             continue
         # With fewer members, the others alone would not be a quorum for the change.
-        may_be_lost = len(there) >= _MIN_MEMBER_COUNT
-        loses_disks = name not in gone and may_be_lost and chance.random() < 0.4
+        may_be_lost = len(current) >= _MIN_MEMBER_COUNT
+        loses_disks = name not in gone and may_be_lost and rng.random() < 0.4
         kind = RETURNED if name in gone or loses_disks else REMOVED
-        there = there | {name} if kind == RETURNED else there - {name}
+        current = current | {name} if kind == RETURNED else current - {name}
         # With an amount, a removed member is lost before its removal, and a returned member's old disks reappear.
-        amount = float((may_be_lost or kind == RETURNED) and chance.random() < 0.5)
-        changes.append(Fault(at, kind, (name,), seconds=chance.choice((0.0, 0.3, 1.0, 2.0)), amount=amount))
+        amount = float((may_be_lost or kind == RETURNED) and rng.random() < 0.5)
+        changes.append(Fault(at, kind, (name,), seconds=rng.choice((0.0, 0.3, 1.0, 2.0)), amount=amount))
     if not changes:
         return plan
     return replace(

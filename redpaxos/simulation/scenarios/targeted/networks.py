@@ -23,23 +23,23 @@ def with_several_servers(plan: Plan) -> Plan:
 
     The amount of such a fault is the number of its server.
     """
-    chance = Random(f"several servers {plan.seed}")
-    if chance.random() >= _SEVERAL_SERVERS_SHARE:
+    rng = Random(f"several servers {plan.seed}")
+    if rng.random() >= _SEVERAL_SERVERS_SHARE:
         return plan
-    server_count = chance.choice((2, 2, 3))
+    server_count = rng.choice((2, 2, 3))
     names = [node.name for node in plan.nodes]
     faults = list(plan.faults)
-    for kind in chance.choices(list(OUTAGES), k=chance.randint(1, 5)):
+    for kind in rng.choices(list(OUTAGES), k=rng.randint(1, 5)):
         # A cut concerns only some nodes. The other kinds have no targets, and so concern all.
-        targets = tuple(chance.sample(names, chance.randint(1, len(names)))) if kind == ONE_CUT_OFF else ()
-        seconds = chance.choice((0.1, 0.5, 2.0))
+        targets = tuple(rng.sample(names, rng.randint(1, len(names)))) if kind == ONE_CUT_OFF else ()
+        seconds = rng.choice((0.1, 0.5, 2.0))
         faults.append(
             Fault(
-                chance.uniform(0.0, plan.chaos_seconds),
+                rng.uniform(0.0, plan.chaos_seconds),
                 kind,
                 targets,
                 seconds=seconds,
-                amount=float(chance.randrange(server_count)),
+                amount=float(rng.randrange(server_count)),
             )
         )
     return replace(
@@ -51,10 +51,10 @@ def with_several_servers(plan: Plan) -> Plan:
 
 def with_slow_links(plan: Plan) -> Plan:
     """Return the plan, possibly with production settings and links that stay slow in the recovery phase."""
-    chance = Random(f"slow links {plan.seed}")
-    if plan.rounds is not None or chance.random() >= _SLOW_LINKS_SHARE:
+    rng = Random(f"slow links {plan.seed}")
+    if plan.rounds is not None or rng.random() >= _SLOW_LINKS_SHARE:
         return plan
-    delay_seconds = chance.uniform(*_DELAY_SECONDS)
+    delay_seconds = rng.uniform(*_DELAY_SECONDS)
     # Each page of votes takes a round trip. With one vote a page, the run would end too early.
     limits = tuple(limit for limit in plan.limits if limit[1] != "_PAGE_BYTES")
     return replace(

@@ -18,17 +18,17 @@ def with_quotas(plan: Plan) -> Plan:
 
     A separate random stream leaves all other draws unchanged.
     """
-    chance = Random(f"quotas {plan.seed}")
+    rng = Random(f"quotas {plan.seed}")
     called = {request.key for client in plan.clients for request in client.requests if request.verb == "call"}
     has_only_keys = called - {""} == {KEY_VALUE}
-    return limited(plan, chance) if has_only_keys and chance.random() < _RUN_SHARE else plan
+    return limited(plan, rng) if has_only_keys and rng.random() < _RUN_SHARE else plan
 
 
-def limited(plan: Plan, chance: Random) -> Plan:
+def limited(plan: Plan, rng: Random) -> Plan:
     """Return the plan with a client that changes the quota, whether or not the cluster version supports quotas."""
-    times = sorted(chance.uniform(0.0, plan.chaos_seconds) for _ in range(_CHANGE_COUNT))
+    times = sorted(rng.uniform(0.0, plan.chaos_seconds) for _ in range(_CHANGE_COUNT))
     requests = tuple(
-        Request(at, "call", KEY_VALUE, f"quota-{number}", encode(SetQuota(chance.choice(_LIMITS_BYTES))), timeout=1.0)
+        Request(at, "call", KEY_VALUE, f"quota-{number}", encode(SetQuota(rng.choice(_LIMITS_BYTES))), timeout=1.0)
         for number, at in enumerate(times)
     )
     return replace(plan, clients=(*plan.clients, ClientPlan("quota", requests)))

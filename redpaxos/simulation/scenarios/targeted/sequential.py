@@ -14,77 +14,77 @@ from msgspec.structs import replace
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import CLONED, COPIES
 from redpaxos.simulation.scenarios.plan import Fault, LinkPlan, NodePlan, Plan
-from redpaxos.simulation.scenarios.targeted.copies import QUICK, TURN_SECONDS
+from redpaxos.simulation.scenarios.targeted.copies import FINALIZATION_SECONDS, QUICK
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.scenarios.workloads import draw_sequential_caller
 
 # In copy_under_caller(): the leader, a member of its thrifty quorum, and a member that votes too late to join it.
 LEADING = "n1"
-PARTNER = "n2"
+THRIFTY_MEMBER = "n2"
 BYSTANDER = "n3"
 
 _GOOD_LINKS_SHARE = 0.8
 _BYSTANDER_LAG_SECONDS = 0.002
-_COPIED_AT = TURN_SECONDS + 0.2
+_COPIED_AT = FINALIZATION_SECONDS + 0.2
 _AFTER_COPY_SECONDS = 0.4
 
 
-def with_other_ways(plan: Plan) -> Plan:
+def with_general_paths(plan: Plan) -> Plan:
     """Return the plan, possibly with fast paths or the thrifty quorum partly disabled, to cover the general path.
 
     Actors may be busy, the transport may offer no frames to fast paths, or the leader may send to all acceptors. A
     separate random stream leaves all other draws unchanged.
     """
-    chance = Random(f"ways {plan.seed}")
-    busy_chance = chance.choice((0.0, 0.0, 0.0, 0.1, 0.1, 0.5, 1.0))
-    offers_frames = chance.random() < 0.85
-    settings = replace(plan.settings, quorum_first=chance.random() < 0.8)
+    rng = Random(f"ways {plan.seed}")
+    busy_chance = rng.choice((0.0, 0.0, 0.0, 0.1, 0.1, 0.5, 1.0))
+    offers_frames = rng.random() < 0.85
+    settings = replace(plan.settings, quorum_first=rng.random() < 0.8)
     return replace(plan, busy_chance=busy_chance, offers_frames=offers_frames, settings=settings)
 
 
-def draw_sequential_nodes(chance: Random) -> tuple[NodePlan, ...]:
+def draw_sequential_nodes(rng: Random) -> tuple[NodePlan, ...]:
     """Draw one to five members that have all roles. A few are slow, and so never idle."""
     nodes = []
-    for number in range(1, chance.choice((1, 2, 3, 3, 3, 3, 4, 5, 5)) + 1):
-        clock_rate = chance.choice((1.0, chance.uniform(0.7, 1.4)))
-        lag_seconds = 0.002 if chance.random() < 0.1 else 0.0
+    for number in range(1, rng.choice((1, 2, 3, 3, 3, 3, 4, 5, 5)) + 1):
+        clock_rate = rng.choice((1.0, rng.uniform(0.7, 1.4)))
+        lag_seconds = 0.002 if rng.random() < 0.1 else 0.0
         nodes.append(NodePlan(f"n{number}", clock_rate=clock_rate, lag_seconds=lag_seconds))
     return tuple(nodes)
 
 
-def sequential(plan: Plan, chance: Random) -> Plan:
+def sequential(plan: Plan, rng: Random) -> Plan:
     """Return the plan with one caller in place of its clients. It keeps its faults."""
-    caller = draw_sequential_caller(chance, 0.0, plan.chaos_seconds)
-    links = _draw_good_links(chance) if chance.random() < _GOOD_LINKS_SHARE else plan.links
+    caller = draw_sequential_caller(rng, 0.0, plan.chaos_seconds)
+    links = _draw_good_links(rng) if rng.random() < _GOOD_LINKS_SHARE else plan.links
     # A drawn limit on values may be so low that it refuses the caller's operations.
     settings = replace(plan.settings, value_bytes=Settings().value_bytes)
     return replace(plan, clients=(caller,), links=links, settings=settings)
 
 
-def _draw_good_links(chance: Random) -> LinkPlan:
+def _draw_good_links(rng: Random) -> LinkPlan:
     """Draw links on which the thrifty quorum usually responds in time."""
     return LinkPlan(
-        loss=chance.choice((0.0, 0.0, 0.01)),
-        duplication=chance.choice((0.0, 0.0, 0.02)),
-        spread_seconds=chance.choice((0.0, 0.001, 0.005)),
-        late_chance=chance.choice((0.0, 0.0, 0.01)),
-        late_seconds=chance.choice((0.02, 0.5)),
-        reorders=chance.random() < 0.5,
-        error_delivered=chance.choice((0.0, 0.0, 0.01)),
+        loss=rng.choice((0.0, 0.0, 0.01)),
+        duplication=rng.choice((0.0, 0.0, 0.02)),
+        spread_seconds=rng.choice((0.0, 0.001, 0.005)),
+        late_chance=rng.choice((0.0, 0.0, 0.01)),
+        late_seconds=rng.choice((0.02, 0.5)),
+        reorders=rng.random() < 0.5,
+        error_delivered=rng.choice((0.0, 0.0, 0.01)),
     )
 
 
-def draw_copy_under_caller(seed: int, chance: Random) -> Plan:
+def draw_copy_under_caller(seed: int, rng: Random) -> Plan:
     """Draw a plan for copy_under_caller(), with a random member, kind of copy, and age of the copy."""
-    kind = chance.choice((*COPIES, CLONED))
-    name = chance.choice((LEADING, PARTNER, BYSTANDER))
-    age_seconds = chance.choice((0.005, 0.03, 0.1, 0.3)) * chance.uniform(0.5, 1.5)
-    return copy_under_caller(seed, kind, name, age_seconds, member_count=chance.choice((3, 3, 4, 5)))
+    kind = rng.choice((*COPIES, CLONED))
+    name = rng.choice((LEADING, THRIFTY_MEMBER, BYSTANDER))
+    age_seconds = rng.choice((0.005, 0.03, 0.1, 0.3)) * rng.uniform(0.5, 1.5)
+    return copy_under_caller(seed, kind, name, age_seconds, member_count=rng.choice((3, 3, 4, 5)))
 
 
 def copy_under_caller(seed: int, kind: str, name: str, age_seconds: float, *, member_count: int = 3) -> Plan:
     """Return a plan without other faults, in which this member is reverted or cloned while one caller writes."""
-    chance = Random(f"copy under a caller {seed}")
+    rng = Random(f"copy under a caller {seed}")
     names = tuple(f"n{number}" for number in range(1, member_count + 1))
     # The first node leads because of its priority. The bystander lags, so it stays out of the thrifty quorum.
     special = {
@@ -92,13 +92,13 @@ def copy_under_caller(seed: int, kind: str, name: str, age_seconds: float, *, me
         BYSTANDER: NodePlan(BYSTANDER, lag_seconds=_BYSTANDER_LAG_SECONDS),
     }
     nodes = tuple(special.get(each, NodePlan(each)) for each in names)
-    copied_at = _COPIED_AT + chance.uniform(0.0, QUICK.heartbeat_seconds)
+    copied_at = _COPIED_AT + rng.uniform(0.0, QUICK.heartbeat_seconds)
     end = copied_at + age_seconds + _AFTER_COPY_SECONDS
     # The original of a clone has to continue, and a reverted node may stop.
     is_clone = kind == CLONED
     core = tuple(each for each in names if is_clone or each != name)
     fault = Fault(copied_at, kind, (name,), seconds=age_seconds, amount=_AFTER_COPY_SECONDS if is_clone else 0.0)
-    caller = draw_sequential_caller(chance, TURN_SECONDS, end)
+    caller = draw_sequential_caller(rng, FINALIZATION_SECONDS, end)
     return upgraded(
         Plan(
             seed,

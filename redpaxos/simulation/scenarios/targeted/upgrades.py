@@ -14,12 +14,12 @@ _MIXED_SHARE = 0.3
 
 def with_releases(plan: Plan) -> Plan:
     """Return the plan with a release for each node. A separate random stream leaves all other draws unchanged."""
-    chance = Random(f"releases {plan.seed}")
-    drawn = chance.random()
+    rng = Random(f"releases {plan.seed}")
+    drawn = rng.random()
     if drawn < _NEW_SHARE:
         return upgraded(plan)
     if drawn < _NEW_SHARE + _MIXED_SHARE:
-        return upgrading(plan, chance)
+        return upgrading(plan, rng)
     # A node's release is 1 unless the plan says otherwise.
     return plan
 
@@ -29,7 +29,7 @@ def upgraded(plan: Plan) -> Plan:
     return replace(plan, nodes=tuple(replace(node, release=RELEASE, upgraded_at=None) for node in plan.nodes))
 
 
-def upgrading(plan: Plan, chance: Random) -> Plan:
+def upgrading(plan: Plan, rng: Random) -> Plan:
     """Return the plan with some nodes at an earlier release. Most of them restart with the current one."""
     nodes = []
     faults = list(plan.faults)
@@ -39,13 +39,13 @@ def upgrading(plan: Plan, chance: Random) -> Plan:
     # cluster at that release while one member is silent, which could then not take part before its upgrade.
     new_share = 0.3 if len(plan.members) <= 3 else 0.0
     for node in plan.nodes:
-        if node.comes_later or chance.random() < new_share:
+        if node.comes_later or rng.random() < new_share:
             nodes.append(replace(node, release=RELEASE))
-        elif chance.random() < 0.15:
+        elif rng.random() < 0.15:
             # This node is never upgraded.
             nodes.append(replace(node, release=former))
         else:
-            at = chance.uniform(0.0, plan.chaos_seconds / 2)
+            at = rng.uniform(0.0, plan.chaos_seconds / 2)
             nodes.append(replace(node, release=former, upgraded_at=at))
-            faults.append(Fault(at, chance.choice(("stop", "crash")), (node.name,), seconds=chance.choice((0.0, 0.1))))
+            faults.append(Fault(at, rng.choice(("stop", "crash")), (node.name,), seconds=rng.choice((0.0, 0.1))))
     return replace(plan, nodes=tuple(nodes), faults=tuple(sorted(faults, key=lambda fault: fault.at)))
