@@ -208,10 +208,9 @@ class Snapshots:
                 self.count_executed(slot, learned.value)
 
     def conversions_end(self, end_slot: int) -> int:
-        """Return the slot after the last conversion of a class (paxos/machines/classes/stored.py) that the snapshot
-        lacks.
+        """Return the slot after the last conversion of a class that the snapshot lacks.
 
-        Return 0 if the stored log, which ends at `end_slot`, has no such conversion.
+        Return 0 if the stored log, which ends at `end_slot`, has no such conversion (paxos/machines/classes/stored.py).
         """
         first_part = next(iter(self._store_reader.snapshot_file.saved()), None)
         snapshot_slot = 0 if first_part is None else first_part.slot

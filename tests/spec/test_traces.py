@@ -214,7 +214,8 @@ class Recorder:
     def receive(self) -> None:
         """Read all frames that have arrived. The nodes must be silent, or this never returns."""
         while (received := self._pubsub.get_message(timeout=0.2)) is not None:
-            if received["type"] == "pmessage":
+            # A node's empty probe of its ACL is not a frame.
+            if received["type"] == "pmessage" and b"}:client-probe:" not in received["channel"]:
                 self._note(received["data"])
 
     def close(self) -> None:

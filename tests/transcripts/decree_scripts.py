@@ -327,7 +327,7 @@ def a_refused_proposer_goes_straight_above() -> ScriptedCluster:
     cluster.deliver("p1 -> a1: Prepare 1.p1")
     cluster.deliver("a1 -> p1: Nack 1.p1 4.p2")
     cluster.expire("p1", "back-off")
-    cluster.expect_under_way("p1 -> a1 a2 a3: Prepare 5.p1")
+    cluster.expect_in_flight("p1 -> a1 a2 a3: Prepare 5.p1")
     return cluster
 
 

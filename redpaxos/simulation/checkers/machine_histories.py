@@ -221,7 +221,8 @@ def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | 
             assert isinstance(expected, Changed)
             if not isinstance(observed, Changed) or not _is_prefix(observed, expected):
                 return Inconsistency(
-                    f"{record.client} watched {render(record.request.value)} and was told {observed}, expected {expected}",
+                    f"{record.client} watched {render(record.request.value)} and was told {observed}, "
+                    f"expected {expected}",
                     record,
                 )
     return None

@@ -32,6 +32,10 @@ class RunnerChecker:
         # A runner may process only the first reads of a job. The results are kept to check the client histories.
         for query, answer in zip(job.reads, done.answers, strict=False):
             self._log.runner_answers.setdefault((done.machine, job.version, query), set()).add(answer)
+        for reason in runner.warnings:
+            if reason not in self._warned:
+                self._warned.add(reason)
+                _warn(f"a call of {done.machine!r} made a change that a restart or failover loses: {reason}")
         if field := runner.field_that_differs():
             self._fail(
                 "whole change",

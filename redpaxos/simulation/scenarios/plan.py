@@ -27,7 +27,7 @@ Delivery = tuple[str, str, str, int]
 """Identifies a delivery by sender, receiver, message kind, and sequence number for that kind on the link."""
 
 CATCH_UP_ASKS = 8
-"""The time that a learner gets to catch up in the recovery phase, in multiples of `fetch_backoff_seconds` on its own clock."""
+"""How long a learner may catch up in the recovery phase, in multiples of `fetch_backoff_seconds` on its clock."""
 
 
 class NodePlan(Struct, frozen=True):

@@ -2,7 +2,7 @@
 
 from tests.mutations.mutant import Mutant
 
-SIMULATED = "tests/simulation/test_appends.py::test_every_kind_of_append_is_executed_and_answered_truly"
+SIMULATED = "tests/simulation/test_appends.py::test_every_kind_of_append_is_executed_and_gets_a_correct_response"
 
 MUTANTS = (
     Mutant(

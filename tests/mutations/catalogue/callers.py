@@ -20,7 +20,7 @@ MUTANTS = (
         "self.take(self._handover)",
         "False",
         "every limit holds without its caller running",
-        SCENES + "test_a_turn_that_its_caller_does_not_pick_up_is_taken_back",
+        SCENES + "test_a_grant_that_its_caller_does_not_pick_up_is_revoked",
     ),
     Mutant(
         "a caller picks up a turn that was taken back",
@@ -28,7 +28,7 @@ MUTANTS = (
         "self.take(handover)",
         "self.take(handover) or True",
         "never two holders",
-        SCENES + "test_a_caller_that_comes_too_late_for_its_turn_does_not_get_the_lock",
+        SCENES + "test_a_caller_that_is_too_late_for_its_grant_does_not_get_the_lock",
     ),
     Mutant(
         "a turn is taken back that its caller has picked up",
@@ -36,7 +36,7 @@ MUTANTS = (
         "self.take(self._handover)",
         "True",
         "a live client keeps what it holds",
-        SCENES + "test_a_turn_that_was_picked_up_is_not_taken_back",
+        SCENES + "test_a_grant_that_was_picked_up_is_not_revoked",
     ),
     Mutant(
         "the process ends before the release of its last exit handler",

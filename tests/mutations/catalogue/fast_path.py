@@ -2,7 +2,7 @@
 
 from tests.mutations.mutant import Mutant
 
-_SEQUENTIAL = "tests/simulation/test_sequential_caller.py::test_one_caller_takes_every_short_path_under_faults"
+_SEQUENTIAL = "tests/simulation/test_sequential_caller.py::test_one_caller_takes_every_fast_path_under_faults"
 
 MUTANTS = (
     Mutant(

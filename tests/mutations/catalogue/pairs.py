@@ -36,7 +36,7 @@ PAIRS = (
     _pair(
         "a replica executes an id twice",
         "a command handler does not recognise what was executed",
-        "tests/simulation/test_defences.py::test_a_command_that_is_asked_for_again_is_executed_once",
+        "tests/simulation/test_defences.py::test_a_retried_command_is_executed_once",
         "a leader answers what it has executed, and a replica gives no second entry to an id",
     ),
     Pair(

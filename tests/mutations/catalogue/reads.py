@@ -209,7 +209,7 @@ MUTANTS = (
         "linearizable=True",
         "linearizable=False",
         "a read of the log has all that was chosen before it",
-        "tests/simulation/test_confirmed_end.py::test_a_deposed_leader_does_not_tell_the_end_of_the_log",
+        "tests/simulation/test_confirmed_end.py::test_a_deposed_leader_does_not_report_the_end_of_the_log",
     ),
     Mutant(
         "a confirmation counts for a node that has restarted since",

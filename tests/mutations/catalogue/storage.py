@@ -153,7 +153,7 @@ MUTANTS = (
         "sync_content(self._descriptor)",
         "pass",
         "PMS 2.5: what was promised outlives a failure",
-        STORES + "test_a_store_remembers_what_was_synced_and_a_first_part_of_the_rest",
+        STORES + "test_a_store_keeps_synced_writes_and_a_prefix_of_the_rest",
     ),
     Mutant(
         "the journal writes over what the database may lose",

@@ -63,7 +63,7 @@ MUTANTS = (
     Mutant(
         "a namesake forgets the member at its own restart",
         "Joiner.find",
-        "facts.has_heard_duplicate_name",
+        "facts.has_seen_duplicate_name",
         "False",
         _TAKES_NO_SEAT,
         _SEAT + "test_a_namesake_remembers_the_member_after_a_restart_and_takes_the_seat_when_it_is_asked",
@@ -71,7 +71,7 @@ MUTANTS = (
     Mutant(
         "a clone forgets its original by setting its stores aside",
         "Joiner.is_behind",
-        "facts.has_heard_duplicate_name",
+        "facts.has_seen_duplicate_name",
         "False",
         _TAKES_NO_SEAT,
         _SEAT + "test_a_copy_that_has_met_the_running_member_is_not_set_aside[n1 n2 n3-False-refusal0]",

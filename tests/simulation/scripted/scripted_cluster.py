@@ -234,7 +234,7 @@ class ScriptedCluster:
         """Expect that the client has read these values; None if the node could not answer."""
         self._expect(self._readings[client], list(values), f"read by {client}")
 
-    def expect_under_way(self, what: str) -> None:
+    def expect_in_flight(self, what: str) -> None:
         """Expect that this message was sent, and neither delivered nor lost."""
         found = self._found(what, _waits)
         self._expect([group_message is not None for group_message in found], [True] * len(found), f"sent as {what!r}")
