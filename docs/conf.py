@@ -104,6 +104,14 @@ def mark_wildcards(app, name, template, context, doctree):
         context["body"] = re.sub(output, lambda block: block[0].replace("…", label), context["body"])
 
 
+def drop_dead_links(app, name, template, context, doctree):
+    """Remove the links from a source listing to members that the reference shows under another class."""
+    if name.startswith("_modules/"):
+        documented = app.env.domains["py"].objects
+        link = r'<a class="viewcode-back" href="[^"#]*#([^"]*)">[^<]*</a>'
+        context["body"] = re.sub(link, lambda found: found[0] if found[1] in documented else "", context["body"])
+
+
 def drop_maps(app, kind, name, member, options, lines):  # noqa: PLR0917 - those of Sphinx.
     """Leave out the map of a package's files, which is for contributors."""
     if kind == "module":
@@ -131,6 +139,7 @@ def setup(app):
     app.connect("source-read", link_references)
     app.connect("builder-inited", write_references)
     app.connect("html-page-context", mark_wildcards)
+    app.connect("html-page-context", drop_dead_links)
     app.connect("autodoc-process-docstring", drop_maps)
     app.connect("autodoc-skip-member", skip_foreign)
     app.connect("build-finished", add_front_page)
