@@ -85,7 +85,8 @@ def test_the_description_needs_no_file_of_the_repository_and_has_the_readmes_pro
     programs = [block.text for block in blocks(description) if block.language == "python"]
     assert programs == [block.text for block in blocks("README.md") if block.is_run and block.language == "python"]
     listed = {quoted(extra)[0] for extra, _ in table(description, "| extra")}
-    assert listed == project["optional-dependencies"].keys() - {"dev"}
+    # The extra `port` is an alias of `gateway`.
+    assert listed == project["optional-dependencies"].keys() - {"dev", "port"}
 
 
 class Environment:
