@@ -290,7 +290,6 @@ def _call(session: int, number: int, command: kv.KeyValueCommand) -> Call:
 LESSONS: dict[str, Callable[[], str]] = {
     "both-phases": both_phases,
     "value-kept": value_kept,
-    "linearizable-read": linearizable_read,
 }
 
 SCENES: dict[str, Callable[[], str]] = {
@@ -305,6 +304,7 @@ SCENES: dict[str, Callable[[], str]] = {
     "resignation": resignation,
     "not-done": not_done,
     "query": query,
+    "linearizable-read": linearizable_read,
     "unknown": unknown,
     "first-start": first_start,
     "new-member": new_member,

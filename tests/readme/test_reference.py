@@ -7,6 +7,8 @@ from redpaxos import errors
 from redpaxos.cli import cli
 from redpaxos.cli.exit_codes import ExitCode, exit_code_of
 from redpaxos.config import ConfigFile, read_config
+from redpaxos.gateway.serving import monitoring
+from redpaxos.node import metrics
 from redpaxos.paxos.aliases import ALIASES
 from redpaxos.paxos.settings import SETTING_NAMES, Settings
 from tests.readme.api import REFERENCE
@@ -51,6 +53,22 @@ def test_the_variables_are_those_of_the_code():
     assert set(re.findall(r"REDPAXOS_\w+", read(CONFIGURATION))) == set(
         re.findall(r"REDPAXOS_\w+", SOURCE)
     ) | variables_of(cli)
+
+
+def section(page, heading):
+    return read(page).partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+
+
+def test_every_command_is_listed():
+    groups = {name: getattr(command, "commands", [""]) for name, command in cli.commands.items() if not command.hidden}
+    commands = {f"{name} {below}".strip() for name, group in groups.items() for below in group}
+    assert set(quoted(section("docs/reference.md", "Commands"))) == commands
+
+
+def test_every_metric_is_listed():
+    of_nodes, _, of_gateways = section("docs/reference.md", "Metrics").partition("A gateway's")
+    assert set(quoted(of_nodes)) == {metrics.PREFIX, "/metrics", *metrics.METRICS}
+    assert set(quoted(of_gateways)) == {monitoring.PREFIX, *monitoring.METRICS}
 
 
 def test_every_setting_is_listed_with_its_default():
