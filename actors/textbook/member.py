@@ -10,7 +10,7 @@ from functools import partial, wraps
 from typing import Any, Self, TypeVar, cast
 
 import pykka
-from pykka.messages import ProxyCall, _ActorStop
+from pykka.messages import ProxyCall
 
 from redpaxos.actors.textbook.inbox import Inbox
 from redpaxos.actors.textbook.interception import Interceptor
@@ -146,11 +146,6 @@ class Member(pykka.ThreadingActor):
         thread.join()
         return result.result()
 
-    def _handle_receive(self, message: Any) -> Any:
-        if isinstance(message, _ActorStop):  # A subclass may have its own `_stop`, such as an Event.
-            return pykka.Actor._stop(self)  # noqa: SLF001
-        return super()._handle_receive(message)
-
     # ---- stop --------------------------------------------------------------------------------------------------------
 
     def __enter__(self) -> Self:
@@ -168,6 +163,15 @@ class Member(pykka.ThreadingActor):
         if threading.current_thread() is not self.__thread:
             self.__has_thread.wait()
             self.__thread.join()
+
+    def _end_actor(self) -> None:
+        """Stop on the actor's thread. Pykka does the same in a private method, whose name a subclass may use."""
+        pykka.ActorRegistry.unregister(self.__reference)
+        self.actor_stopped.set()
+        try:
+            self.on_stop()
+        except Exception:
+            logging.getLogger("pykka").exception("Unhandled exception in %s:", self)
 
     def _fail_actor(self, error: Exception) -> None:
         """Raise the error on the actor's thread, so that Pykka stops the actor and calls on_failure()."""

@@ -2,9 +2,11 @@
 
 import inspect
 import re
+from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 import pykka
+from pykka.messages import ProxyCall
 
 from redpaxos.support.signatures import signature_of
 
@@ -36,7 +38,10 @@ class MemberRef(pykka.ActorRef[A]):
         def stop(self, *, block: bool = True, timeout: float | None = None) -> Any:
             """Stop the actor. Without arguments this calls its own stop(), which a subclass may extend."""
             if not block or timeout is not None or _needs_arguments(self._member.stop):
-                return super().stop(block=block, timeout=timeout)
+                reply = self.ask(ProxyCall(attr_path=("_end_actor",), args=(), kwargs={}), block=False)
+                result = pykka.ThreadingFuture()
+                result.set_get_hook(partial(_was_alive, reply))
+                return result.get(timeout=timeout) if block else result
             was_alive = self.is_alive()
             self._member.stop()
             return was_alive
@@ -95,6 +100,15 @@ def _special_methods(kind: type, base: type) -> list[str]:
 
 def _attribute_of(target: object, name: str) -> Any:
     return property(lambda _: getattr(target, name))
+
+
+def _was_alive(reply: pykka.Future[None], timeout: float | None) -> bool:
+    """Wait for the reply to a stop request, and return False if the actor had already stopped."""
+    try:
+        reply.get(timeout=timeout)
+    except pykka.ActorDeadError:
+        return False
+    return True
 
 
 def _needs_arguments(method: Any) -> bool:
