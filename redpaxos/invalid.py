@@ -106,7 +106,8 @@ def _parts(name: str, value: Any, kind: Any) -> list[tuple[str, Any, Any]] | Non
     if not _is_struct(kind):
         return None
     if isinstance(value, kind):
-        given = msgspec.structs.asdict(value)
+        # Unlike asdict(), getattr() also resolves a field that is an alias.
+        given = {field: getattr(value, field) for field in kind.__struct_fields__}
     elif isinstance(value, Mapping) and not kind.__struct_config__.array_like:
         given = dict(value)
     else:
