@@ -178,8 +178,8 @@ class RollCall:
         for _ in self.ask(thread, EVERYONE, timeout):
             if self.is_complete:
                 break
-        # After a timeout, no time is left.
-        seconds = min(_NON_MEMBER_SECONDS, deadline - time.monotonic())
+        # The caller keeps half of the remaining time for its next request.
+        seconds = min(_NON_MEMBER_SECONDS, (deadline - time.monotonic()) / 2)
         if seconds > 0 and not self._has_everyone():
             for _ in self.ask(thread, EVERYONE, seconds):
                 if self._has_everyone():

@@ -50,6 +50,8 @@ class SlowNode:
                     message.number, tuple(ListedDecree(name, BALLOT, self.digest) for name in names), 1, ""
                 )
             case AskReport():
+                # Without a proposer, a roll call asks again. Its time has been counted.
+                self.seconds.pop(AskReport, None)
                 return Report(json.dumps(REPORT).encode())
             case ForgetDecrees():
                 return DecreesForgotten(message.number, "acceptor")
@@ -84,7 +86,7 @@ def client():
     ],
 )
 def test_a_later_request_gets_only_the_time_that_is_left(node, client, *, call, slow, silent, error):
-    node.seconds, node.silent_at = {slow: TIMEOUT - 0.3}, silent
+    node.seconds, node.silent_at = {slow: TIMEOUT - 0.6}, silent
     with within(2.5), pytest.raises(error):
         call(client)
 
