@@ -83,6 +83,7 @@ def test_every_setting_is_listed_with_its_default():
 def test_the_settings_that_other_pages_name_exist_and_have_the_values_given():
     # The names of metrics look the same.
     text = "".join(read(page) for page in PAGES if page != "docs/monitoring.md")
+    text = text.replace(section("docs/reference.md", "Metrics"), "")
     assert set(re.findall(r"`(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(SETTING_NAMES)
     assert [
         name
