@@ -1,4 +1,4 @@
-"""The protocol, pure: a role takes a message and returns effects.
+"""The protocol, without I/O: a role takes a message and returns effects.
 
 Nothing in this package reads a clock, draws a random number, opens a file or a socket, starts a thread or writes a log
 line. What a role does depends only on its inputs. So the same code serves unit tests, the simulator and a node on a
@@ -11,34 +11,34 @@ Folders
     consensus/     Paxos itself: phases 1 and 2, and how nodes learn the result
     election/      which node leads the log, and how leadership is transferred
     replica/       executes the log: sessions, snapshots, truncation
-    requests/      what clients ask a node
+    requests/      handles client requests
     membership/    how a new store or a new member gets the right to vote
     rollback_detection/  keeps stale and cloned stores from voting
     scrub/         checks a store in the background, and repairs damaged rows
     messages/      the messages between nodes, and between the roles of one actor
+    published/     requests and announcements as JSON, for redis-cli and any language
     storage/       the records that roles persist, and how roles read them back
-    machines/      replicated state machines: the port, and the key-value store
+    machines/      replicated state machines: the interface, and the key-value store
 
-Words that all folders use
+Shared definitions
     ballot         proposal numbers; no two nodes own the same one
     aliases        the former names of settings and options
     quorum         which sets of acceptors may decide
+    hooks          the optional hooks of a role
     groups         the log, and one group for each decree
     values         commands and operations, the batch in a slot, the entries of the log
     batch          encodes many commands as the value of one slot
-    tombstones     what is left of a trimmed slot
+    tombstones     the compact form of a trimmed slot
     members        which nodes vote, and how one of them is replaced
-    effects        what a role wants written, sent and timed: its only output
+    effects        a role's only output: records to write, messages to send, timers to set
     prefixes       the common prefix of keys
     errors         the exceptions of this package
     releases       the release that introduced each feature
     settings       times and sizes that a deployment may change
 
-How a node holds its roles
+How a node runs its roles
     context        what all roles of a node share
     role_group     the roles of one actor for one group
-    fast_path      the leader's short path for one operation at a time
-    assembly       which roles make an acceptor, a learner and a proposer
-    json_address   finds the id and reply name of a published request, even an invalid one
-    json_channels  proposals and announcements as JSON, for redis-cli and any language
+    fast_path      the leader's fast path for a single operation
+    assembly       which roles make up an acceptor, a learner and a proposer
 """

@@ -29,7 +29,7 @@ ALIASES = {
 
 
 def resolve_aliases(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the values under their current names. Raises ConfigurationError if two names of one value disagree."""
+    """Return the values under their current names. Raises ConfigurationError if a name and its alias disagree."""
     for alias, name in ALIASES.items():
         if alias in given and name in given and given[alias] != given[name]:
             raise alias_conflict(alias, name)

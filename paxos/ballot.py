@@ -31,7 +31,7 @@ class Ballot(NamedTuple):
 
     @property
     def shown(self) -> str:
-        """Return the ballot as people read it, such as 3.n1."""
+        """Return the ballot in human-readable form, such as 3.n1."""
         return f"{self.round}.{self.node}"
 
 

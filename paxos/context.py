@@ -14,26 +14,26 @@ from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.formats import Releases
 
 Machines = tuple[tuple[str, Callable[[], object]], ...]
-"""The name of each state machine of the log, and the class or function that makes it. Every node has the same ones."""
+"""The name and the factory of each state machine of the log. Every node has the same ones."""
 
 STANDARD_MACHINES: tuple[tuple[str, Callable[[], Machine]], ...] = ((KEY_VALUE, KeyValue),)
 
 NUMBER_BITS = 29
-"""One incarnation numbers fewer than 2**29 requests. With 32 bits of the incarnation, each number fits a message."""
+"""An incarnation issues fewer than 2**29 request numbers. With 32 bits of the incarnation, each fits in a message."""
 
 FOREIGN_CLUSTER_TIMEOUTS = 10
-"""A cluster counts as stopped when it has been silent for so many election timeouts.
+"""A foreign cluster is considered stopped after this many election timeouts without a message.
 
-One without a leader still holds elections.
+A cluster without a leader still sends election messages.
 """
 
 
 class CycleTime:
-    """When the present cycle began, by the node's clock, which counts only elapsed time.
+    """The start time of the current cycle, on the node's monotonic clock.
 
     The actor sets it, and the roles read it.
 
-    Every message of the cycle had arrived by then. So a lease that is counted from here does not end early.
+    Every message of the cycle had arrived by then, so a lease that is measured from this time does not expire early.
     """
 
     __slots__ = ("burst_until", "milliseconds")
@@ -50,16 +50,16 @@ class NodeContext(Struct, frozen=True):
     node: str
     quorum: Quorum
     settings: Settings = Settings()
-    # Differs each time a store is opened, even an old copy of one. Its low 32 bits are random.
+    # Differs each time a store is opened, even a stale one. Its low 32 bits are random.
     incarnation: int = 1
     machines: Machines = STANDARD_MACHINES
     # Of the nodes that could lead, the one with the highest priority does. A node with priority 0 never leads.
     priority: int = 1
-    # The members and their former changes. The node sends this to nodes that count other members.
+    # The members and the history of membership changes. It is sent to nodes that have a different membership.
     membership: Membership = Membership()
-    # When the present cycle began. Each actor has its own time, and its own objects in the two fields below.
+    # When the current cycle began. Each actor has its own instance of this field and of the two below.
     time: CycleTime = field(default_factory=CycleTime)
-    # Which release the cluster runs as, and which ones its nodes offer.
+    # The cluster version, and the releases that the nodes support.
     releases: Releases = field(default_factory=Releases)
     cluster_id: ClusterId = field(default_factory=ClusterId)
 
@@ -67,13 +67,13 @@ class NodeContext(Struct, frozen=True):
     def first_number(self) -> int:
         """Return the lower bound of this incarnation's request numbers.
 
-        Late answers to other incarnations have numbers far from it.
+        Late replies to other incarnations have numbers far from it.
         """
         return (self.incarnation % (1 << 32)) << NUMBER_BITS
 
     @property
     def foreign_nodes(self) -> dict[str, str]:
-        """Return the recently heard nodes of other clusters of this name, each with its cluster's id if known."""
+        """Return the recently seen nodes of other clusters with this name, each with its cluster id if known."""
         silence_milliseconds = round(FOREIGN_CLUSTER_TIMEOUTS * 1000 * self.settings.election_timeout_seconds)
         return self.cluster_id.foreign_nodes(self.time.milliseconds - silence_milliseconds)
 

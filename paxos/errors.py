@@ -2,17 +2,17 @@
 
 PaxosError
  +- InvariantViolation            a bug, or a store that lost data: the node must stop
- |   +- StaleStoreError              this node's log store is an old copy
- |   +- LogDiffersError           this node's log has other entries than the others'
+ |   +- StaleStoreError           this node's log store is stale
+ |   +- LogDiffersError           this node's log differs from the other nodes' logs
  |   +- StateDiffersError         this node's replica differs from the others
  |   |   +- DamagedStateError     its state in memory does not match its own checksums
  |   |   +- NoMajorityDigestError replicas differ, and none of them is known to be right
  |   +- UnrepairableError         a row is damaged, and no other store has a copy
- |   +- ConflictingStoresError    members remember different stores of one of them
- +- MachineError                  a state machine raised what cannot be a command's result: the node must stop
+ |   +- ConflictingStoresError    members remember different stores of the same member
+ +- MachineError                  a state machine raised an error that cannot be a result: the node must stop
  +- RestoreFailedError            a state machine differs from the snapshot that it was restored from
  +- ConfigurationError            the user's settings cannot work
- +- MalformedError                bytes that are no valid message
+ +- MalformedError                bytes that are not a valid message
 """
 
 OTHER_CLUSTER = "one of them has the directory of another cluster of this name, or of an earlier one"
@@ -20,9 +20,9 @@ NEW_CLUSTER_ADVICE = "if a majority of the members is lost, restore a backup int
 REPLACE_ADVICE = (
     f"start the node on an empty directory with --waits, and run redpaxos member replace NAME; {NEW_CLUSTER_ADVICE}"
 )
-"""What to do about a node whose store may have forgotten promises."""
+"""The advice for a node whose store may have lost promises."""
 RESET_ADVICE = "start that cluster's nodes, or to reset it, stop all nodes and then empty their data directories"
-"""What to do about a node that has heard a cluster which is silent now, and so founds no other."""
+"""The advice for a node that has seen a cluster which is now silent, and therefore will not bootstrap another."""
 
 
 class PaxosError(Exception):
@@ -30,18 +30,18 @@ class PaxosError(Exception):
 
 
 class InvariantViolation(PaxosError):
-    """Something happened that the protocol rules out. The node must stop."""
+    """A protocol invariant was violated. The node must stop."""
 
 
 class StaleStoreError(InvariantViolation):
-    """The log store of this node does not remember what the node did. `found` says what gave that away."""
+    """This node's log store is missing writes that the node made. `found` describes the evidence."""
 
     def __init__(self, found: str) -> None:
         super().__init__(f"{found}: its log store is stale. Do not reuse it; {REPLACE_ADVICE}")
 
 
 class LogDiffersError(InvariantViolation):
-    """This node's log has other revisions, ids or values than that of most other replicas."""
+    """This node's log differs from that of most other replicas in its revisions, ids or values."""
 
     def __init__(self, slot: int) -> None:
         super().__init__(
@@ -77,13 +77,13 @@ class ConflictingStoresError(InvariantViolation):
 
 
 class MachineError(PaxosError):
-    """A state machine has no result for a command."""
+    """A state machine failed to produce a result for a command."""
 
 
 class RestoreFailedError(PaxosError):
     """A restored state machine differs from the saved one.
 
-    Either its `restore` lacks something, or another version saved the snapshot.
+    Either its `restore` is incomplete, or another version saved the snapshot.
     """
 
 

@@ -1,11 +1,12 @@
 """The leader's fast path, for one operation or command while nothing else is in flight.
 
-It proposes the operation, counts its votes and has the replica execute it, without the role group. Meanwhile the
-roles know nothing of that proposal. Before they get any message, leave() tells them of it and of its votes, and they go
-on as if they had done it all. So retries, doubts, reads and elections never meet the fast path.
+It proposes the operation, counts its votes and passes it to the replica, bypassing the role group. The roles are
+unaware of that proposal in the meantime. Before they receive any message, leave() hands them the proposal and its
+votes, and they continue as if they had handled it themselves. So the fast path never has to deal with retries,
+suspicions, reads or elections.
 
-A slot that the fast path has chosen leaves the roles in the state that they would have reached themselves.
-tests/properties/test_fast_path.py holds the fast path to that.
+A slot that is chosen on the fast path leaves the roles in the state that they would have reached themselves.
+tests/properties/test_fast_path.py checks this.
 
 Roles that only observe the log get the last slot later, from the role group's `missed` (role_group.py).
 """
@@ -26,15 +27,15 @@ from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
 
-# Python 3.11 finds the member of an enumeration only by a call.
+# In Python 3.11, looking up an enum member costs a function call.
 _DONE = ResultKind.DONE
 
 Request = Call | Submit | SubmitAppend | JsonCommands
-"""What the fast path may propose."""
+"""The requests that the fast path may propose."""
 
 
 class LeaderFastPath:
-    """The fast path beside the log's role group. The actor uses it only between two cycles."""
+    """The fast path for the log's role group. The actor uses it only between cycles."""
 
     def __init__(self, context: NodeContext, roles: RoleGroup) -> None:
         self._node = context.node
@@ -52,13 +53,13 @@ class LeaderFastPath:
         self._learner = roles.role(CatchingUpLearner)
         self._replica = roles.role(Replica)
         self._broadcaster = roles.role(DecisionBroadcaster)
-        # The last call that the fast path has taken. This field and the next two begin with empty stand-ins.
+        # The last call that the fast path accepted. This field and the next two start with placeholders.
         self._call: Request = Call((), 0, 0)
         # The proposal of that call.
         self._accept = Accept(ZERO, 0, b"", 0)
         # The last slot that the fast path has chosen.
         self._chosen = Chosen(0, ZERO, b"")
-        # The vote that this proposal waits for; None once the slot is chosen, or the roles know of it.
+        # The vote that this proposal is waiting for; None once the slot is chosen or handed to the roles.
         self._awaited: Accepted | None = None
         # The members that have cast this vote, in order.
         self._voters: list[str] = []
@@ -66,9 +67,9 @@ class LeaderFastPath:
         self._unseen_votes: dict[str, Accepted] = {}
 
     def fits(self, source: str, message: Message) -> bool:
-        """Return whether the fast path can take this message: a usual call, a vote for its proposal, or a late vote.
+        """Return whether the fast path can handle this message: a simple call, a vote for it, or a late vote.
 
-        A usual call is one new operation of an open session, or one new command.
+        A simple call is one new operation of an open session, or one new command.
         """
         if type(message) is Accepted:
             if source not in self._quorum.members:
@@ -91,14 +92,15 @@ class LeaderFastPath:
             # A cycle would also expire the sessions whose leases have run out.
             has_lease_work = self._operations.leases.has_work(self._time.milliseconds)
             fits_fast_path = not has_lease_work and self._commands.fits_fast_path(message)
-        # The last condition also acts: it lets the observing roles miss slots from now on, if they all may.
+        # The last condition has a side effect: it lets the observing roles skip slots from now on, if all of them can.
         return fits_fast_path and self._roles.begin_steady_state()
 
     def propose(self, call: Request) -> Effects:
-        """Propose a call that fits. The effects have only messages and timers."""
+        """Propose a call for which fits() is true. The effects contain only messages and timers."""
         ballot = self._proposer.phase.ballot
         slot = self._proposer.next_slot
-        # A batch carries the log's clock, the time for which nodes have led. Replicas end sessions and keys by it.
+        # A batch carries the log's clock, the total time for which nodes have led. Replicas use it to expire sessions
+        # and keys.
         actions = call.actions if isinstance(call, Call) else call.commands
         value = encode_batch(ballot, actions, self._proposer.advance_clock())
         self._call = call
@@ -109,9 +111,9 @@ class LeaderFastPath:
         return self._partners.propose(self._accept)
 
     def count(self, acceptor: str, vote: Accepted) -> Effects | None:
-        """Count a vote that fits. With a quorum execute the slot, and return the replica's effects for settle()."""
+        """Count a vote. On reaching a quorum, execute the slot and return the replica's effects for settle()."""
         self._unseen_votes[acceptor] = vote
-        # A late or repeated vote counts for nothing here.
+        # Ignore a late or duplicate vote.
         if vote != self._awaited or acceptor in self._voters:
             return None
         self._voters.append(acceptor)
@@ -122,9 +124,9 @@ class LeaderFastPath:
         return self._replica.handle(self._node, self._chosen)
 
     def answer(self, executed: Effects) -> Send | None:
-        """Return the client's answer, or None if the roles have to handle the replica's effects.
+        """Return the response for the client, or None if the roles must handle the replica's effects.
 
-        They do if a timer, a snapshot, a watch or a lease needs work, or the slot has not just one plain result.
+        They must if a timer, snapshot, watch or lease needs work, or unless the slot has exactly one plain result.
         """
         if executed.timers or executed.save or self._operations.leases.has_work(self._time.milliseconds):
             return None
@@ -138,9 +140,9 @@ class LeaderFastPath:
         return Send(client, Results((result,), report.slot + 1)) if result.kind is _DONE else None
 
     def settle(self, executed: Effects, *, is_answered: bool) -> Effects:
-        """Bring the roles behind the chosen slot, and return what follows from it, with the replica's effects.
+        """Advance the roles past the chosen slot, and return the resulting effects together with the replica's.
 
-        If answer() returned None, the roles get the replica's report, and the actor has to flush them.
+        If answer() returned None, the roles receive the replica's report, and the actor must flush them.
         """
         chosen = self._chosen
         self._learner.settle(chosen.slot)
@@ -155,15 +157,15 @@ class LeaderFastPath:
         return Effects(executed.persist, decisions.send, timers + decisions.timers)
 
     def leave(self) -> None:
-        """Tell the roles of the proposal in flight and of all votes, so that they can take the next message.
+        """Hand the proposal in flight and all votes to the roles, so that they can handle the next message.
 
-        These votes make no new quorum, so the roles' effects are dropped.
+        These votes complete no new quorum, so the roles' effects are dropped.
         """
         awaited = self._awaited
         if awaited is not None:
             self._awaited = None
-            # The handler will not propose a repeat of the call, the proposer will retry the proposal, and the learner
-            # gets the value for which it is about to count votes.
+            # The handler will not propose a duplicate of the call, the proposer will retry the proposal, and the
+            # learner gets the value for which it is about to count votes.
             if type(self._call) is Call:
                 self._operations.note_proposed(self._call)
             self._learner.handle(self._node, self._proposer.put_in_flight(self._accept.value))

@@ -1,7 +1,7 @@
 """Groups: each is one independent sequence of slots.
 
 The replicated log is one group. Each named decree is a group of its own, of which only slot 0 is used. So single-decree
-Paxos and the log are the same code. Each change of the members is a group like a decree.
+Paxos and the log are the same code. Each membership change is a group that works like a decree.
 """
 
 from typing import Annotated
@@ -17,7 +17,7 @@ _DECREE = "decree:"
 _MEMBERS = "members:"
 
 FOUNDING = _MEMBERS + "0"
-"""The group that decides the cluster's id. The first members, which have the number 0, need no decision."""
+"""The group that decides the cluster id. Number 0 is free for it, because the initial membership is not decided."""
 
 
 def decree_group(name: str) -> str:
@@ -31,7 +31,7 @@ def decree_name(group: str) -> str:
 
 
 def members_group(number: int) -> str:
-    """Return the group that decides the membership of this number. It works like a decree's."""
+    """Return the group that decides the membership with this number. It works like a decree."""
     return f"{_MEMBERS}{number}"
 
 

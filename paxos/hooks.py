@@ -34,7 +34,7 @@ class Observing:
     @property
     @abstractmethod
     def observes(self) -> type:
-        """The type of which the role may skip all messages but the last: Chosen or Executed."""
+        """The message type of which the role needs only the last instance: Chosen or Executed."""
 
     @property
     @abstractmethod

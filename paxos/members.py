@@ -1,11 +1,11 @@
 """Membership: which nodes vote.
 
-A member whose disk is lost has forgotten its promises. So a new store takes its place, under the same name or another
-one. A node can also join as one more member, and a member can be removed. The members decide each change as a decree,
-which names the new node and its store. A node that hears of the change restarts with the new members.
+A member whose disk is lost has forgotten its promises, so a new store replaces it, under the same name or another one.
+A node can also join as an additional member, and a member can be removed. The members decide each change as a decree,
+which names the new node and its store. A node that learns of the change restarts with the new members.
 docs/internals/protocol.md#membership-changes shows why no chosen value is lost.
 
-A name that returns gets a new seat, and shares nothing with its former seats: nodes remember its stores apart, and its
+A reused name gets a new member id, and shares nothing with its former ids: nodes record its stores separately, and its
 rounds are higher.
 """
 
@@ -19,20 +19,20 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.quorum import Quorum, majority
 from redpaxos.paxos.releases import MEMBER_ID_RELEASE
 
-# A campaign raises the highest round of its group by one at most, and waits for a disk.
-# No group has so many in one membership.
+# A campaign raises the highest round of its group by at most one, and waits for a disk write. No group has this many
+# campaigns in one membership.
 _ROUNDS_PER_MEMBERSHIP = 10**9
 
 
 class Membership(Struct, frozen=True, gc=False):
-    """The members by name, in order. `number` is 0 at first and grows with every change."""
+    """The sorted names of the members. `number` starts at 0 and grows with every change."""
 
     number: Slot = 0
     members: tuple[NodeName, ...] = ()
-    # The name and acceptor store of each member that came later. No other store is ever admitted in that seat.
+    # The name and acceptor store of each member that joined later. No other store is admitted for that member id.
     newcomers: tuple[tuple[NodeName, StoreId], ...] = ()
-    # The name of each member that was replaced or removed, in that order.
-    # A name that returned may be here several times.
+    # The names of the replaced and removed members, in the order in which they left. A reused name may appear several
+    # times.
     former: tuple[NodeName, ...] = ()
     # Whether the last change removed a member. Then the others refresh their votes
     # (paxos/membership/state_transfer.py).
@@ -45,30 +45,30 @@ class Membership(Struct, frozen=True, gc=False):
 
     @property
     def transfer_count(self) -> int:
-        """Return from how many members a store has to copy votes, so that it knows all that was chosen.
+        """Return the number of members from which a store must copy votes in order to know every chosen value.
 
-        After a removal, that takes a whole quorum, because the member that left may have known a chosen value.
+        After a removal this is a full quorum, because the removed member may have known a chosen value.
         """
         return self.quorum.prepare_count if self.has_shrunk else self.quorum.transfer_count
 
     @property
     def returned(self) -> frozenset[str]:
-        """Return the members whose name an earlier member had."""
+        """Return the members that reuse the name of an earlier member."""
         return frozenset(self.members).intersection(self.former)
 
     @property
     def needed_release(self) -> int:
-        """Return the first release whose nodes understand these members."""
+        """Return the first release whose nodes understand this membership."""
         return MEMBER_ID_RELEASE if self.has_shrunk or self.returned else 1
 
     def store_of(self, name: str) -> str:
-        """Return the acceptor store of a member that came later, or an empty string for any other node."""
+        """Return the acceptor store of a member that joined later, or an empty string for any other node."""
         return dict(self.newcomers).get(name, "")
 
     def member_id_of(self, name: str) -> str:
-        """Return the name or, for a member that returned, the name with the number of its former seats: n3+1.
+        """Return the member id: the name or, if it was reused, the name and its number of earlier uses, as in n3+1.
 
-        No node has such a name.
+        No node can have a name of that form.
         """
         return f"{name}+{self.former.count(name)}" if name in self.returned else name
 
@@ -80,33 +80,34 @@ class Membership(Struct, frozen=True, gc=False):
         return self.number * _ROUNDS_PER_MEMBERSHIP if name in self.former else 0
 
     def present_stores(self, node: str, recorded: Mapping[str, str]) -> dict[str, str]:
-        """Return the stores that `node` has recorded, by names such as n3/log.
+        """Return the stores that `node` has recorded, keyed by names such as n3/log.
 
-        The stores of another member's former seats are left out, and those of its present seat get its plain name.
+        Stores under another member's former ids are omitted, and those under its current id are keyed by its plain
+        name.
         """
         present = dict(recorded)
-        # A node records its own stores under its plain name, whatever its seat.
+        # A node records its own stores under its plain name, regardless of its member id.
         for name in self.returned - {node}:
             present = {store: store_id for store, store_id in present.items() if not store.startswith(f"{name}/")}
             seat = self.member_id_of(name)
             for store, store_id in recorded.items():
                 if store.startswith(f"{seat}/"):
                     present[name + store.removeprefix(seat)] = store_id
-            # The decision that gave the name its new seat has also named its acceptor store.
+            # The decision that gave the name its new member id also named its acceptor store.
             present[f"{name}/acceptor"] = self.store_of(name)
         return present
 
     def follows(self, earlier: "Membership") -> bool:
-        """Return whether these members came after `earlier`.
+        """Return whether this membership came after `earlier`.
 
-        Each earlier member has to be a present or a former one. Otherwise `earlier` may belong to another cluster.
+        Each earlier member must be a current or a former member. Otherwise `earlier` may belong to another cluster.
         """
         return self.number > earlier.number and {*earlier.members} <= {*self.members, *self.former}
 
     def succeeds(self, earlier: "Membership") -> bool:
-        """Return whether these members differ from `earlier` by one change. No decree may change more."""
-        # The change is read from the last newcomer and the first new leaver. Applied to `earlier`, it has to give these
-        # members.
+        """Return whether this membership differs from `earlier` by exactly one change, the most that a decree may."""
+        # Infer the change from the last newcomer and the first member that left. Applying it to `earlier` must give
+        # this membership.
         name, store_id = self.newcomers[-1] if self.newcomers else ("", "")
         leavers = self.former[len(earlier.former) :]
         lost = leavers[0] if leavers else ""
@@ -118,7 +119,7 @@ class Membership(Struct, frozen=True, gc=False):
             return False
 
     def joined(self, name: str, store_id: str, number: int, *, lost: str = "") -> "Membership":
-        """Return the members after `name` replaced `lost`, or joined if none is lost.
+        """Return the membership after `name` has replaced `lost`, or has been added if `lost` is empty.
 
         Raise ConfigurationError if that change is not allowed.
         """
@@ -132,11 +133,11 @@ class Membership(Struct, frozen=True, gc=False):
         return Membership(number, members, (*rest.newcomers, (name, store_id)), rest.former)
 
     def without(self, name: str, number: int) -> "Membership":
-        """Return the members after `name` was removed. Raise ConfigurationError if it may not be."""
+        """Return the membership after removing `name`. Raise ConfigurationError if that is not allowed."""
         return msgspec.structs.replace(self._leaving(name, "removed"), number=number, has_shrunk=True)
 
     def _leaving(self, name: str, how: str) -> "Membership":
-        """Return these members without `name`. `how` is the word for the error: "replaced" or "removed"."""
+        """Return this membership without `name`. `how` is the verb for error messages: "replaced" or "removed"."""
         if self.members == (name,):
             raise ConfigurationError(f"{name} is the only member: no other node knows what was chosen")
         if name not in self.members:
@@ -147,12 +148,12 @@ class Membership(Struct, frozen=True, gc=False):
 
     @property
     def shown(self) -> str:
-        """Return the members' names as people read them."""
+        """Return the members' names, separated by commas."""
         return ",".join(self.members)
 
 
 def first_members(members: Iterable[str]) -> Membership:
-    """Return the membership that a cluster begins with."""
+    """Return a cluster's initial membership."""
     return Membership(members=tuple(sorted(set(members))))
 
 
@@ -162,7 +163,7 @@ def encode_members(membership: Membership) -> bytes:
 
 
 def decode_members(text: bytes | str) -> Membership | None:
-    """Decode what encode_members() returned, or return None if the text is no membership."""
+    """Decode the result of encode_members(), or return None if the text is not a membership."""
     try:
         found = msgspec.json.decode(text, type=Membership)
     except msgspec.MsgspecError:
@@ -171,7 +172,7 @@ def decode_members(text: bytes | str) -> Membership | None:
 
 
 def successor(earlier: Membership, number: int, decided: bytes | str) -> Membership | None:
-    """Return the members that the decree of this number has made.
+    """Return the membership that results from the decree with this number.
 
     Return None unless the decided value is one valid change of `earlier`. An invalid decree only uses up its number.
     """

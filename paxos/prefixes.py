@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 
 def common_prefix(keys: Collection[str]) -> str:
-    """Return the longest text with which all keys begin; empty if there are none."""
+    """Return the longest common prefix of the keys, or an empty string if there are no keys."""
     first = min(keys, default="")
     last = max(keys, default="")
     for length, (one, other) in enumerate(zip(first, last, strict=False)):

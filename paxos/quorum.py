@@ -1,6 +1,6 @@
 """Quorums: which sets of acceptors may decide.
 
-Phase 1 and phase 2 quorums must intersect; majorities are the usual case. Howard, Malkhi, Spiegelman, "Flexible Paxos"
+Phase 1 and phase 2 quorums must intersect; majorities are the common case. Howard, Malkhi, Spiegelman, "Flexible Paxos"
 (2016), for sizes that differ by phase.
 """
 
@@ -23,7 +23,10 @@ class Quorum(Struct, frozen=True):
 
     @property
     def fingerprint(self) -> str:
-        """Return a digest of members and sizes. Nodes that differ in it may count quorums that do not intersect."""
+        """Return a digest of the members and sizes.
+
+        Nodes with different digests may use quorums that do not intersect.
+        """
         text = f"{sorted(self.members)} {self.prepare_count} {self.accept_count}"
         # The first members have the number 0, which is not part of their fingerprint.
         if self.number:
@@ -34,12 +37,12 @@ class Quorum(Struct, frozen=True):
     def admit_count(self) -> int:
         """Return how many other members must have registered a store before it may vote.
 
-        Two sets of so many members share more members than may have lost their disks. So one of them remembers the
+        Any two sets of this size share more members than may have lost their disks. So one of them remembers the
         first store of a node, and a second store is never admitted. docs/internals/protocol.md#bootstrap-and-lost-disks
-        has the count.
+        derives the number.
         """
         size = len(self.members)
-        # So many members may be lost while the others still form a quorum.
+        # This many members may be lost while the others still form a quorum.
         spare = size - max(self.prepare_count, self.accept_count)
         # At least one disk counts as lost: the store's own. And no more than all other members can register a store.
         return min((size + max(spare, 1)) // 2, size - 1)
@@ -48,7 +51,7 @@ class Quorum(Struct, frozen=True):
     def transfer_count(self) -> int:
         """Return how many members must send their acceptor state before a new acceptor may vote.
 
-        Any set of so many members shares a member with each quorum that the lost acceptor was in.
+        Any set of this size shares a member with each quorum that the lost acceptor was in.
         """
         return len(self.members) - min(self.prepare_count, self.accept_count) + 1
 

@@ -1,15 +1,15 @@
-"""Release gates: the release that introduced each feature whose use an older node could not follow.
+"""Release gates: the release that introduced each feature that an older node cannot handle.
 
-A cluster runs as the release that its log names, and finalizes an upgrade only when every member has the new code
-(replica/upgrade.py). Code compares that release with a gate, never with a number. storage/formats.py derives the
-format versions from the release.
+The cluster version is the release recorded in the log. A cluster finalizes an upgrade only when every member has the
+new code (replica/upgrade.py). Code compares that release with a gate, never with a number. storage/formats.py derives
+the format versions from the release.
 
-A gate in the first section decides how a stored log or store is read, so it stays for good. One in the second only
-protects older nodes and clients, and could go once a rolling upgrade from before it is no longer supported.
+A gate in the first section decides how a stored log or store is read, so it is permanent. One in the second only
+protects older nodes and clients, and could be removed once a rolling upgrade from before it is no longer supported.
 """
 
 FIRST_RELEASE = 1
-"""The release of a log that names none."""
+"""The release of a log that has no upgrade recorded."""
 
 # ---- needed to replay a log or open a store --------------------------------------------------------------------------
 
@@ -59,7 +59,7 @@ CHECKSUM_RELEASE = 7
 """Digests and snapshots include a running hash of the log's entries, and the checksums of all keys."""
 
 STORE_CHECK_RELEASE = 7
-"""A store keeps totals of its rows (actors/storage/totals.py), outlives damaged chosen values, and takes `Repaired`."""
+"""A store keeps row totals (actors/storage/totals.py), survives damaged chosen values, and accepts `Repaired`."""
 
 TOMBSTONE_RELEASE = 7
 """A store keeps digests only for trimmed entries with an id, and compacts or removes their slots (tombstones.py)."""
@@ -82,13 +82,13 @@ DEPTH_RELEASE = 5
 """The JSON channel counts arrays and objects together against the depth limit."""
 
 REPEAT_RELEASE = 5
-"""An idle cluster shortens repeated frames (messages/repeats.py), and echoes fewer heartbeats."""
+"""An idle cluster shortens repeated frames (messages/repeats.py), and responds to fewer heartbeats."""
 
 ROOM_RELEASE = 5
 """Nodes respect the `room_bytes` of a read."""
 
 THRIFTY_RELEASE = 5
-"""A leader may send a lone proposal to just a quorum, on the channels NAME/others."""
+"""A leader may send a single proposal to just a quorum, on the channels NAME/others."""
 
 USAGE_RELEASE = 6
 """The query GetUsage."""

@@ -1,10 +1,10 @@
 """The compacted form of a slot whose entries are all trimmed: one tombstone for each entry that has an id.
 
-A *tombstone* is what deduplication needs: the id, its place in the slot, and digests that tell a retry from another
-value. The slot's other entries are only counted, and its other actions are gone. So a compacted slot cannot be
-executed, and exists only where a snapshot has its effects (paxos/replica/purge.py). Since release 7.
+A *tombstone* is what deduplication needs: the id, its place in the slot, and digests that distinguish a retry from a
+different value. The slot's other entries are only counted, and its other actions are gone. So a compacted slot cannot
+be executed, and exists only where a snapshot has its effects (paxos/replica/purge.py). Since release 7.
 
-The value is a MessagePack string of bytes, which no batch is. It decodes to a batch that has the same entries.
+Unlike a batch, the value is encoded as a MessagePack byte string. It decodes to a batch that has the same entries.
 """
 
 from collections.abc import Iterator
@@ -16,7 +16,7 @@ from redpaxos.paxos.ballot import Ballot, Revision, Slot
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Action, Append, Batch, Command, Trim
 
 DROPPED = b""
-"""Stands in a stored slot for a value of which not even a digest is kept. No JSON is empty."""
+"""The placeholder in a stored slot for a value of which not even a digest is kept. Valid JSON is never empty."""
 
 # The first byte of a string of bytes in MessagePack, for each size of its length.
 _BYTES_MARKERS = (b"\xc4", b"\xc5", b"\xc6")
@@ -36,7 +36,7 @@ class Tombstone(Struct, frozen=True, array_like=True, omit_defaults=True, gc=Fal
 
 
 class CompactedSlot(Struct, frozen=True, array_like=True, gc=False):
-    """What is left of a slot. `ballot` and `timestamp` are those of its batch."""
+    """The compacted form of a slot. `ballot` and `timestamp` come from its batch."""
 
     ballot: Ballot
     timestamp: Slot
@@ -62,7 +62,7 @@ def is_compacted(value: bytes) -> bool:
 
 
 def expand(content: bytes) -> Batch:
-    """Return the content of a compacted value as a purged batch, in which every command gave entries."""
+    """Return the content of a compacted value as a purged batch, in which every command produced entries."""
     slot = _decoder.decode(content)
     actions: list[Action] = []
     for tombstone in slot.tombstones:
@@ -96,7 +96,7 @@ def _without_ids(count: int) -> Iterator[Append]:
 
 
 def digest_text(digest: int) -> bytes:
-    """Return the JSON that stands for a trimmed value with this digest."""
+    """Return the JSON placeholder for a trimmed value with this digest."""
     return b'{"trimmed":"%016x"}' % digest
 
 

@@ -1,12 +1,12 @@
-"""The catch-up: a learner that has missed slots asks for them, and answers other learners that have.
+"""Catch-up: a learner fetches the slots it has missed, and serves other learners that are behind.
 
-The learner first waits a moment, because the missing messages may only be late. Then it asks the nodes that know more
-for pages of chosen values, one node after the other, and at last the acceptors for their votes. See
+The learner first waits briefly, because the missing messages may only be late. Then it requests pages of chosen values
+from the nodes that are ahead, one node at a time, and finally requests the acceptors' votes. See
 docs/internals/protocol.md#catch-up.
 
-Other nodes may have truncated the missing slots, so that only a snapshot has their effect. The learner then stops
-there, and reports the gap. They may also have trimmed the log, which removes the ids of old commands. Then a page says
-which revision each command got, its *numbering*, because a node without those ids could not tell the repeated commands.
+Other nodes may have truncated the missing slots, so that only a snapshot contains their effect. The learner then stops
+and reports the gap. They may also have trimmed the log, which removes the ids of old commands. A page then includes
+each slot's *numbering*, the revision of each command, because a node without those ids cannot detect duplicates.
 """
 
 from typing import assert_never, get_args
@@ -41,7 +41,7 @@ LearnerMessage = (
 )
 
 CATCH_UP = "catch-up"
-"""The name of the timer after which a learner that is still behind asks."""
+"""The timer after which a learner that is still behind requests the missing slots."""
 NEXT_PAGE = "next-page"
 """The name of the timer for the pause between two pages."""
 
@@ -49,30 +49,30 @@ _NODES_AHEAD_COUNT = 8
 
 
 class CatchingUpLearner(Learner):
-    """The learner as nodes run it: it counts votes, and asks for what it has missed."""
+    """The learner that nodes run: it counts votes and fetches the slots it has missed."""
 
     handles = get_args(LearnerMessage)
 
     def __init__(
         self, group: str, context: NodeContext, store_reader: StoreReader, *, skips_truncated: bool = False
     ) -> None:
-        """With `skips_truncated` the learner goes on behind truncated slots, since its replica has no state to lose."""
+        """With `skips_truncated` the learner skips truncated slots, since its replica has no state to lose."""
         super().__init__(group, context, store_reader)
         self._store_reader = store_reader
         self._skips_truncated = skips_truncated
-        # The slots below are learned only from pages with numberings, because this node lacks ids that count in them.
+        # Slots below this are learned only from pages with numberings, because this node lacks ids that affect them.
         self._numbered_end = store_reader.horizon(group).end_slot if group == LOG else 0
-        # Nodes that know more than this one, the latest first. They are asked one by one, so a dead one costs one wait.
+        # Nodes that are ahead of this one, most recent first. They are tried in turn, so a dead one costs one timeout.
         self._nodes_ahead: list[str] = []
         # An acceptor has dropped its votes below this slot, and its node may have no learner to ask.
         self._dropped_end = 0
-        # How many questions were asked so far. It decides who is asked next.
+        # The number of requests sent so far. It selects the next node to ask.
         self._asked_count = 0
         # The value of `next_slot` when the running catch-up timer was started; -1 while none runs.
         self._waiting_at = -1
-        # Whether a page has come and the next one is due. A busy node may take its time to send that.
+        # Whether a page has arrived and the next one is expected. A busy node may be slow to send it.
         self._is_fetching = False
-        # This learner's next slot and that of the pages' sender, after the first page of this catch-up.
+        # The next slots of this learner and of the sender, after the first page of this catch-up.
         self._fetched_from = (0, 0)
         # The node to ask for the next page after a pause.
         self._page_source = ""
@@ -80,7 +80,7 @@ class CatchingUpLearner(Learner):
         self._end_at_pause = 0
 
     def handle(self, source: str, message: LearnerMessage) -> Effects:
-        """Count a vote, take a value, or help another learner."""
+        """Count a vote, learn a value, or serve another learner."""
         if isinstance(message, VotingMessage):
             return self._handle_voting(source, message)
         match message:
@@ -96,7 +96,8 @@ class CatchingUpLearner(Learner):
                     self._dropped_end = max(self._dropped_end, message.chosen_through)
                 return self._note_chosen_end(source, message.chosen_through)
             case SnapshotPage():
-                # A node that fetches a snapshot also needs the log up to its slot. Without a leader, only this says so.
+                # A node that fetches a snapshot also needs the log up to its slot. Without a leader, no other message
+                # reports that slot.
                 return self._note_chosen_end(source, message.slot)
             case Expired():
                 return self._expired(message)
@@ -108,15 +109,15 @@ class CatchingUpLearner(Learner):
                 assert_never(message)
 
     def is_up_to_date(self) -> bool:
-        """Return whether this learner knows nothing of any slot that it has not learned."""
+        """Return whether this learner has learned every slot that it is aware of."""
         return not self._tallies and max(self.known_end, self._numbered_end) <= self.next_slot
 
     def settle(self, slot: int) -> None:
-        """Go on behind this slot, whose votes the leader's short path has counted instead (paxos/fast_path.py)."""
+        """Advance past a slot whose votes were counted by the leader's fast path (paxos/fast_path.py)."""
         self.next_slot = slot + 1
         self.known_end = slot + 1
 
-    # ---- noticing a gap ----------------------------------------------------------------------------------------------
+    # ---- detecting a gap ---------------------------------------------------------------------------------------------
 
     def _count_votes(self, acceptor: str, vote: Accepted) -> Effects:
         """Count the votes, and start the catch-up timer if they show a chosen slot that cannot be delivered yet."""
@@ -124,9 +125,9 @@ class CatchingUpLearner(Learner):
         return chosen if self.next_slot >= self.known_end else chosen + self._wait_if_behind()
 
     def _decided(self, source: str, decision: Decided) -> Effects:
-        """Take a decision. If slots up to the decided one are still missing, note its sender as a node to ask."""
+        """Handle a decision. If slots up to it are still missing, remember its sender as a node to fetch from."""
         if decision.slot == self.next_slot and self.is_up_to_date():
-            # Nearly every decision is that of the next slot, and needs no tally.
+            # Nearly every decision is for the next slot, and needs no tally.
             self.next_slot += 1
             return Effects(send_local=(Chosen(decision.slot, decision.ballot, decision.value),))
         chosen = super()._decided(source, decision)
@@ -134,11 +135,11 @@ class CatchingUpLearner(Learner):
         return chosen + self._note_chosen_end(source, decision.slot + 1) if is_behind else chosen
 
     def _deliver_chosen(self) -> Effects:
-        """Deliver the slots whose votes or decisions have come, unless the next slot needs a numbering."""
+        """Deliver the slots whose votes or decisions have arrived, unless the next slot needs a numbering."""
         return NOTHING if self.next_slot < self._numbered_end else super()._deliver_chosen()
 
     def _note_chosen_end(self, source: str, chosen_through: int) -> Effects:
-        """Note that the node `source` knows every slot below `chosen_through` to be chosen."""
+        """Record that `source` reports every slot below `chosen_through` as chosen."""
         if chosen_through > self.next_slot and source != self._node:
             self.known_end = max(self.known_end, chosen_through)
             others = [node for node in self._nodes_ahead if node != source]
@@ -146,7 +147,7 @@ class CatchingUpLearner(Learner):
         return self._wait_if_behind()
 
     def _wait_if_behind(self) -> Effects:
-        """Start the catch-up timer if slots are missing and the timer does not run."""
+        """Start the catch-up timer if slots are missing and the timer is not running."""
         is_timer_running = self._waiting_at >= 0
         if is_timer_running or self.next_slot >= self.known_end:
             return NOTHING
@@ -156,13 +157,13 @@ class CatchingUpLearner(Learner):
             timers=(StartTimer(CATCH_UP, patience_seconds, jitter_seconds=self._settings.fetch_backoff_seconds),)
         )
 
-    # ---- asking ------------------------------------------------------------------------------------------------------
+    # ---- requests ----------------------------------------------------------------------------------------------------
 
     def _expired(self, expiry: Expired) -> Effects:
-        """Ask for the next page after a pause, or ask another node if no slot has come while the learner waited."""
+        """Request the next page after a pause, or try another node if no slot arrived during the wait."""
         is_behind = self.next_slot < self.known_end
         if expiry.timer == NEXT_PAGE:
-            # During the pause the missing slots may have come in other messages.
+            # During the pause the missing slots may have arrived in other messages.
             self._is_fetching = self._is_fetching and is_behind
             return self._ask_for_page(self._page_source) if self._is_fetching else NOTHING
         if expiry.timer != CATCH_UP:
@@ -173,7 +174,7 @@ class CatchingUpLearner(Learner):
         return question + self._wait_if_behind()
 
     def _ask_next(self) -> Effects:
-        """Ask the next of the nodes that know more. After the last of them, ask the acceptors.
+        """Ask the next of the nodes that are ahead. After the last of them, ask the acceptors.
 
         If an acceptor has dropped the votes, all learners are asked too.
         """
@@ -189,7 +190,7 @@ class CatchingUpLearner(Learner):
         return sending(node, AskChosen(self.next_slot, wants_numberings=self.next_slot < self._numbered_end))
 
     def _ask_acceptors(self) -> Effects:
-        """Ask the acceptors for their votes in the missing slots, as far ahead as this learner keeps tallies."""
+        """Request the acceptors' votes for the missing slots, up to the last slot for which tallies are kept."""
         last_slot = min(self.known_end - 1, self._horizon())
         return sending(ACCEPTORS, AskVotes(self.next_slot, last_slot))
 
@@ -200,7 +201,7 @@ class CatchingUpLearner(Learner):
         values = tuple((record.ballot, record.value) for record in learned)
         truncated_slots = find_truncated_slots(learned, self.group, request.first_slot, store)
         page = ChosenPage(request.first_slot, values, self.next_slot, truncated_slots)
-        # How far this node has deleted the trimmed slots from its own store does not concern the asker.
+        # The requester does not need to know how far this node has deleted trimmed slots from its own store.
         horizon = replace(store.horizon(self.group), purged_slot=0, removed_slot=0)
         is_trimmed = horizon.first_revision > 1
         if is_trimmed or request.wants_numberings:
@@ -208,10 +209,10 @@ class CatchingUpLearner(Learner):
             page = replace(page, numberings=numberings, horizon=horizon)
         return sending(caller, page)
 
-    # ---- taking answers ----------------------------------------------------------------------------------------------
+    # ---- responses ---------------------------------------------------------------------------------------------------
 
     def _take_votes(self, acceptor: str, page: VotesPage) -> Effects:
-        """Count the votes that an acceptor was asked for, and ask for more if they have helped but not sufficed."""
+        """Count the votes in an acceptor's page. Request more if the learner has advanced but is still behind."""
         # Only the votes of members count towards a quorum.
         if acceptor not in self._quorum.members:
             return NOTHING
@@ -227,11 +228,11 @@ class CatchingUpLearner(Learner):
         return chosen
 
     def _fits_known_value(self, vote: Vote) -> bool:
-        """Return whether no other value is known at the vote's ballot. A value that had no room is asked for again."""
+        """Return whether no other value is known at the vote's ballot. A value that did not fit is refetched later."""
         return self._tallies[vote.slot].values.get(vote.ballot, vote.value) == vote.value
 
     def _take_page(self, source: str, page: ChosenPage) -> Effects:
-        """Learn the slots of another learner's page, and go on asking if that learner has more."""
+        """Learn the slots in another learner's page, and continue fetching if that learner has more."""
         former_next_slot = self.next_slot
         if page.horizon is None and self.next_slot < self._numbered_end:
             # The page has no numberings, so it answers an earlier request.
@@ -240,27 +241,27 @@ class CatchingUpLearner(Learner):
         # A learner that skips slots misses their ids, so it needs numberings up to the slot at which ids last expired.
         if page.horizon is not None and self._skips_truncated:
             self._numbered_end = max(self._numbered_end, page.horizon.end_slot)
-            # The replica misses the trims in the skipped slots, so the page has to tell it how far the log is trimmed.
+            # The replica misses the trims in the skipped slots, so the page has to report how far the log is trimmed.
             effects = sending_local(Trimmed(page.horizon))
         # A page that begins later would leave a gap.
         if page.first_slot <= self.next_slot:
             effects += self._learn_from(page)
         effects += self._deliver_chosen()
-        # The page has brought no new slot, so only the catch-up timer asks again.
+        # The page contained no new slot, so the next request is left to the catch-up timer.
         if self.next_slot == former_next_slot:
             return effects + self._note_chosen_end(source, page.end)
         return effects + self._go_on_fetching(source, page.end)
 
     def _learn_from(self, page: ChosenPage) -> Effects:
-        """Learn the next slots from a page that begins no later than they do. Report each gap of truncated slots."""
+        """Learn from a page that begins at or before the next slot. Report each gap of truncated slots."""
         slots, end_slot = assign_slots(page.first_slot, page.values, page.truncated_slots)
         # A page has one numbering for each slot, or none at all.
         numberings = dict(zip((slot for slot, _ in slots), page.numberings, strict=False))
         reports: list[LocalMessage] = []
         records: tuple[Truncated, ...] = ()
-        # The page may also end in a gap, which its end shows as if a slot without a value followed.
+        # The page may also end in a gap, so its end is treated as one more slot without a value.
         for slot, ballot_and_value in [*slots, (end_slot, None)]:
-            # A compacted slot has its ids and nothing else, so for the state it is a gap.
+            # A compacted slot contains only ids, so it is a gap as far as the state is concerned.
             has_only_ids = ballot_and_value is not None and is_compacted(ballot_and_value[1])
             if not self._skips_truncated and (slot > self.next_slot or (slot == self.next_slot and has_only_ids)):
                 # The replica has state, and needs a snapshot before this learner may pass the gap.
@@ -280,17 +281,17 @@ class CatchingUpLearner(Learner):
         return Effects(persist=records, send_local=tuple(reports))
 
     def _skip_to(self, end_slot: int) -> None:
-        """Go on at `end_slot`, because the slots below are not needed."""
+        """Continue at `end_slot`, because the slots below it are not needed."""
         for slot in [slot for slot in self._tallies if slot < end_slot]:
             self._drop_tally(slot)
         self.next_slot = end_slot
 
     def _go_on_fetching(self, source: str, source_end: int) -> Effects:
-        """Ask for the next page after one that has helped. Its sender has learned every slot below `source_end`."""
+        """Request the next page after making progress. The sender has learned every slot below `source_end`."""
         is_first_page = not self._is_fetching
         self._is_fetching = self.next_slot < source_end
-        # If the others have decided nothing during a pause, further pauses would help no one. Then _ask_or_pause()
-        # measures both speeds anew, as it does from the first page on.
+        # If the cluster decided nothing during a pause, further pauses are pointless. _ask_or_pause() then restarts its
+        # measurement of both rates, as it does after the first page.
         was_pause_useless = self._is_fetching and source_end == self._end_at_pause
         if is_first_page or was_pause_useless:
             self._fetched_from = (self.next_slot, source_end)
@@ -302,9 +303,9 @@ class CatchingUpLearner(Learner):
         return waiting + self._ask_or_pause(source, source_end) if self._is_fetching else waiting
 
     def _ask_or_pause(self, source: str, source_end: int) -> Effects:
-        """Ask for the next page: at once, or after a pause that leaves the other nodes time for their own work.
+        """Request the next page, either immediately or after a pause that limits the load on the other nodes.
 
-        The learner pauses only while the others decide slots, and it still learns over twice as fast as they do.
+        The learner pauses only while the cluster is deciding slots and the learner is more than twice as fast.
         """
         first_next_slot, first_source_end = self._fetched_from
         learned_count = self.next_slot - first_next_slot
@@ -319,6 +320,6 @@ class CatchingUpLearner(Learner):
 def _numbered_through(slot: int, page: ChosenPage) -> Horizon | None:
     """Return the page's horizon, raised so that this slot is learned without state and with its numbering.
 
-    The gap before the slot may have had revisions.
+    The gap before the slot may have contained revisions.
     """
     return page.horizon and page.horizon.raised(Horizon(LOG, end_slot=slot + 1))

@@ -1,15 +1,15 @@
-"""The decision broadcaster: tells the other learners what was decided.
+"""The decision broadcaster: sends decisions to the other learners.
 
 Acceptors send their votes only to the proposer, the distinguished learner of its ballot. It counts them and informs the
-other learners, which have not seen the values before. A lost message does no harm, since learners that are behind ask.
+other learners, which have not seen the values before. A lost message is harmless, since lagging learners catch up.
 
-The log's leader sends decisions at once, but then holds back the next ones and sends them together, which costs the
-others far less. The pause is short while clients read at other nodes (paxos/requests/queries.py). It is also short for
-entries, which clients list at any node without naming a slot, and for a request for digests. Otherwise it lasts until
-the next heartbeat.
+The log's leader sends a decision immediately, but then delays the following ones and sends them as a batch, which is
+much cheaper for the receivers. The delay is short while clients read from other nodes (paxos/requests/queries.py). It
+is also short for entries, which clients can list on any node without naming a slot, and for a digest request. Otherwise
+it lasts until the next heartbeat.
 
-Three kinds of decision never wait: many or large values, decrees, and slots that another node needs. Lamport, "Paxos
-Made Simple", section 2.3; see docs/internals/protocol.md#log-replication.
+Three kinds of decision are never delayed: many or large values, decrees, and slots that another node is waiting for.
+Lamport, "Paxos Made Simple", section 2.3; see docs/internals/protocol.md#log-replication.
 """
 
 from functools import partial
@@ -31,9 +31,9 @@ BROADCAST = "tell"
 UNSENT_COUNT = 32
 """The leader holds back at most this many decisions."""
 _DEMAND_MILLISECONDS = 5000
-"""The pause stays short for this long after another node has awaited slots.
+"""The delay stays short for this long after another node has waited for slots.
 
-A client that waits there repeats its read within that time.
+A client that waits on that node repeats its read within this time.
 """
 
 
@@ -44,25 +44,25 @@ class DecisionBroadcaster(Flushing):
 
     def __init__(self, group: str, context: NodeContext) -> None:
         self._settings = context.settings
-        # No other decision follows that of a decree, so it is never held back.
+        # A decree has only one decision, so it is never delayed.
         self._may_wait = not is_decree(group)
         # The ballot that this node last led with. What was decided at it stays decided.
         self._ballot: Ballot = ZERO
         # Decisions at this ballot that were not sent yet.
         self._unsent: list[Decided] = []
         self._unsent_bytes = 0
-        # The pause of the running timer; infinite while none runs.
+        # The duration of the running timer; infinite if none is running.
         self._timer_seconds = inf
-        # Decisions below this slot are sent at once, because a fresh read on another node waits for them.
+        # Decisions below this slot are sent immediately, because a fresh read on another node waits for them.
         self._awaited_end = 0
         self._time = context.time
         # When decisions were last sent, in milliseconds.
         self._sent_at = -inf
-        # Until when other nodes want decisions promptly, in milliseconds.
+        # Other nodes need decisions promptly until this time, in milliseconds.
         self._demanded_until = 0
 
     def handle(self, source: str, message: DecisionBroadcasterMessage) -> Effects:
-        """Note a decision, or send the ones that wait."""
+        """Buffer a decision, or send the buffered ones."""
         match message:
             case Chosen():
                 self.note_chosen(message)
@@ -70,11 +70,12 @@ class DecisionBroadcaster(Flushing):
             case Executed():
                 if message.entries or message.digest:
                     # Other nodes need this slot soon. One millisecond of demand makes this cycle's flush() take the
-                    # short pause.
+                    # short delay.
                     self._demanded_until = max(self._demanded_until, self._time.milliseconds + 1)
                 return NOTHING
             case Elected():
-                # Other nodes may have told only the former leader that their clients wait, so the pause begins short.
+                # Other nodes may have reported waiting clients only to the previous leader, so start with the short
+                # delay.
                 self._demanded_until = self._time.milliseconds + _DEMAND_MILLISECONDS
                 self._ballot = message.ballot
                 return NOTHING
@@ -90,14 +91,14 @@ class DecisionBroadcaster(Flushing):
                 assert_never(message)
 
     def note_chosen(self, chosen: Chosen) -> None:
-        """Keep a decision for the other learners, if it was made at this node's ballot."""
+        """Buffer a decision for the other learners, if it was made at this node's ballot."""
         # A trimmed slot may have digests in place of its commands, so it must not be sent as the chosen value.
         if chosen.ballot == self._ballot and not (chosen.numbering and chosen.numbering.is_trimmed):
             self._unsent.append(Decided(chosen.ballot, chosen.slot, chosen.value))
             self._unsent_bytes += len(chosen.value)
 
     def flush(self) -> Effects:
-        """Send the decisions that wait, or start the timer that will."""
+        """Send the buffered decisions, or start a timer to send them later."""
         if not self._unsent:
             return NOTHING
         now = self._time.milliseconds
@@ -108,14 +109,14 @@ class DecisionBroadcaster(Flushing):
         is_needed = not self._may_wait or self._unsent[0].slot < self._awaited_end
         if is_full or is_needed or now >= self._sent_at + 1000 * pause_seconds:
             return self._broadcast()
-        # A timer with this pause or a shorter one runs already.
+        # A timer with this delay or a shorter one is already running.
         if self._timer_seconds <= pause_seconds:
             return NOTHING
         self._timer_seconds = pause_seconds
         return Effects(timers=(StartTimer(BROADCAST, pause_seconds),))
 
     def _expired(self, message: Expired) -> Effects:
-        """Send the waiting decisions when their pause ends, or when a heartbeat is due."""
+        """Send the buffered decisions when their delay ends or a heartbeat is due."""
         if message.timer == BROADCAST:
             self._timer_seconds = inf
         elif message.timer != HEARTBEAT:
@@ -125,7 +126,7 @@ class DecisionBroadcaster(Flushing):
         return self._broadcast()
 
     def _broadcast(self) -> Effects:
-        """Send all waiting decisions to the learners, and stop the timer that would have sent them."""
+        """Send all buffered decisions to the learners, and stop the timer that would have sent them."""
         if not self._unsent:
             return NOTHING
         sends = tuple(map(partial(Send, LEARNERS), self._unsent))

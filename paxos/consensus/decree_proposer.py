@@ -1,10 +1,10 @@
 """A decree's proposer: gets the one slot of a decree chosen, or finds out what was chosen.
 
 A decree has no leader. So its proposer campaigns whenever a client asks, and waits for a random time when it is
-refused, until one of the duelling proposers wins. Lamport, "Paxos Made Simple", section 2.4; see
+rejected, until one of the duelling proposers wins. Lamport, "Paxos Made Simple", section 2.4; see
 docs/internals/protocol.md#decrees.
 
-The acceptors of a forgotten decree promise the ballot FORGOTTEN, and so refuse every proposer.
+The acceptors of a forgotten decree promise the ballot FORGOTTEN, and so reject every proposer.
 """
 
 from typing import get_args
@@ -38,14 +38,14 @@ from redpaxos.paxos.storage.records import RoundUsed
 DecreeProposerMessage = PhaseMessage | Propose | FindDecision | Withdraw | Chosen | Forget | Expired
 
 BACK_OFF = "back-off"
-"""The name of the timer for which a refused proposer waits."""
+"""The timer for a proposer's backoff after a rejection."""
 
 _RESEND_DOUBLINGS = 3
 _BACK_OFF_DOUBLINGS = 30
 
 
 def retry_seconds(settings: Settings, resend_count: int) -> float:
-    """Return how long a decree's proposer waits for answers after it has sent its messages again so many times."""
+    """Return how long a decree's proposer waits for replies after `resend_count` resends."""
     return settings.retry_seconds * (1 << min(resend_count, _RESEND_DOUBLINGS))
 
 
@@ -58,17 +58,17 @@ class DecreeProposer(Proposer):
         self, group: str, context: NodeContext, store_reader: StoreReader, first_ballots: FirstBallots | None = None
     ) -> None:
         super().__init__(group, context, store_reader, DecreeProposals(context.settings.batch_bytes), first_ballots)
-        # A client has asked what was decided. Only a campaign that begins after the question can tell.
+        # A client has queried the decision. Only a campaign that begins after the query can answer it.
         self._is_finding_decision = False
-        # Whether the proposer waits after a refusal.
+        # Whether the proposer is backing off after a rejection.
         self._is_backing_off = False
-        # The refusals in a row. Each doubles the limit of that wait.
+        # Consecutive rejections. Each doubles the maximum backoff.
         self._refusal_count = 0
         # How often the retry timer was started in this campaign.
         self._resend_count = 0
 
     def handle(self, source: str, message: DecreeProposerMessage) -> Effects:
-        """Handle the requests of clients, the decision, and the messages of the two phases."""
+        """Handle client requests, the decision, and the messages of both phases."""
         match message:
             case Propose():
                 # Once this node leads, flush() proposes the first command of the queue.
@@ -93,16 +93,16 @@ class DecreeProposer(Proposer):
     # ---- phase 1 -----------------------------------------------------------------------------------------------------
 
     def _find_decision(self) -> Effects:
-        """Find out what was decided by a campaign that begins now. Earlier promises may be older than a decision."""
+        """Start a new campaign to find out what was decided. Earlier promises may predate a decision."""
         self._is_finding_decision = True
         return self._campaign() if isinstance(self.phase, Preparing) else self._campaign_if_idle()
 
     def _campaign_if_idle(self) -> Effects:
-        """Lead at the first ballot or campaign, unless a phase is under way or the proposer waits after a refusal."""
+        """Lead at the first ballot or campaign, unless a phase is in progress or the proposer is backing off."""
         if not isinstance(self.phase, Idle) or self._is_backing_off:
             return NOTHING
         first_ballot = self._first_ballots.of(self.group)
-        # This node has used no ballot for the decree, has heard of none, and has not learned the decree's value.
+        # This node has used no ballot for the decree, has seen none, and has not learned the decree's value.
         is_untouched = self.round_used == 0 and self.refused_by == ZERO and self.next_slot == 0
         # The first ballot is used only once, and only phase 1 can find out what was decided.
         if first_ballot is None or not is_untouched or self._is_finding_decision:
@@ -128,7 +128,7 @@ class DecreeProposer(Proposer):
         phase.votes_by_acceptor[acceptor] = promise.votes
 
     def _promised_in_conflict(self, phase: Preparing, acceptor: str, promise: Promise) -> Effects:
-        """Keep a promise that contradicts another one, and count those acceptors whose value has more votes."""
+        """Keep a promise that contradicts another, and count only the acceptors whose value has the most votes."""
         self._keep_promise(phase, acceptor, promise)
         ignore_conflicting_minority(phase)
         return self._lead_if_prepared(phase, promise)
@@ -136,7 +136,7 @@ class DecreeProposer(Proposer):
     # ---- phase 2 -----------------------------------------------------------------------------------------------------
 
     def _elected(self, won: Preparing) -> Effects:
-        """Lead. If no acceptor of the quorum has voted and nothing waits to be proposed, the decree is undecided."""
+        """Lead. If no acceptor of the quorum has voted and the queue is empty, the decree is undecided."""
         effects = super()._elected(won)
         # `won.leading` is now the proposer's phase. Had an acceptor reported a vote, the call above would have proposed
         # its value again in slot 0.
@@ -144,8 +144,8 @@ class DecreeProposer(Proposer):
         if not (self._is_finding_decision and has_no_vote and not self.queue):
             return effects
         self._is_finding_decision = False
-        # The proposer gives up the ballot, because the next question needs a campaign of its own, and a proposer that
-        # leads begins none. The retry timer may run on: an idle proposer ignores its expiry.
+        # The proposer gives up the ballot, because the next query needs its own campaign, and a leading proposer does
+        # not start one. The retry timer may keep running: an idle proposer ignores its expiry.
         self.phase = Idle()
         return effects + sending_local(Undecided())
 
@@ -157,10 +157,10 @@ class DecreeProposer(Proposer):
         return encode_batch(ballot, self.queue.next_batch())
 
     def _withdraw(self, request: Withdraw) -> Effects:
-        """Take back the commands that were never proposed. Stop if that leaves the proposer nothing to do.
+        """Withdraw the commands that were never proposed. Become idle if no work remains.
 
-        The decree's handler asks for this when its requests have waited too long. It has ended the waiting queries, so
-        the search for a decision ends too.
+        The decree's handler requests this when its requests time out. It has already ended the pending queries, so the
+        search for a decision stops too.
         """
         self._is_finding_decision = False
         withdrawn = sending_local(Withdrawn(self.queue.withdraw(set(request.commands))))
@@ -177,22 +177,22 @@ class DecreeProposer(Proposer):
         self._is_backing_off = False
         return self._become_idle() + Effects(timers=(CancelTimer(BACK_OFF),))
 
-    # ---- refusals and time -------------------------------------------------------------------------------------------
+    # ---- rejections and timers ---------------------------------------------------------------------------------------
 
     def _is_beaten_by(self, promised: Ballot) -> bool:
-        """Return whether a refusal ends this ballot.
+        """Return whether a rejection preempts the current ballot.
 
-        An acceptor also refuses the ballot that it has promised, if it has voted for another value at that ballot.
-        Then the first ballot was used twice, and the decree needs phase 1 after all.
+        An acceptor also rejects the ballot that it has promised, if it has voted for another value at that ballot. In
+        that case the first ballot was used twice, and the decree needs phase 1 after all.
         """
         if promised == self.phase.ballot:
-            # Only a proposal is refused for that reason, and proposals are sent only in phase 2.
+            # Only a proposal is rejected for that reason, and proposals are sent only in phase 2.
             return isinstance(self.phase, Leading)
         return super()._is_beaten_by(promised)
 
     def _lost_to(self, ballot: Ballot) -> Effects:
-        """Step down, and wait for a random time whose limit doubles with each refusal."""
-        # No ballot can beat this one, so all roles of the decree are told to give up.
+        """Step down, and back off for a random time whose maximum doubles with each rejection."""
+        # No ballot can beat this one, so all roles of the decree must give up.
         if ballot == FORGOTTEN:
             return sending_local(Forget())
         effects = super()._lost_to(ballot)
@@ -203,7 +203,7 @@ class DecreeProposer(Proposer):
         return effects + Effects(timers=(StartTimer(BACK_OFF, 0.0, jitter_seconds=limit_seconds),))
 
     def _end_back_off(self) -> Effects:
-        """End the wait after a refusal, and campaign again if a client still waits."""
+        """End the backoff, and campaign again if a client is still waiting."""
         self._is_backing_off = False
         if self.queue or self._is_finding_decision:
             return self._campaign()
@@ -211,9 +211,9 @@ class DecreeProposer(Proposer):
         return NOTHING
 
     def _retry_timer(self) -> StartTimer:
-        """Return a timer that is longer each time, because thousands of decrees may wait for slow acceptors."""
-        # The timer does not grow for the cluster's id or its members: only one such decree is open at a time, and all
-        # other work may wait for it.
+        """Return a timer that grows with each retry, because thousands of decrees may be waiting for slow acceptors."""
+        # The timer does not grow for decrees on the cluster id or the membership: only one such decree is open at a
+        # time, and all other work may wait for it.
         resend_count = 0 if decides_members(self.group) else self._resend_count
         self._resend_count += 1
         seconds = retry_seconds(self._settings, resend_count)

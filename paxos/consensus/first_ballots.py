@@ -1,8 +1,9 @@
 """First ballots: one node may propose a decree without phase 1.
 
-Phase 1 finds the values that lower ballots may have chosen. No ballot is below the first, so its owner may propose at
-once, if it proposes only one value. One member owns the first ballots of all decrees, in round FIRST_ROUND. All other
-ballots are higher. Lamport, "Paxos Made Simple", section 2.2, P2c; see docs/internals/protocol.md#decrees.
+Phase 1 finds the values that lower ballots may have chosen. No ballot is below the first, so its owner may propose
+immediately, provided that it proposes only one value. One member owns the first ballots of all decrees, in round
+FIRST_ROUND. All other ballots are higher. Lamport, "Paxos Made Simple", section 2.2, P2c; see
+docs/internals/protocol.md#decrees.
 
 Three rules make sure that a first ballot is never used twice:
 - The round is on disk before it is used, so no restart uses it again.
@@ -10,13 +11,13 @@ Three rules make sure that a first ballot is never used twice:
   this node.
 - The members have never changed: none was added, removed or replaced.
 
-An owner with an old copy of its store may use the ballot twice all the same. An acceptor that voted for the first value
-refuses the second. Each vote names its value, so the owner counts none for the wrong one, and stops. A quorum of
-promises counts only if no two of its votes contradict each other. A decree without such a quorum stays open.
+An owner with a stale store may still use the ballot twice. An acceptor that voted for the first value rejects the
+second. Each vote carries a digest of its value, so the owner never counts a vote for the wrong value, and stops. A
+quorum of promises counts only if no two of its votes contradict each other. A decree without such a quorum stays open.
 
-One member owns the ballots of all names. With an owner for each name, each node has less to batch, which costs 1.7
-times the CPU. While the owner is down or cut off, each client waits half a second once, then asks the leader. Sooner,
-two nodes could hinder each other's decrees.
+One member owns the ballots of all names. With a separate owner per name, each node would batch less, which costs 1.7
+times the CPU. While the owner is down or partitioned, each client waits half a second once and then uses the leader.
+With a shorter wait, two nodes could preempt each other's decrees.
 """
 
 from collections.abc import Collection
@@ -30,7 +31,7 @@ FIRST_ROUND = 0
 
 
 def first_ballot_owner(members: Collection[str]) -> str:
-    """Return the member that owns all first ballots. Nodes and clients agree on it. It is empty without members."""
+    """Return the member that owns all first ballots, or "" without members. Nodes and clients agree on it."""
     return min(members, default="")
 
 
@@ -41,19 +42,19 @@ class FirstBallots:
         self._ballot = Ballot(FIRST_ROUND, context.node)
         self._is_owner = first_ballot_owner(context.quorum.members) == context.node
         size = len(context.quorum.members)
-        # After a change of the members, another member may be the first by name. Then two members would own first
+        # After a membership change, another member may be the first by name. Then two members would own first
         # ballots.
         has_first_members = context.quorum.number == 0
         # Any two quorums of phase 1 have to share a member, or two stores of this node could each win a phase 1.
         prepares_meet = 2 * context.quorum.prepare_count > size
-        # The same holds for phase 2, or two values could be chosen if an old copy uses the ballot again.
+        # The same holds for phase 2, or two values could be chosen if a stale store uses the ballot again.
         accepts_meet = 2 * context.quorum.accept_count > size
         self._may_skip_phase_1 = has_first_members and prepares_meet and accepts_meet
         # Whether a quorum of acceptors remembers this store, and ignores any other store of this node.
         self._is_known = False
 
     def won_phase_1(self) -> None:
-        """Note that a quorum has promised this store a ballot, and so remembers the store."""
+        """Record that a quorum has promised a ballot to this store, and therefore remembers the store."""
         # Where phase 1 may never be skipped, this stays false, so of() returns no ballot.
         self._is_known = self._may_skip_phase_1
 

@@ -1,6 +1,6 @@
 """The log's proposer: the leader, which proposes in many slots at a time under one ballot.
 
-It campaigns when the candidate tells it to (paxos/election/). It reads the promises of a long log page by page, keeps
+It campaigns at the candidate's request (paxos/election/). It reads the promises of a long log page by page, keeps
 a window of slots in flight, and stamps each batch with the log's clock. Lamport, "Paxos Made Simple", section 3.
 """
 
@@ -55,7 +55,7 @@ class LogProposer(Proposer):
         super().__init__(group, context, store_reader, ProposalQueue(context.settings.batch_bytes), first_ballots)
         self._context = context
         self._time = context.time
-        # The role group has to include the partners as a role, because they count the votes.
+        # The role group must include the thrifty quorum as a role, because it counts votes.
         self.partners = ThriftyQuorum(context)
         # The log's clock in milliseconds, for the next batch.
         self.clock = clock
@@ -66,11 +66,11 @@ class LogProposer(Proposer):
 
     @property
     def proposed_end(self) -> int:
-        """Return the first slot that this proposer has not used. From there on, nothing is chosen up to its ballot."""
+        """Return the first slot that this proposer has not used. No slot from there on is chosen up to its ballot."""
         return self.phase.next_slot if isinstance(self.phase, Leading) else self.next_slot
 
     def handle(self, source: str, message: LogProposerMessage) -> Effects:
-        """Handle work, learned slots, and the messages of the two phases."""
+        """Handle new actions, learned slots, and the messages of both phases."""
         match message:
             case Chosen():
                 return self._chosen(message)
@@ -94,7 +94,7 @@ class LogProposer(Proposer):
                 return self._handle_phases(source, message)
 
     def flush(self) -> Effects:
-        """Go on with phase 1, or propose what waits as far as the window allows."""
+        """Continue phase 1, or propose as many queued actions as the window allows."""
         phase = self.phase
         if isinstance(phase, Preparing):
             return self._repropose(phase)
@@ -124,9 +124,10 @@ class LogProposer(Proposer):
     # ---- phase 1 -----------------------------------------------------------------------------------------------------
 
     def _repropose(self, phase: Preparing) -> Effects:
-        """Propose again in the slots for which a quorum has reported its votes, and ask for the next pages of votes.
+        """Re-propose the slots for which a quorum has reported its votes, and request the next pages of votes.
 
-        A proposer that is far behind cannot wait for all votes. They may exceed its memory, and outlast an election.
+        A proposer that is far behind cannot wait for all votes: they may exceed its memory and take longer than an
+        election.
         """
         leading = phase.leading
         promised_end = phase.promised_end(self._quorum)
@@ -141,7 +142,7 @@ class LogProposer(Proposer):
         return Effects(send=sends) + proposing(proposed, self.next_slot, ())
 
     def _elected(self, won: Preparing) -> Effects:
-        """Lead, and let the log's clock go on from the last executed slot."""
+        """Become leader, and resume the log's clock from the last executed slot."""
         # In an earlier term this node's clock may have run ahead of the log. The excess is dropped, because it would
         # cut short the sessions that other leaders have renewed since.
         self.clock = self._executed_clock
@@ -151,7 +152,7 @@ class LogProposer(Proposer):
     # ---- phase 2 -----------------------------------------------------------------------------------------------------
 
     def _take(self, request: Propose) -> Effects:
-        """Queue work. An idle proposer gives it back instead, because its client will ask the real leader."""
+        """Queue actions. An idle proposer returns them instead, because the client will retry at the actual leader."""
         if isinstance(self.phase, Idle):
             return sending_local(Withdrawn(request.commands))
         self.queue.add(request.commands)
@@ -163,13 +164,13 @@ class LogProposer(Proposer):
     def _next_value(self, ballot: Ballot) -> bytes:
         """Return the next batch, with the log's clock.
 
-        An `Upgrade` comes first if the log has not reached the release as which the cluster runs (upgrades.py).
+        An `Upgrade` comes first if the log has not reached the cluster version (upgrades.py).
         """
         actions = upgrade_for_next_batch(self._context) + self.queue.next_batch()
         return encode_batch(ballot, actions, self.advance_clock())
 
     def _send_proposals(self, phase: Leading, proposed: list[Proposed]) -> Effects:
-        """Send the proposals to all acceptors. The partners choose the acceptors for one that is alone in flight."""
+        """Send the proposals to all acceptors. If only one is in flight, the thrifty quorum selects its acceptors."""
         if len(phase.in_flight) > 1:
             return super()._send_proposals(phase, proposed)
         (lone,) = proposed
@@ -180,7 +181,7 @@ class LogProposer(Proposer):
         return StartTimer(RETRY, self._settings.retry_seconds)
 
     def _chosen(self, chosen: Chosen) -> Effects:
-        """Take a learned slot out of the window. Step down if a higher ballot has chosen it."""
+        """Remove a learned slot from the window. Step down if it was chosen at a higher ballot."""
         self._note_chosen(chosen)
         phase = self.phase
         if isinstance(phase, Preparing):
@@ -201,7 +202,7 @@ class LogProposer(Proposer):
         return sending_local(NothingInFlight()) if phase.is_paused and not phase.in_flight else NOTHING
 
     def _pause(self, *, is_paused: bool) -> Effects:
-        """Stop proposing for a transfer of leadership, or go on if the transfer has failed."""
+        """Pause proposing for a leadership transfer, or resume if the transfer has failed."""
         phase = self.phase
         if not isinstance(phase, Leading):
             return NOTHING
@@ -211,14 +212,14 @@ class LogProposer(Proposer):
     # ---- for the leader's fast path (paxos/fast_path.py), which proposes one operation without this role ---------
 
     def would_propose_alone(self) -> bool:
-        """Return whether flush() would propose a new action at once, with nothing else in flight and no new timer."""
+        """Return whether flush() would propose a new action immediately, alone and without starting a timer."""
         phase = self.phase
         if type(phase) is not Leading or phase.is_paused or phase.lost:
             return False
         if self.queue.actions or self.queue.piggybacked:
             return False
         # Nothing is in flight if the next slot to propose is the next to learn. The fast path starts no retry timer, so
-        # one has to run already.
+        # one must already be running.
         return phase.next_slot == self.next_slot and self._is_retrying
 
     def put_in_flight(self, value: bytes) -> Proposed:
@@ -226,7 +227,7 @@ class LogProposer(Proposer):
         return cast(Leading, self.phase).propose_next(value)
 
     def settle(self, slot: int, clock: int) -> None:
-        """Continue after the next slot, which the fast path got chosen. `clock` is the log's clock after that slot."""
+        """Advance past a slot that was chosen on the fast path. `clock` is the log's clock after that slot."""
         self.next_slot = slot + 1
         self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a fast path.
         self._executed_clock = clock

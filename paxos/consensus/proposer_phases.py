@@ -1,4 +1,4 @@
-"""The phases of a proposer (proposer.py): idle, phase 1 and phase 2. Each has the state that exists only then.
+"""The phases of a proposer (proposer.py): idle, phase 1 and phase 2. Each holds its own state.
 
 The *window* limits how much is in flight.
 """
@@ -15,7 +15,7 @@ from redpaxos.paxos.messages.wire import Accept, Prepare, Promise, Vote
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.settings import Settings
 
-# At most this much is sent again at a time, and at least one slot.
+# The limits for one resend. At least one slot is always resent.
 _RESEND_SLOTS = 16
 _RESEND_BYTES = 256 * 1024
 
@@ -39,7 +39,7 @@ class Leading(Struct):
     in_flight: dict[int, bytes]
     # The size of those values.
     in_flight_bytes: int
-    # The slots below were proposed before the retry timer was started, so they are late when it expires.
+    # Slots below this were proposed before the retry timer started, so they are overdue when it expires.
     resend_below: int = 0
     # The first slot that was not learned when the retry timer was started.
     next_slot_at_retry: int = 0
@@ -70,16 +70,16 @@ class Leading(Struct):
         return value
 
     def accepts(self, slots: Iterable[int], learned_end: int) -> tuple[Send, ...]:
-        """Return the proposals of these slots again, unchanged. Every slot below `learned_end` is learned."""
+        """Return unchanged Accept messages to resend for these slots. Every slot below `learned_end` is learned."""
         return tuple(Send(ACCEPTORS, Accept(self.ballot, slot, self.in_flight[slot], learned_end)) for slot in slots)
 
     def note_retry_timer(self, learned_end: int) -> None:
-        """Note how far proposing and learning have got, because the retry timer starts now."""
+        """Record the progress of proposing and learning at the moment when the retry timer starts."""
         self.resend_below = self.next_slot
         self.next_slot_at_retry = learned_end
 
     def begin_resend(self, learned_end: int) -> list[int]:
-        """Return the first slots to send again, of those that were in flight when the retry timer was started."""
+        """Return the first slots to resend, among those that were in flight when the retry timer started."""
         if not self.in_flight:
             return []
         # If slots were learned while the timer ran, beyond those that were sent again, the acceptors are only slow.
@@ -92,14 +92,14 @@ class Leading(Struct):
         return slots
 
     def continue_resend(self, learned_end: int) -> list[int]:
-        """Return the next slots to send again, once those before them are learned. So a lost window takes one retry."""
+        """Return the next slots to resend once the previous ones are learned, so a lost window needs only one retry."""
         if not self.lost or learned_end < self.resent_end:
             return []
         self.lost = [slot for slot in self.lost if slot in self.in_flight]
         return self._take_lost_slots()
 
     def _take_lost_slots(self) -> list[int]:
-        """Remove and return as many of the first lost slots as may be sent again at a time."""
+        """Remove and return the first lost slots, up to the limits for one resend."""
         pages = in_pages(self.lost[:_RESEND_SLOTS], lambda slot: len(self.in_flight[slot]), _RESEND_BYTES)
         slots = list(next(pages, ()))
         self.lost = self.lost[len(slots) :]
@@ -108,12 +108,12 @@ class Leading(Struct):
 
 
 class Preparing(Struct):
-    """Phase 1: asking for promises. An acceptor with many votes reports them in pages, each a promise of its own."""
+    """Phase 1: collecting promises. An acceptor with many votes reports them in pages, each a separate promise."""
 
     ballot: Ballot
     # The first slot that was not learned when the campaign began. Promises must cover every slot from here on.
     first_slot: int
-    # Values that are proposed again already, because a quorum has reported its votes for their slots.
+    # Values that have already been re-proposed, because a quorum has reported its votes for their slots.
     leading: Leading
     # For each acceptor that has promised, the slot up to which its votes are known; END_SLOT when all are.
     votes_known_to: dict[str, int] = {}
@@ -121,7 +121,7 @@ class Preparing(Struct):
     votes: dict[int, Vote] = {}
     # The size of the values in `votes`.
     vote_bytes: int = 0
-    # Acceptors that have more votes, and are asked for them when there is room.
+    # Acceptors that have more votes, which are requested when the window has space.
     paused: set[str] = set()
     # Only for a decree (stale_stores.py): the votes of each acceptor.
     votes_by_acceptor: dict[str, tuple[Vote, ...]] = {}
@@ -155,12 +155,12 @@ class Preparing(Struct):
         return self.leading.propose_next(value)
 
     def repropose_rest(self) -> list[Proposed]:
-        """Propose again all that may have been chosen, and fill the gaps. Every later slot is free."""
+        """Re-propose every value that may have been chosen, and fill the gaps. All later slots are free."""
         free_slot = max(self.votes, default=-1) + 1
         return [self.repropose_next() for _ in range(self.leading.next_slot, free_slot)]
 
     def learned(self, slot: int) -> None:
-        """Drop a slot whose chosen value is learned, as the values of all earlier slots are."""
+        """Drop a slot that has been learned. All earlier slots are learned too."""
         self._take_value(slot)
         self.leading.take_learned(slot)
         self.leading.next_slot = max(self.leading.next_slot, slot + 1)
@@ -180,7 +180,10 @@ class Preparing(Struct):
         return promise.first_slot > self._first_unknown_slot(acceptor, learned_end)
 
     def note_votes_known_to(self, acceptor: str, end_slot: int) -> None:
-        """Note up to which slot an acceptor's votes are known. Ignore a repeated page, or it would cause a request."""
+        """Record how far an acceptor's votes are known.
+
+        Ignore a duplicate page, which would trigger another request.
+        """
         if end_slot > self.votes_known_to.get(acceptor, 0):
             self.votes_known_to[acceptor] = end_slot
             if end_slot < END_SLOT:
@@ -195,14 +198,14 @@ class Preparing(Struct):
         return self.first_slot
 
     def unanswered(self, quorum: Quorum) -> list[str]:
-        """Return the members that were asked for votes, and have not answered."""
+        """Return the members that were asked for votes and have not replied."""
         asked = sorted(quorum.members - self.paused)
         return [acceptor for acceptor in asked if self.votes_known_to.get(acceptor, 0) < END_SLOT]
 
     def take_due_acceptors(self, settings: Settings) -> list[str]:
-        """Return the paused acceptors that are to be asked for their next page now, and end their pause.
+        """Unpause and return the acceptors whose next page should be requested now.
 
-        While the kept votes fill the window, only an acceptor is due whose votes the next slot waits for.
+        While the stored votes fill the window, only acceptors whose votes are needed for the next slot are returned.
         """
         due = sorted(self.paused)
         if self.vote_bytes >= settings.window_bytes:
@@ -225,6 +228,6 @@ Phase = Idle | Preparing | Leading
 
 
 def proposing(proposed: list[Proposed], chosen_through: int, timers: tuple[Timer, ...]) -> Effects:
-    """Ask the acceptors to vote, and tell this node's learner the values. Other learners need only chosen values."""
+    """Send proposals to the acceptors and to the local learner. Other learners need only chosen values."""
     sends = [Send(ACCEPTORS, Accept(each.ballot, each.slot, each.value, chosen_through)) for each in proposed]
     return Effects(send=tuple(sends), timers=timers, send_local=tuple(proposed))

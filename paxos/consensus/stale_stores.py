@@ -1,16 +1,16 @@
-"""What a proposer does about an old copy of a store, which the paper rules out.
+"""How a proposer handles stale stores, which the Paxos paper assumes do not exist.
 
-Paxos needs a proposer to use each ballot for one value in a slot, and an acceptor to keep its promises. A node that
-runs on an old copy of its store has forgotten both. paxos/rollback_detection/detector.py finds most such copies. The
-checks here cover what the proposer sees itself:
+Paxos requires a proposer to use each ballot for only one value per slot, and an acceptor to keep its promises. A node
+that runs on a stale store has forgotten both its ballots and its promises. paxos/rollback_detection/detector.py detects
+most stale stores. The checks here cover what the proposer can observe itself:
 
-- A ballot of this node that its store does not remember shows that this store is the old copy. The node stops.
-- Votes for two values at another node's ballot show that the other node was one. Only promises that agree count.
-- An acceptor that may be an old copy is doubted, and is asked again.
+- A ballot of this node that its store has no record of shows that this store is stale. The node stops.
+- Votes for two values at another node's ballot show that the other store was stale. Only promises that agree count.
+- An acceptor whose store may be stale is suspected, and is asked again.
 
-Two values can have votes at one ballot if a leader is reverted with its memory and reuses a slot, although only one is
-chosen. A node that copies both votes of a log slot during a membership change cannot tell which to keep, and stops.
-Truncation removes such votes. For a decree, the new member abstains permanently, and tells later members.
+Two values can have votes at one ballot if a leader is reverted together with its memory and reuses a slot, although
+only one is chosen. A node that copies both votes of a log slot during a membership change cannot tell which to keep,
+and stops. Truncation removes such votes. For a decree, the new member abstains permanently, and informs later members.
 """
 
 from collections.abc import Iterable, Sequence
@@ -26,7 +26,7 @@ from redpaxos.paxos.messages.wire import Accept, Vote
 
 
 class StaleStoreGuard:
-    """Checks the ballots and the votes that one group's proposer hears of."""
+    """Checks the ballots and votes that one group's proposer receives for signs of a stale store."""
 
     def __init__(self, group: str, context: NodeContext) -> None:
         self._group = group
@@ -35,7 +35,7 @@ class StaleStoreGuard:
         self._former_round = context.membership.used_round(context.node)
 
     def check_remembered(self, ballot: Ballot, round_used: int) -> None:
-        """Raise StaleStoreError if this is a ballot of this node above the last round that its store remembers."""
+        """Raise StaleStoreError if the ballot belongs to this node and is above the last round in its store."""
         if ballot.node == self._node and _stored_round(ballot) > round_used:
             raise StaleStoreError(f"{self._group}: this node used {ballot.shown} and does not remember it")
 
@@ -58,12 +58,12 @@ class StaleStoreGuard:
 
 
 def reused_ballot_error(group: str, slot: int, ballot: Ballot) -> StaleStoreError:
-    """Return the error with which a node stops that has used its ballot for two values."""
+    """Return the fatal error for a node that proposed two values at one ballot."""
     return StaleStoreError(f"{group}: votes for two values in slot {slot} at {ballot.shown}")
 
 
 def other_value_error(group: str, chosen: Chosen, own_ballot: Ballot) -> Exception:
-    """Return the error with which a leader stops that learns a value up to its ballot which it has not proposed."""
+    """Return the fatal error for a leader that learns a value it did not propose, chosen at or below its ballot."""
     found = f"{group}: slot {chosen.slot} chosen with another value than proposed at {own_ballot.shown}"
     if chosen.ballot == own_ballot:
         # Only this node proposes at its ballot, so its machine was reverted with its memory.
@@ -72,16 +72,16 @@ def other_value_error(group: str, chosen: Chosen, own_ballot: Ballot) -> Excepti
 
 
 def ignore_conflicting_minority(phase: Preparing) -> None:
-    """At each ballot of a decree, believe the acceptors whose value has the most votes, and ignore the others.
+    """At each ballot of a decree, trust the acceptors whose value has the most votes, and ignore the others.
 
-    An ignored promise counts as lost. That is safe, because any quorum that agrees has seen each value that is chosen.
+    An ignored promise is treated as lost. That is safe, because any quorum that agrees has seen every chosen value.
     """
     believed: set[str] = set()
     for voters_by_value in _voters_by_ballot(phase).values():
         believed |= max(voters_by_value.values(), key=len)
     have_voted = {acceptor for acceptor, votes in phase.votes_by_acceptor.items() if votes}
     phase.ignored = frozenset(have_voted - believed)
-    # The highest vote is found again, among the believed acceptors alone.
+    # Recompute the highest vote from the trusted acceptors only.
     phase.votes = {}
     phase.vote_bytes = 0
     for acceptor in sorted(believed):
@@ -89,7 +89,7 @@ def ignore_conflicting_minority(phase: Preparing) -> None:
 
 
 def ask_again(phase: Phase, acceptor: str, next_slot: int) -> Effects:
-    """Take back the answers of a doubted acceptor, and ask it again. `next_slot` is the first that is not learned."""
+    """Discard the replies of a suspected acceptor and ask it again. `next_slot` is the first unlearned slot."""
     if isinstance(phase, Preparing) and acceptor in phase.votes_known_to:
         # The votes that came with the promise stay, because they were cast.
         del phase.votes_known_to[acceptor]
@@ -97,14 +97,14 @@ def ask_again(phase: Phase, acceptor: str, next_slot: int) -> Effects:
         phase.paused.discard(acceptor)
         return Effects(send=phase.ask_for_votes([acceptor], next_slot))
     if isinstance(phase, Leading) and phase.in_flight:
-        # The learner takes back the votes. The oldest proposal is repeated now, and the retry timer covers the others.
+        # The learner discards the votes. The oldest proposal is repeated now, and the retry timer covers the others.
         slot = min(phase.in_flight)
         return sending(acceptor, Accept(phase.ballot, slot, phase.in_flight[slot], next_slot))
     return NOTHING
 
 
 def _stored_round(ballot: Ballot) -> int:
-    """Return the round that the ballot's owner has stored before it used the ballot. For a first ballot that is 1."""
+    """Return the round that the ballot's owner persisted before using the ballot. For a first ballot it is 1."""
     return max(ballot.round, FIRST_ROUND + 1)
 
 

@@ -1,8 +1,8 @@
 """Drop the votes of an acceptor that has no replica on its node, as far as the leader has truncated its own log.
 
 The leader truncates a slot only when it and as many other nodes as may lose their disks have a synced snapshot of it
-(paxos/replica/truncation.py). Other nodes' reports do not count: two learners that came for a visit may have truncated
-on each other's word. docs/internals/protocol.md#snapshots-and-truncation has the argument.
+(paxos/replica/truncation.py). Other nodes' reports do not count: two temporary learners may each have truncated based
+on the other's report. docs/internals/protocol.md#snapshots-and-truncation has the argument.
 """
 
 from redpaxos.paxos.consensus.acceptor import Acceptor
@@ -23,7 +23,7 @@ class StandaloneAcceptor:
         self._acceptor = acceptor
 
     def handle(self, source: str, message: SnapshotSaved) -> Effects:
-        """Follow the truncation of the proposer whose ballot is promised. Tell members not to wait for this node."""
+        """Truncate as far as the promised ballot's owner has. Notify members that they need not wait for this node."""
         # An older learner would ask only this node for the truncated slots.
         if self._releases.cluster < STANDALONE_TRUNCATION_RELEASE:
             return NOTHING

@@ -1,4 +1,4 @@
-"""What the cluster's release and id mean for a leader."""
+"""How the cluster version and the cluster id affect a leader."""
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
@@ -8,19 +8,19 @@ from redpaxos.paxos.values import Action, Upgrade
 
 
 def must_await_cluster_id(context: NodeContext) -> bool:
-    """Return whether the first leader of a new cluster has to wait. The cluster's id comes before any command."""
+    """Return whether a new cluster's first leader must wait for the cluster id, which precedes any command."""
     return context.cluster_id.is_awaited
 
 
 def upgrade_for_next_batch(context: NodeContext) -> tuple[Action, ...]:
-    """Return the action that turns the log to the cluster's release, or none if the log has turned.
+    """Return the action that upgrades the log to the cluster version, or () if the log is already there.
 
-    The decision of the cluster's id also turns the cluster, but takes no slot. So the log has to follow before the
-    first command that needs the release.
+    Deciding the cluster id also raises the cluster version, but uses no slot. So the log must be upgraded before the
+    first command that needs the new version.
     """
     releases = context.releases
     is_log_behind = releases.executed < releases.cluster
-    # To an earlier release the cluster turns only through the log, which then has its `Upgrade` already.
+    # A cluster reaches an earlier release only through the log, which then already contains its `Upgrade`.
     if is_log_behind and releases.cluster >= ID_RELEASE:
         return (Upgrade(releases.cluster, first_quota_bytes(releases)),)
     return ()
@@ -29,13 +29,13 @@ def upgrade_for_next_batch(context: NodeContext) -> tuple[Action, ...]:
 def first_quota_bytes(releases: Releases) -> int:
     """Return the quota that the log's first batch sets if the cluster is new, and 0 otherwise.
 
-    Only a cluster with an empty log turns ahead of its log. A replica that merely lags has an earlier `Upgrade` to
-    execute, after which the one with this quota does nothing.
+    The cluster version is ahead of the log only if the log is empty. A replica that merely lags has an earlier
+    `Upgrade` to execute, after which the one with this quota does nothing.
     """
     is_new = releases.executed == FIRST_RELEASE and releases.cluster >= QUOTA_RELEASE
     return DEFAULT_QUOTA_BYTES if is_new else 0
 
 
 def supports_thrifty_quorum(context: NodeContext) -> bool:
-    """Return whether every acceptor listens for proposals to partners, which those of older releases do not."""
+    """Return whether every acceptor subscribes to thrifty proposals. Acceptors of older releases do not."""
     return context.releases.cluster >= THRIFTY_RELEASE

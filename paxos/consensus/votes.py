@@ -1,4 +1,4 @@
-"""An acceptor's votes. Those of slots that are known to be chosen are rarely needed, so they are only in the store.
+"""An acceptor's votes. Votes for slots that are known to be chosen are rarely needed, so they are kept only on disk.
 
 An actor writes at the end of a cycle, so a vote can be read from the store only from the next cycle on.
 """
@@ -19,9 +19,9 @@ class Votes:
         self._store_reader = store_reader
         # The votes that are in memory, by slot. The ballot of a slot's vote never decreases.
         self.latest = {vote.slot: Vote(vote.slot, vote.ballot, vote.value) for vote in state.votes}
-        # Every slot below is chosen, so its vote may leave the memory.
+        # Every slot below is chosen, so its vote may be evicted from memory.
         self.chosen_through = state.chosen_through
-        # The value of `chosen_through` that the store has.
+        # The persisted value of `chosen_through`.
         self._written_through = state.chosen_through
         # Every slot below is chosen, and its vote is dropped from the store too.
         self.truncated_end = 0 if is_decree(group) else store_reader.truncated(group)
@@ -35,7 +35,7 @@ class Votes:
         return self.latest[slot]
 
     def add(self, vote: Vote, chosen_through: int) -> None:
-        """Keep a new vote. Its proposer has said that every slot below `chosen_through` is chosen."""
+        """Add a new vote. Its proposer reported that every slot below `chosen_through` is chosen."""
         slot = vote.slot
         self.latest[slot] = vote
         self._inherited.discard(slot)
@@ -58,7 +58,7 @@ class Votes:
         stored = []
         if first_slot < self.chosen_through:
             stored = self._store_reader.votes(self._group, first_slot, self.chosen_through - 1, limit_bytes)
-        # The limit may have cut the stored votes short, so the page vouches for no slot behind the last of them.
+        # The limit may have cut the stored votes short, so the page covers no slot after the last of them.
         end_slot = stored[-1].slot + 1 if stored else END_SLOT
         by_slot = {vote.slot: Vote(vote.slot, vote.ballot, vote.value) for vote in stored}
         # A vote in memory is at least as new as the stored vote of its slot.
@@ -74,12 +74,12 @@ class Votes:
         return tuple(page), end_slot
 
     def cast_between(self, first_slot: int, last_slot: int, limit_bytes: int) -> tuple[Vote, ...]:
-        """Return the first stored votes of these slots, without the inherited ones, which no learner may count."""
+        """Return the first stored votes for these slots, excluding inherited votes, which no learner may count."""
         stored = self._store_reader.votes(self._group, first_slot, last_slot, limit_bytes)
         return tuple(Vote(vote.slot, vote.ballot, vote.value) for vote in stored if not vote.inherited)
 
     def flush(self, stride_slots: int) -> Effects:
-        """Drop the stored votes of chosen slots from memory. Write `chosen_through` once it has grown by the stride."""
+        """Evict persisted votes of chosen slots from memory. Persist `chosen_through` every `stride_slots` slots."""
         for slot in self._stored_slots:
             del self.latest[slot]
         # The end of this cycle writes these votes, so the next flush may drop them.
@@ -90,7 +90,7 @@ class Votes:
         return Effects(persist=(KnownChosen(self._group, self.chosen_through),))
 
     def truncate(self, end_slot: int) -> Effects:
-        """Drop the votes below this slot for good, because this node's replica and others have saved their effect."""
+        """Permanently drop the votes below this slot, because the local replica and others have snapshots of them."""
         if end_slot <= self.truncated_end:
             return NOTHING
         self.truncated_end = end_slot

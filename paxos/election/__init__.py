@@ -1,13 +1,13 @@
-"""Which node leads the log, and how leadership is transferred.
+"""Leader election for the log, and leadership transfer.
 
-candidate            campaigns when no leader is heard, and resigns when no quorum answers
-patience             how long the candidate waits for answers
-echo_requests        which of the leader's heartbeats want an echo
+candidate            campaigns when the leader is silent, and resigns when no quorum responds
+backoff              how long the candidate waits for replies
+echo_requests        which of the leader's heartbeats request a response
 responder            answers pre-votes for an acceptor
-leader_timeout       whether a leader is alive, and which one, on a node without a candidate
+leader_timeout       tracks whether a leader is alive, and which one, on a node without a candidate
 leadership_transfer  the leader's side of a transfer
 transferee           the other side: the node that is to lead next
 class_support        which replicated classes a node cannot run
 
-A leader *checks* every few heartbeats whether a quorum has echoed.
+Every few heartbeats a leader runs a *quorum check*: whether a quorum has responded to its heartbeats.
 """

@@ -1,18 +1,18 @@
 """The candidate: decides when this node campaigns for the log, and when it stops leading.
 
-- A leader sends heartbeats, and acceptors echo them. If no quorum echoes, the leader resigns, so that another node can
-  lead.
-- A node that hears no leader asks the acceptors whether they hear one (pre-vote). It campaigns only if a quorum of them
-  hears none. So a node that is merely cut off from a good leader does not depose it.
-- Each failed attempt waits twice as long for answers as the one before. So a leader is found however slow networks and
-  disks are.
+- A leader sends heartbeats, and acceptors respond. If no quorum responds, the leader resigns, so that another node
+  can lead.
+- A node that sees no leader asks the acceptors whether they see one (pre-vote). It campaigns only if a quorum of them
+  does not. So a node that is merely partitioned from a healthy leader does not depose it.
+- Each failed attempt waits twice as long for replies as the previous one. So a leader is elected however slow the
+  network and the disks are.
 
-This elects a node that a quorum can hear and reach, wherever there is one. Elections matter for progress only, with one
-exception: a node may forget which ballots it led with. The acceptors that it asks tell it. Ng, Haridi, Carbone,
-"Omni-Paxos" (2023), section 2; Dwork, Lynch, Stockmeyer, "Consensus in the Presence of Partial Synchrony" (1988);
-see docs/internals/protocol.md#leader-election.
+This elects a node that can communicate with a quorum in both directions, whenever there is one. Elections matter only
+for liveness, with one exception: a node may forget the ballots it led with, and the acceptors' replies remind it. Ng,
+Haridi, Carbone, "Omni-Paxos" (2023), section 2; Dwork, Lynch, Stockmeyer, "Consensus in the Presence of Partial
+Synchrony" (1988); see docs/internals/protocol.md#leader-election.
 
-A `Probe` is the message of a pre-vote.
+`Probe` is the pre-vote request.
 """
 
 from typing import assert_never, get_args
@@ -64,7 +64,7 @@ ELECTION = "election"
 _MAX_SKIPPED_ELECTIONS = 1
 # After a leader has resigned, candidates wait only for the usual jitter divided by this.
 _EARLY_DIVISOR = 4
-# A burst postpones the leader's quorum check for at most so many election timeouts.
+# A burst postpones the leader's quorum check for at most this many election timeouts.
 _BURST_TIMEOUT_COUNT = 10
 
 
@@ -75,9 +75,9 @@ class Waiting(Struct):
 
 
 class PreVoting(Struct):
-    """Asking the acceptors whether they hear a leader."""
+    """Asking the acceptors whether they see a live leader."""
 
-    # Acceptors that answered this pre-vote and hear no leader.
+    # Acceptors that replied to this pre-vote and see no leader.
     leaderless: set[str]
     # Whether one of them is on a node with a higher priority.
     outranked: bool = False
@@ -86,10 +86,10 @@ class PreVoting(Struct):
 class Campaigning(Struct):
     """The proposer is in phase 1."""
 
-    # No ballot of this campaign is lower.
-    # It deposes leaders of lower ballots, which may send heartbeats until they know.
+    # A lower bound for this campaign's ballot. The campaign deposes leaders with lower ballots, which may keep sending
+    # heartbeats until they find out.
     ballot: Ballot
-    # The first slot that was not learned when the timer was started. A campaign that has learned more since goes on.
+    # The first unlearned slot when the timer was started. A campaign that has learned more since then continues.
     next_slot: int
 
 
@@ -97,23 +97,23 @@ class InOffice(Struct):
     """The proposer leads."""
 
     ballot: Ballot
-    # Acceptors that echoed a heartbeat since the last check.
+    # Acceptors that responded to a heartbeat since the last quorum check.
     echoed: set[str]
     # Heartbeats sent since the last check.
     heartbeat_count: int
-    # Acceptors that had echoed one at the last check.
+    # Acceptors that had responded at the last quorum check.
     heard: set[str] = set()
-    # How many time-outs the leader waits for a quorum, by how long the last quorum took.
+    # How many timeouts the leader waits for a quorum, based on how long the last quorum took.
     allowed_timeouts: int = 1
-    # The number of heartbeats after which a quorum had answered, since the last check; 0 before that.
+    # The number of heartbeats since the last check after which a quorum had responded; 0 until then.
     heard_at: int = 0
 
 
 class Candidate(Observing):
-    """The candidate's side of an election, beside the log's proposer."""
+    """The candidate's side of an election. It runs next to the log's proposer."""
 
     handles = get_args(CandidateMessage)
-    # Of many chosen slots the candidate needs only the last one, and it never waits for a slot (paxos/role_group.py).
+    # The candidate needs only the last of several chosen slots, and never waits for a slot (paxos/role_group.py).
     observes = Chosen
     is_idle = True
 
@@ -123,14 +123,14 @@ class Candidate(Observing):
         self._quorum = context.quorum
         self._settings = context.settings
         self.phase: Waiting | PreVoting | Campaigning | InOffice = Waiting(ZERO)
-        # The highest ballot heard of. A campaign goes above it.
+        # The highest ballot seen. A campaign must exceed it.
         self.highest = ZERO
         # The highest ballot that is known to have led.
         # A failed campaign's ballot does not count, so it hides no leader.
         self._highest_leader = ZERO
-        # No ballot of this node's last campaign is lower.
+        # A lower bound for the ballot of this node's last campaign.
         self._last_campaign = ZERO
-        # The leader whose heartbeat made this node's proposer step down, until it has; ZERO otherwise.
+        # The leader whose heartbeat is making the local proposer step down; ZERO otherwise.
         self._next_leader = ZERO
         # Whether this node never campaigns: it is about to stop, or has priority 0.
         self._never_campaigns = context.priority == 0
@@ -140,23 +140,23 @@ class Candidate(Observing):
         self._chosen_end = next_slot
         # The number of the last pre-vote.
         self._probe_number = context.first_number
-        # The number of the first pre-vote whose answers still count.
+        # The number of the first pre-vote whose replies still count.
         self._first_probe = context.first_number
-        # The priority of each acceptor's node, as it said; 0 if no proposer runs there.
+        # The priority that each acceptor reported for its node; 0 if no proposer runs there.
         self._priorities: dict[str, int] = {}
-        # Acceptors that told this incarnation what they have promised.
-        # A campaign goes above every ballot that an earlier one led with.
+        # Acceptors that have reported their promise to this incarnation. A campaign must exceed every ballot that an
+        # earlier incarnation led with.
         self._acceptors_heard: set[str] = set()
-        # Whether the leader is alive, by its heartbeats and decisions.
+        # Tracks whether the leader is alive, based on its heartbeats and decisions.
         self._leader_timeout = LeaderTimeout(context.settings.election_timeout_seconds, context.time)
         # Elections in a row that this node skipped because it was behind or outranked.
         self._skipped_elections = 0
         self._patience = Backoff(context.settings)
-        # Which heartbeats of this node's latest term want an echo.
+        # Which heartbeats of this node's latest term request a response.
         self._echo_requests = EchoRequests(self._quorum.members)
 
     def handle(self, source: str, message: CandidateMessage) -> Effects:
-        """Follow a leader, or act on the lack of one."""
+        """Follow a leader, or run an election if there is none."""
         match message:
             case Accepted() | Echo():
                 return self._echo(source, message)
@@ -193,7 +193,7 @@ class Candidate(Observing):
     def transferee(self) -> str:
         """Return the node that should lead if this leader stops now, or an empty string.
 
-        It must have echoed lately and be able to lead.
+        That node must have responded recently and be able to lead.
         """
         if not isinstance(self.phase, InOffice):
             return ""
@@ -213,12 +213,12 @@ class Candidate(Observing):
         if isinstance(self.phase, Campaigning) and message.ballot < self.phase.ballot:
             return NOTHING
         if isinstance(self.phase, Campaigning | InOffice):
-            # Another node leads. The proposer answers Deposed when it has stepped down.
+            # Another node leads. The proposer sends Deposed when it has stepped down.
             self._next_leader = message.ballot
             return sending_local(StepDown())
         is_followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
-        # A leader ends the long waits of failed attempts. A leader below this node's last campaign does not, because
-        # that campaign may yet depose it, and the next campaign then needs the long wait.
+        # Finding a leader resets the backoff. A leader below this node's last campaign does not, because that campaign
+        # may still depose it, and the next campaign then needs the long wait.
         if message.ballot >= self._last_campaign:
             self._patience.reset()
         self._leader_timeout.restart()
@@ -228,14 +228,14 @@ class Candidate(Observing):
         return Effects(timers=(timer,), send_local=() if is_followed else (Following(source),))
 
     def _hear_decision(self, source: str, message: Decided) -> Effects:
-        """Note that the leader is alive. Restart no timer, because under load there are too many decisions for that."""
+        """Record that the leader is alive. Under load there are too many decisions to restart a timer for each."""
         is_followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
         if is_followed and message.ballot.node == source:
             self._leader_timeout.note_leader_message()
         return NOTHING
 
     def _expired(self, message: Expired) -> Effects:
-        """Send the leader's next heartbeat, or handle an election time-out."""
+        """Send the leader's next heartbeat, or handle an election timeout."""
         if isinstance(self.phase, InOffice):
             return self._send_heartbeat(self.phase) if message.timer == HEARTBEAT else NOTHING
         if message.timer != ELECTION:
@@ -245,17 +245,17 @@ class Candidate(Observing):
         return self._attempt_expired(self.phase)
 
     def _wait_expired(self, phase: Waiting) -> Effects:
-        """Begin a pre-vote, unless the leader was heard since the timer started."""
+        """Begin a pre-vote, unless the leader has sent a message since the timer started."""
         if phase.leader == ZERO:
             return self._begin_pre_vote()
         if self._leader_timeout.is_leader_alive:
             return Effects(timers=(StartTimer(ELECTION, self._leader_timeout.extend()),))
-        # The network may have changed since the last election. The answers to this pre-vote say how slow it is now.
+        # The network may have changed since the last election. The replies to this pre-vote show how slow it is now.
         self._patience.probe_timeouts = 0
         return self._begin_pre_vote() + sending_local(Following(""))
 
     def _attempt_expired(self, phase: PreVoting | Campaigning) -> Effects:
-        """Let a pre-vote or a campaign wait for another time-out, or give it up and begin a more patient pre-vote."""
+        """Let the attempt wait for another timeout, or abandon it and begin a pre-vote with a longer wait."""
         if isinstance(phase, Campaigning) and self._next_slot > phase.next_slot:
             # The proposer was far behind, and is proposing again what others had chosen, page by page.
             phase.next_slot = self._next_slot
@@ -267,16 +267,16 @@ class Candidate(Observing):
         return self._begin_pre_vote() + step_down
 
     def _begin_pre_vote(self) -> Effects:
-        """Ask the acceptors whether they hear a leader."""
+        """Ask the acceptors whether they see a live leader."""
         self._probe_number += 1
         self._first_probe = self._probe_number
         self._patience.begin_attempt()
-        # A node that never campaigns asks as well, because the answers say which slots are chosen.
+        # A node that never campaigns asks as well, because the replies report which slots are chosen.
         self.phase = Waiting(ZERO) if self._never_campaigns else PreVoting(leaderless=set())
         return Effects(send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),))
 
     def _keep_waiting(self) -> Effects:
-        """Wait for another time-out. Answers may take long, and a pre-vote may be lost, so it is sent again."""
+        """Wait for another timeout, since replies may be slow. Resend a pre-vote, which may have been lost."""
         self._patience.timeouts_left -= 1
         if not isinstance(self.phase, PreVoting):
             return Effects(timers=(self._election_timer(),))
@@ -284,21 +284,21 @@ class Candidate(Observing):
         return Effects(send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),))
 
     def _probe_reply(self, source: str, message: ProbeReply) -> Effects:
-        """Count an acceptor's answer to a pre-vote, and campaign once a quorum hears no leader."""
+        """Count an acceptor's reply to a pre-vote, and campaign once a quorum sees no leader."""
         phase = self.phase
         self.highest = max(self.highest, message.highest)
-        # Acceptors also know of up to UNSENT_COUNT decisions that the leader held back. No other learner has those, so
-        # their lack must not make this node skip an election as one that is behind.
+        # Acceptors also know about up to UNSENT_COUNT decisions that the leader held back. No other learner has those,
+        # so lacking them must not make this node consider itself behind and skip an election.
         self._chosen_end = max(self._chosen_end, message.chosen_through - UNSENT_COUNT)
         if source not in self._quorum.members:
             return NOTHING
-        # Only an answer to this incarnation is known to be recent.
+        # Only a reply to this incarnation is known to be recent.
         if self._context.asked(message.number):
             self._acceptors_heard.add(source)
             self._priorities[source] = message.priority
         if self._never_campaigns or not isinstance(phase, PreVoting):
             return NOTHING
-        # An answer to an earlier pre-vote does not say whether the acceptor hears a leader now.
+        # A reply to an earlier pre-vote does not show whether the acceptor sees a leader now.
         if not self._first_probe <= message.number <= self._probe_number:
             return NOTHING
         if message.hears_leader:
@@ -309,10 +309,10 @@ class Candidate(Observing):
             phase.outranked = True
         if not self._quorum.prepared(phase.leaderless):
             return NOTHING
-        # Each time-out has repeated the pre-vote under the next number, so this is how many time-outs the answer took.
+        # Each timeout resent the pre-vote with the next number, so this is how many timeouts the reply took.
         self._patience.probe_timeouts = self._probe_number - message.number
         if self._skips_election(outranked=phase.outranked):
-            # Later answers to this pre-vote must not start another election before the timer does.
+            # Later replies to this pre-vote must not start another election before the timer does.
             self.phase = Waiting(ZERO)
             return NOTHING
         return sending_local(self._campaign())
@@ -329,7 +329,7 @@ class Candidate(Observing):
         return self._skipped_elections <= _MAX_SKIPPED_ELECTIONS
 
     def _elected(self, message: Elected) -> Effects:
-        """Take office, and send the first heartbeat."""
+        """Become leader, and send the first heartbeat."""
         self.highest = max(self.highest, message.ballot)
         self._highest_leader = message.ballot
         self.phase = InOffice(
@@ -342,7 +342,7 @@ class Candidate(Observing):
     def _deposed(self, message: Deposed) -> Effects:
         """Wait for the next election, or follow the next leader, because this node's proposer has stepped down."""
         self.highest = max(self.highest, message.by)
-        # In the other phases the candidate has itself told the proposer to step down, and has gone on already.
+        # In the other phases the candidate itself requested the step-down, and has already moved on.
         if not isinstance(self.phase, Campaigning | InOffice):
             return NOTHING
         self.phase = Waiting(self._next_leader)
@@ -353,7 +353,7 @@ class Candidate(Observing):
     def _resigned(self, source: str, message: Resigned) -> Effects:
         """Start an election early, because the leader resigned.
 
-        The transferee begins at once, and the others a moment later.
+        The transferee begins immediately, and the other nodes shortly afterwards.
         """
         is_followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
         # Only the leader that this node follows can end its own term.
@@ -372,7 +372,7 @@ class Candidate(Observing):
     def _take_leadership(self, message: TakeLeadership) -> Effects:
         """Campaign without a pre-vote, because the leader asks for it.
 
-        A quorum must have told this incarnation what it has promised. Otherwise a node that has forgotten its ballots
+        A quorum must have reported its promises to this incarnation. Otherwise a node that has forgotten its ballots
         could use one again.
         """
         self.highest = max(self.highest, message.ballot)
@@ -386,14 +386,14 @@ class Candidate(Observing):
         return Effects(timers=(self._election_timer(),), send_local=(self._campaign(),))
 
     def _campaign(self) -> StartCampaign:
-        """Begin a campaign above every ballot heard of."""
+        """Begin a campaign above every ballot seen."""
         self._last_campaign = self.highest.above(self._node)
         self.phase = Campaigning(self._last_campaign, self._next_slot)
         self._patience.begin_attempt()
         return StartCampaign(self.highest)
 
     def _send_heartbeat(self, phase: InOffice) -> Effects:
-        """Send a heartbeat. Every few heartbeats, resign unless a quorum has answered."""
+        """Send a heartbeat. Every few heartbeats, resign unless a quorum has responded."""
         is_check_due = phase.heartbeat_count >= self._patience.heartbeats_per_timeout * phase.allowed_timeouts
         if is_check_due and not self._may_await_echoes(phase):
             # Without a quorum for phase 2, this leader can get nothing chosen.
@@ -413,18 +413,18 @@ class Candidate(Observing):
         )
 
     def _may_await_echoes(self, phase: InOffice) -> bool:
-        """Return whether missing echoes may still wait on the connection, behind a burst of published requests."""
+        """Return whether missing responses may still be queued behind a burst of published requests."""
         time = self._context.time
         if time.milliseconds >= time.burst_until or self._quorum.accepted(phase.echoed):
             return False
         return phase.heartbeat_count < self._patience.heartbeats_per_timeout * _BURST_TIMEOUT_COUNT
 
     def _echo(self, source: str, message: Echo | Accepted) -> Effects:
-        """Note that an acceptor hears this leader. A vote shows that as well as an echo does."""
+        """Record that an acceptor can reach this leader. A vote proves that as well as a heartbeat response does."""
         phase = self.phase
         if not isinstance(phase, InOffice):
             return NOTHING
-        # Only members that answer this very ballot show that a quorum still hears this leader.
+        # Only replies from members to this exact ballot show that a quorum still follows this leader.
         if message.ballot != phase.ballot or source not in self._quorum.members:
             return NOTHING
         phase.echoed.add(source)
@@ -432,11 +432,11 @@ class Candidate(Observing):
             self._echo_requests.note_echo(source, message)
         if not phase.heard_at and self._quorum.accepted(phase.echoed):
             phase.heard_at = phase.heartbeat_count
-            # The wait was estimated from the election or the last check. A quicker quorum shortens it at once.
+            # The wait was estimated from the election or the last check. A faster quorum shortens it immediately.
             phase.allowed_timeouts = min(phase.allowed_timeouts, self._patience.after_quorum(phase.heard_at))
         return NOTHING
 
     def _election_timer(self) -> StartTimer:
-        # Candidates that begin within the time of one answer depose each other, so slow networks need more jitter.
+        # Candidates that start within one round trip depose each other, so slow networks need more jitter.
         jitter = self._settings.election_jitter_seconds * (1 + self._patience.probe_timeouts)
         return StartTimer(ELECTION, self._settings.election_timeout_seconds, jitter)

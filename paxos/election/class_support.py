@@ -1,15 +1,15 @@
-"""What a leadership transfer needs to know of a node's replicated classes, whose calls only the leader runs."""
+"""The interface through which a leadership transfer checks a node's replicated classes, which only the leader runs."""
 
 from typing import Protocol
 
 
 class ClassSupport(Protocol):
-    """Tells which classes are *broken* on this node: it lacks their code, or cannot load their state."""
+    """Reports which classes are *broken* on this node: their code is missing, or their state cannot be loaded."""
 
     def known_broken(self) -> frozenset[str]:
         """Return the classes that were broken when this node last tried them."""
         ...
 
     def check_broken(self) -> frozenset[str] | None:
-        """Return the classes that are broken now, or None if a job has to find out. A `JobDone` then follows."""
+        """Return the classes that are broken now, or None if a job must check first. `JobDone` then follows."""
         ...

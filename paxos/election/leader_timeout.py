@@ -1,8 +1,8 @@
-"""Tell whether a leader is alive. On a node without a candidate, the follower also keeps track of which node leads.
+"""Track whether the leader is alive. On a node without a candidate, the follower also tracks which node leads.
 
-A heartbeat restarts a timer. Under load the leader's proposals and decisions are too many for that, so only their time
-is noted. When the timer expires, it is extended to one time-out after the noted time. So a leader is missed one
-time-out after its last message of any kind.
+A heartbeat restarts a timer. Under load the leader sends too many proposals and decisions to do the same for each, so
+only their time is recorded. When the timer expires, it is extended to one timeout after the recorded time. So a leader
+is considered dead one timeout after its last message of any kind.
 """
 
 from typing import assert_never
@@ -14,42 +14,41 @@ from redpaxos.paxos.messages.local import Begin, Expired, Following
 from redpaxos.paxos.messages.wire import Heartbeat, Probe
 
 LEADER_TIMEOUT = "leader-heard"
-"""The name of the time-out's timer."""
-# No candidate asks under this number.
+"""The name of the timer for the leader timeout."""
+# No candidate uses this pre-vote number.
 _PROBE_NUMBER = 0
 
 
 class LeaderTimeout:
-    """The time-out of one leader on one node. Times are milliseconds of the node's own clock."""
+    """One node's timeout for the leader. Times are in milliseconds on the node's own clock."""
 
     def __init__(self, timeout_seconds: float, time: CycleTime) -> None:
-        # No extension is longer than this.
-        # If the last message seems to be later, the clock jumped or the node stood still.
+        # The maximum extension. If the last message seems to be later, the clock jumped or the node was paused.
         self._timeout_seconds = timeout_seconds
         # The time from which the timer counts.
         self._started_at = 0
-        # The time of the leader's last message that started no timer.
+        # The time of the leader's last message that did not restart the timer.
         self._heard_at = 0
         self._time = time
-        # Whether the leader was heard since the timer started, apart from the heartbeat that started it.
+        # Whether the leader has sent a message since the heartbeat that started the timer.
         self.is_leader_alive = False
 
     def restart(self) -> None:
-        """Note that a heartbeat has started the timer."""
+        """Record that a heartbeat has restarted the timer."""
         self._started_at = self._time.milliseconds
         self.is_leader_alive = False
 
     def note_leader_message(self) -> None:
-        """Note a message of the leader that starts no timer."""
+        """Record a message from the leader that does not restart the timer."""
         self._heard_at = self._time.milliseconds
         self.is_leader_alive = True
 
     def extend(self) -> float:
-        """Return for how many seconds to restart the expired timer.
+        """Return the number of seconds by which to extend the expired timer.
 
-        It then ends one time-out after the leader's last message.
+        The timer then expires one timeout after the leader's last message.
         """
-        # The timer has run for one time-out since its start, so the time from there to the last message remains.
+        # The timer has already run for one timeout, so what remains is the time from its start to the last message.
         seconds = min(max(0, self._heard_at - self._started_at) / 1000, self._timeout_seconds)
         self._started_at = self._heard_at
         self.is_leader_alive = False
@@ -57,17 +56,17 @@ class LeaderTimeout:
 
 
 class Follower:
-    """Knows the leader, beside a learner. Without a leader, it asks the acceptors which slots are chosen."""
+    """Tracks the leader on a learner-only node. Without a leader, it asks the acceptors which slots are chosen."""
 
     handles = (Begin, Heartbeat, Expired)
 
     def __init__(self, context: NodeContext) -> None:
         self._leader_timer = StartTimer(LEADER_TIMEOUT, context.settings.election_timeout_seconds)
-        # The ballot of the leader that is heard; ZERO without one.
+        # The ballot of the current leader; ZERO if there is none.
         self._leader = ZERO
 
     def handle(self, source: str, message: Begin | Heartbeat | Expired) -> Effects:
-        """Follow a leader, or act on the lack of one."""
+        """Follow a leader, or poll the acceptors if there is none."""
         match message:
             case Begin():
                 return Effects(timers=(self._leader_timer,))
@@ -79,7 +78,7 @@ class Follower:
                 assert_never(message)
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
-        """Follow the sender and restart the time-out, unless its ballot is outdated or not its own."""
+        """Follow the sender and restart the timeout, unless the ballot is outdated or is not the sender's."""
         if message.ballot < self._leader or message.ballot.node != source:
             return NOTHING
         is_followed = message.ballot == self._leader
@@ -87,9 +86,9 @@ class Follower:
         return Effects(timers=(self._leader_timer,), send_local=() if is_followed else (Following(source),))
 
     def _expired(self) -> Effects:
-        """Ask the acceptors which slots are chosen, so that the learner can go on.
+        """Ask the acceptors which slots are chosen, so that the learner can continue.
 
-        The leader may be out of reach of this node only.
+        The leader may be unreachable only from this node.
         """
         changes = () if self._leader == ZERO else (Following(""),)
         self._leader = ZERO

@@ -1,19 +1,19 @@
-"""Leadership transfer, the leader's side: makes another node lead.
+"""Leadership transfer, the leader's side: hands leadership to another node.
 
-A client asks for it, or the leader begins it before it stops.
-1. The leader asks whether the transferee is ready: it has learned what is chosen, and a quorum answers it. The leader
-   still proposes.
-2. The leader pauses proposing until all that is in flight is chosen. Then it tells the transferee to campaign.
-3. If the transferee is not heard as leader within an election time-out, the old leader goes on.
+A client requests it, or the leader starts it before it stops.
+1. The leader asks whether the transferee is ready: it has learned what is chosen, and can reach a quorum. The leader
+   keeps proposing.
+2. The leader pauses proposing until everything in flight is chosen. Then it instructs the transferee to campaign.
+3. If the transferee does not appear as leader within an election timeout, the old leader resumes.
 
-So nothing is in flight when the leader changes, and the new leader gets all waiting commands. Phase 1 and phase 2 are
-as safe as ever. Ongaro, "Consensus: Bridging Theory and Practice", section 3.10; see
+So nothing is in flight when the leader changes, and the new leader gets all waiting commands. The safety of phases 1
+and 2 is not affected. Ongaro, "Consensus: Bridging Theory and Practice", section 3.10; see
 docs/internals/protocol.md#leadership-transfer.
 
-A leader that cannot run a replicated class keeps asking for a node that can. Each such transfer shrinks the leader's
-set of broken classes, so the leadership does not flap.
+A leader that cannot run a replicated class keeps looking for a node that can. Each such transfer shrinks the leader's
+set of broken classes, so leadership does not flap.
 
-A *tick* is one expiry of the transfer's timer, twice a heartbeat. Each repeats the last message.
+A *tick* is one expiry of the transfer's timer, which fires twice per heartbeat. Each tick resends the last message.
 """
 
 from collections import OrderedDict
@@ -59,31 +59,31 @@ LeadershipTransferMessage = (
 
 LEADERSHIP_TRANSFER = "hand over"
 _TICKS_PER_HEARTBEAT = 2
-# At most so many requests are open, and so many answers are kept.
+# The maximum number of open requests, and of cached responses.
 _ANSWER_COUNT = 100
-# A leader with a broken class asks for a successor at each of so many heartbeats, and then once in so many.
+# A leader with a broken class looks for a successor on each of the first N heartbeats, and then on every Nth.
 _SEARCH_HEARTBEATS = 20
 
 
 class NotTransferring(Struct):
-    """No transfer is under way."""
+    """No transfer is in progress."""
 
 
 class AwaitingReady(Struct):
     """Asking whether the transferee is ready. The leader still proposes."""
 
-    # Empty if the first node that is ready shall lead.
+    # Empty if the first node that is ready should lead.
     transferee: str
     # Ticks of the timer until the leader gives up.
     ticks_left: int
 
 
 class ProposingPaused(Struct):
-    """Proposing nothing. The transferee is told to take over once nothing is in flight."""
+    """Proposing is paused. The transferee is instructed to take over once nothing is in flight."""
 
     transferee: str
     ticks_left: int
-    # Whether the transferee was told to take over. From then on it may lead, even if this node does not hear of it.
+    # Whether `TakeOver` was sent. From then on the transferee may lead, even if this node never finds out.
     is_told: bool = False
 
 
@@ -96,7 +96,7 @@ class LeadershipTransfer:
         self._node = context.node
         self._members = context.quorum.members
         self._priority = context.priority
-        # Names this run of the node. A client's request names the run that it is meant for.
+        # A client's request carries the incarnation that it is meant for.
         self._incarnation = context.incarnation
         self._proposer = proposer
         self._classes = classes
@@ -116,16 +116,16 @@ class LeadershipTransfer:
         self.phase: NotTransferring | AwaitingReady | ProposingPaused = NotTransferring()
         # Whether this node is about to stop.
         self._is_stopping = False
-        # The open requests by client and attempt, each with the node that shall lead.
+        # The open requests by client and attempt, each with its transferee.
         self._open_requests: dict[tuple[str, int], str] = {}
-        # The latest answers. A repeated request is answered again, but not carried out again.
+        # The latest responses. A duplicate request gets the same response, and is not executed again.
         self._answered: OrderedDict[tuple[str, int], LeadershipTransferred] = OrderedDict()
 
     def handle(self, source: str, message: LeadershipTransferMessage) -> Effects:
         """Handle a request, or an event that the transfer waits for."""
         match message:
             case TransferLeadership() if message.incarnation != self._incarnation:
-                # The request is for another run of this node, which may have carried it out already.
+                # The request is for another incarnation of this node, which may have executed it already.
                 return NOTHING
             case TransferLeadership():
                 return self._transfer(source, message)
@@ -138,9 +138,9 @@ class LeadershipTransfer:
             case Elected():
                 self._ballot = message.ballot
                 self._broken_heartbeats = 0
-                # A transfer that is still open began in this node's last time as leader, and has failed.
+                # A transfer that is still open began in this node's previous term, and has failed.
                 return self._end(self._failure_kind(), "the former leader was elected again")
-            # A transfer stays open, because only the next `Following` tells whether the transferee has won.
+            # A transfer stays open, because only the next `Following` shows whether the transferee has won.
             case Deposed():
                 self._ballot = ZERO
                 return NOTHING
@@ -156,11 +156,11 @@ class LeadershipTransfer:
     # ---- requests ----------------------------------------------------------------------------------------------------
 
     def _transfer(self, source: str, message: TransferLeadership) -> Effects:
-        """Begin the transfer that a client asks for, or tell the client why none begins."""
+        """Begin the transfer that a client requests, or reply with the reason why it cannot begin."""
         request = (source, message.attempt)
         if request in self._answered:
             return sending(source, self._answered[request])
-        # A repeated request gets its answer when the transfer ends.
+        # A duplicate request gets its response when the transfer ends.
         if request in self._open_requests:
             return NOTHING
         if message.transferee == self._leader:
@@ -175,7 +175,7 @@ class LeadershipTransfer:
         if len(self._open_requests) >= _ANSWER_COUNT:
             return self._answer(request, OutcomeKind.NOT_DONE, OVERLOADED)
         self._open_requests[request] = message.transferee
-        # If a transfer to the same transferee is under way already, the request only waits for its end.
+        # If a transfer to the same node is already in progress, the request just waits for it to finish.
         if isinstance(self.phase, NotTransferring):
             return self._ask_ready(message.transferee, self._ready_ticks)
         return NOTHING
@@ -183,16 +183,16 @@ class LeadershipTransfer:
     def _prepare_to_stop(self) -> Effects:
         """Let the first node that is ready take over.
 
-        Try no longer than the others would take to notice that this node is dead.
+        Give up after the time that the other nodes would need to detect this node's failure.
         """
         self._is_stopping = True
         if self._ballot == ZERO:
             return sending_local(ReadyToStop())
-        # A transfer that has got so far goes on, and its end lets this node stop.
+        # A transfer that has already paused proposing continues, and this node stops when it finishes.
         return NOTHING if isinstance(self.phase, ProposingPaused) else self._ask_ready("", self._take_over_ticks)
 
     def _search_successor(self) -> Effects:
-        """Ask for a node that can run more classes. No transfer begins until one answers, so none is blocked."""
+        """Look for a node that can run more classes. No transfer begins until one replies, so none is blocked."""
         broken = self._classes.known_broken() if self._classes and self._ballot != ZERO else frozenset()
         self._broken_heartbeats = self._broken_heartbeats + 1 if broken else 0
         is_due = self._broken_heartbeats < _SEARCH_HEARTBEATS or self._broken_heartbeats % _SEARCH_HEARTBEATS == 0
@@ -206,7 +206,7 @@ class LeadershipTransfer:
         return self._ask_again(self.phase)
 
     def _ask_again(self, phase: AwaitingReady) -> Effects:
-        """Ask the transferee, or all proposers, whether it is ready. Have the decisions sent that it needs for that."""
+        """Ask the transferee, or all proposers, whether it is ready. Also broadcast the decisions that it needs."""
         question = Send(phase.transferee or PROPOSERS, AskReady(self._ballot, self._proposer.next_slot))
         return Effects(send=(question,), timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot),))
 
@@ -215,10 +215,10 @@ class LeadershipTransfer:
     def _ready(self, source: str, message: Ready) -> Effects:
         """Pause proposing, because a suitable node is ready to take over.
 
-        A node also says so unasked, if its priority is higher than the leader's. SlotsAwaited has the decisions sent
-        that the leader holds back, so that the transferee knows all chosen slots.
+        A node also volunteers if its priority is higher than the leader's. SlotsAwaited flushes the decisions that the
+        leader has held back, so that the transferee knows all chosen slots.
         """
-        # An answer to another ballot is late.
+        # Ignore a reply to an earlier ballot.
         if message.ballot != self._ballot or not self._is_acceptable(source, message.priority):
             return NOTHING
         if message.priority == 0:
@@ -229,9 +229,10 @@ class LeadershipTransfer:
         )
 
     def _is_acceptable(self, source: str, priority: int) -> bool:
-        """Return whether the leader acts on the `Ready` of `source` in the present phase.
+        """Return whether the leader should act on a `Ready` from `source` in the current phase.
 
-        Unasked, only a higher priority than the leader's counts. If all proposers were asked, any that may lead does.
+        A volunteer needs a higher priority than the leader. If all proposers were asked, any node that may lead is
+        accepted.
         """
         match self.phase:
             case NotTransferring() if self._broken_heartbeats:
@@ -248,7 +249,7 @@ class LeadershipTransfer:
                 assert_never(self.phase)
 
     def _nothing_in_flight(self) -> Effects:
-        """Tell the transferee to take over, once, because all that the paused leader had proposed is chosen."""
+        """Send the first `TakeOver` to the transferee, now that all of the paused leader's proposals are chosen."""
         phase = self.phase
         if not isinstance(phase, ProposingPaused) or phase.is_told:
             return NOTHING
@@ -260,7 +261,7 @@ class LeadershipTransfer:
         return Effects(send=(Send(phase.transferee, TakeOver(self._ballot)),), timers=(self._timer,))
 
     def _following(self, leader: str) -> Effects:
-        """Note who leads. If another node does, end the transfer; it has succeeded if that node is the transferee."""
+        """Record the leader. If it is another node, end the transfer, which succeeded if that is the transferee."""
         self._leader = leader
         if leader in ("", self._node) or isinstance(self.phase, NotTransferring):
             return NOTHING
@@ -269,7 +270,7 @@ class LeadershipTransfer:
     # ---- time --------------------------------------------------------------------------------------------------------
 
     def _tick(self) -> Effects:
-        """Repeat the last message, which may be lost, or give up after the last tick."""
+        """Resend the last message, which may have been lost, or give up after the last tick."""
         phase = self.phase
         if isinstance(phase, NotTransferring):
             return NOTHING
@@ -277,13 +278,13 @@ class LeadershipTransfer:
         if phase.ticks_left <= 0:
             return self._end(self._failure_kind(), self._failure_reason(phase))
         awaits_votes = isinstance(phase, ProposingPaused) and not phase.is_told
-        # There is nothing to repeat if this node no longer leads, or has not told the transferee yet.
+        # There is nothing to resend if this node no longer leads, or has not sent `TakeOver` yet.
         if self._ballot == ZERO or awaits_votes:
             return Effects(timers=(self._timer,))
         return self._ask_again(phase) if isinstance(phase, AwaitingReady) else self._send_take_over(phase)
 
     def _failure_reason(self, phase: AwaitingReady | ProposingPaused) -> str:
-        """Return the text that tells clients in which step the transfer ran out of time."""
+        """Return a message for clients that says in which step the transfer timed out."""
         match phase:
             case AwaitingReady():
                 if not phase.transferee:
@@ -304,16 +305,16 @@ class LeadershipTransfer:
     def _failure_kind(self) -> OutcomeKind:
         """Return the outcome of a failed transfer.
 
-        It is unknown if the transferee was told to take over, because it may still lead.
+        It is unknown if the transferee was instructed to take over, because it may still become leader.
         """
         is_told = isinstance(self.phase, ProposingPaused) and self.phase.is_told
         return OutcomeKind.UNKNOWN if is_told else OutcomeKind.NOT_DONE
 
     def _end(self, failure_kind: OutcomeKind, reason: str) -> Effects:
-        """End the transfer: answer all clients, and go on proposing if this node still leads.
+        """End the transfer: reply to all clients, and resume proposing if this node still leads.
 
-        If this node is about to stop, resign instead. A request whose transferee leads is done, and only the other
-        requests get `failure_kind` and `reason`.
+        If this node is about to stop, resign instead. Requests whose transferee now leads succeed. The others get
+        `failure_kind` and `reason`.
         """
         phase = self.phase
         self.phase = NotTransferring()
@@ -331,13 +332,13 @@ class LeadershipTransfer:
         return effects + sending_local(ResumeProposing()) if goes_on else effects
 
     def _resign(self) -> Effects:
-        """Let this node stop. If it still leads, tell all nodes first, so that they need not wait for a time-out."""
+        """Let this node stop. If it still leads, notify all nodes first, so that they need not wait for a timeout."""
         if self._ballot == ZERO:
             return sending_local(ReadyToStop())
         return Effects(send=(Send(EVERYONE, Resigned(self._ballot)),), send_local=(StepDown(), ReadyToStop()))
 
     def _answer(self, request: tuple[str, int], kind: OutcomeKind, reason: str) -> Effects:
-        """Answer a client's request, and keep the answer in case the request is repeated."""
+        """Reply to a client's request, and cache the response in case the request is retried."""
         client, attempt = request
         answer = LeadershipTransferred(attempt, kind, reason, self._leader)
         self._open_requests.pop(request, None)

@@ -1,7 +1,7 @@
 """The election responder: the acceptor's side of an election.
 
-It echoes the leader's heartbeats. It tells a candidate whether it hears a leader, and which ballot is promised. It
-remembers leaders in memory only, so after a restart it hears none until a heartbeat arrives.
+It responds to the leader's heartbeats. It reports to a candidate whether it sees a live leader, and which ballot is
+promised. It tracks leaders only in memory, so after a restart it sees none until a heartbeat arrives.
 """
 
 from typing import assert_never, get_args
@@ -18,11 +18,11 @@ from redpaxos.paxos.messages.wire import Accept, Echo, Heartbeat, Probe, ProbeRe
 ElectionResponderMessage = Heartbeat | Probe | Expired | Accept | Resigned
 
 _TIMEOUT_SHARE = 0.8
-"""An acceptor misses the leader a little sooner than a candidate does, so that the first pre-vote can succeed."""
+"""An acceptor times out the leader slightly earlier than a candidate does, so that the first pre-vote can succeed."""
 
 
 class ElectionResponder:
-    """Remembers which leader is alive, and answers pre-votes for the acceptor beside it."""
+    """Tracks which leader is alive, and answers pre-votes for the local acceptor."""
 
     handles = get_args(ElectionResponderMessage)
 
@@ -31,18 +31,18 @@ class ElectionResponder:
         self._acceptor = acceptor
         # The priority of this node's proposer; 0 if it has none.
         self._priority = context.priority
-        # The highest ballot whose heartbeat was heard. Lower ballots get no echo.
+        # The highest ballot seen in a heartbeat. Lower ballots get no response.
         self.highest = ZERO
         self._hears_leader = False
-        # Whether the leader is alive, by its heartbeats and proposals.
+        # Tracks whether the leader is alive, based on its heartbeats and proposals.
         self._leader_timeout = LeaderTimeout(context.settings.election_timeout_seconds, context.time)
-        # Every slot below is chosen, as heartbeats have said.
+        # Every slot below is chosen, according to heartbeats.
         self._chosen_through = 0
         # The highest ballot whose owner has resigned.
         self._resigned = ZERO
 
     def handle(self, source: str, message: ElectionResponderMessage) -> Effects:
-        """Echo a leader, or answer a candidate."""
+        """Respond to a leader's heartbeat or to a candidate's pre-vote."""
         match message:
             case Accept():
                 self.note_proposal(source, message)
@@ -59,12 +59,12 @@ class ElectionResponder:
                 assert_never(message)
 
     def note_proposal(self, source: str, accept: Accept) -> None:
-        """Note that the leader is alive if it has sent this proposal."""
+        """Record that the leader is alive, if this proposal came from it."""
         if accept.ballot.node == source and accept.ballot >= self.highest:
             self._leader_timeout.note_leader_message()
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
-        """Hear the leader, and echo if it wants that, unless it has resigned or a higher ballot's leader was heard."""
+        """Record a heartbeat and respond if requested, unless its sender has resigned or been superseded."""
         # Even an outdated leader is right about which slots are chosen.
         self._chosen_through = max(self._chosen_through, message.chosen_through)
         is_outdated = message.ballot < self.highest or message.ballot <= self._resigned
@@ -95,11 +95,11 @@ class ElectionResponder:
         return NOTHING
 
     def _reply(self, probe: Probe) -> ProbeReply:
-        """Return the answer to a pre-vote: whether a leader is heard, the highest ballot, and the chosen slots."""
-        # A quorum has promised each ballot that ever led. So a node whose store was restored from a backup hears of
-        # its own former ballots before it campaigns. It does not use them again.
+        """Return the reply to a pre-vote: whether a leader is alive, the highest ballot, and the chosen slots."""
+        # A quorum has promised each ballot that ever led. So a node whose store was restored from a backup learns its
+        # own former ballots before it campaigns. It does not use them again.
         highest = max(self.highest, self._acceptor.promised)
-        # The acceptor may know of chosen slots from proposals, without any heartbeat. A new member needs that figure
+        # The acceptor may know about chosen slots from proposals, without any heartbeat. A new member needs that figure
         # while no node leads, because it may have to learn the log before any node can.
         chosen_through = max(self._chosen_through, self._acceptor.votes.chosen_through)
         return ProbeReply(probe.number, self._hears_leader, highest, chosen_through, self._priority)

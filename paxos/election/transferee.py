@@ -1,13 +1,14 @@
-"""Leadership transfer, the other side: the node that is to lead next.
+"""Leadership transfer, the transferee's side: the node that is to lead next.
 
-The leader asks whether it is ready. It says so once it has learned all that the leader had, and a quorum of acceptors
-has answered it. So a node that cannot lead is never told to, and delays nobody. Told to take over, it campaigns at
-once, without a pre-vote. A node with a higher priority than the leader offers to take over after it has kept up for a
-while. With priority 0 it never leads. See docs/internals/protocol.md#leadership-transfer.
+The leader asks whether the transferee is ready. It confirms once it has learned everything that the leader had, and a
+quorum of acceptors has replied to it. So a node that cannot lead is never asked to take over, and causes no delay. On
+`TakeOver` it campaigns immediately, without a pre-vote. A node with a higher priority than the leader offers to take
+over after it has kept up for a while. A node with priority 0 never leads. See
+docs/internals/protocol.md#leadership-transfer.
 
-A node that cannot run a replicated class makes no offer, since it would give the leadership back.
+A node that cannot run a replicated class makes no offer, since it would hand leadership back.
 
-A *probe* asks the acceptors for any answer, to show that a quorum is in reach.
+A *probe* requests any reply from the acceptors, to show that a quorum is reachable.
 """
 
 from typing import assert_never, get_args
@@ -24,7 +25,7 @@ from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
 TransfereeMessage = AskReady | TakeOver | ProbeReply | Chosen | Heartbeat | PrepareToStop | JobDone
 
 _FIRST_PROBE = 1 << (NUMBER_BITS - 1)
-"""The transferee's probes use the upper half of a run's numbers, so the candidate counts none of their answers."""
+"""The transferee's probes use the upper half of an incarnation's numbers, so the candidate ignores their replies."""
 _MIN_HEARTBEATS = 10
 """The shortest wait before an offer to take over, in heartbeats."""
 _INITIAL_HEARTBEATS = 100
@@ -37,23 +38,24 @@ class Transferee(Observing):
     """The log's transferee on one node."""
 
     handles = get_args(TransfereeMessage)
-    # While it is idle, the transferee needs only the last of many chosen slots (paxos/role_group.py).
+    # While it is idle, the transferee needs only the last of several chosen slots (paxos/role_group.py).
     observes = Chosen
 
     def __init__(self, context: NodeContext, next_slot: int, classes: ClassSupport | None = None) -> None:
         self._classes = classes
-        # This node answers only if it has no broken class, or just a part of these. None if classes do not matter.
+        # This node replies only if its broken classes are none, or a proper subset of these. None if they do not
+        # matter.
         self._broken_on_leader: frozenset[str] | None = None
         self._node = context.node
         self._quorum = context.quorum
         # Every slot below is learned here.
         self._next_slot = next_slot
-        # The ballot of the leader that waits for an answer, or ZERO.
+        # The ballot of the leader that is waiting for a reply, or ZERO.
         self._requested_by: Ballot = ZERO
-        # Every slot below must be learned before the answer.
+        # Every slot below must be learned before replying.
         self._end_slot = 0
         self._probe_number = context.first_number + _FIRST_PROBE
-        # Acceptors that have answered since the leader asked.
+        # Acceptors that have replied since the leader asked.
         self._answered_by: set[str] = set()
         self._is_stopping = False
         self._priority = context.priority
@@ -62,14 +64,14 @@ class Transferee(Observing):
         self._outranked_leader: Ballot = ZERO
         # How many heartbeats of that leader came in a row while this node kept up with the log.
         self._heartbeat_count = 0
-        # How many such heartbeats an offer needs. Each offer doubles the number, and leading for so long halves it.
+        # How many such heartbeats an offer needs. Each offer doubles the number, and leading for that long halves it.
         self._needed_heartbeats = _INITIAL_HEARTBEATS
         # Heartbeats of this node as leader, since they last shortened the wait.
         self._own_heartbeat_count = 0
 
     @property
     def is_idle(self) -> bool:
-        """Whether no leader waits until this node has learned its slots."""
+        """Whether no leader is waiting for this node to catch up."""
         return self._requested_by == ZERO
 
     def handle(self, source: str, message: TransfereeMessage) -> Effects:
@@ -125,7 +127,7 @@ class Transferee(Observing):
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
         """Offer to take over from a leader of lower priority.
 
-        Each offer without a lasting effect doubles the wait for the next.
+        Each offer doubles the wait before the next one, unless this node then leads for long enough.
         """
         if source == self._node:
             self._count_own_heartbeat()
@@ -147,8 +149,8 @@ class Transferee(Observing):
         return self._get_ready(message.ballot, message.chosen_through)
 
     def _get_ready(self, leader: Ballot, end_slot: int) -> Effects:
-        """Ask the acceptors whether a quorum answers. _answer() replies once everything is learned as well."""
-        # A repeated question of the same leader keeps the probe's number, so the answers so far still count.
+        """Probe the acceptors to check that a quorum is reachable. _answer() replies once this node has caught up."""
+        # A repeated request from the same leader keeps the probe number, so earlier replies still count.
         if leader != self._requested_by:
             self._requested_by = leader
             self._probe_number += 1
@@ -157,7 +159,7 @@ class Transferee(Observing):
         return sending(ACCEPTORS, Probe(self._probe_number))
 
     def _answer(self) -> Effects:
-        """Tell a waiting leader that this node is ready, once the slots are learned and a quorum has answered."""
+        """Send `Ready` to a waiting leader, once the slots are learned and a quorum has replied."""
         leader = self._requested_by
         if leader == ZERO:
             return NOTHING

@@ -1,18 +1,19 @@
 """Admission: a new acceptor store may vote once enough other members have registered it.
 
-An emptied disk looks like a first start, but it may have forgotten promises that others count on. So a new store asks
+An emptied disk looks like a first start, but it may have forgotten promises that others rely on. So a new store asks
 all acceptors to register it. Each acceptor registers the first store of every member, and never another one.
-`Quorum.admits` asks for so many acceptors that two stores of one member are never both admitted
+`Quorum.admits` requires enough acceptors that two stores of one member are never both admitted
 (docs/internals/protocol.md#bootstrap-and-lost-disks). An admitted store stays admitted, so a restart
-waits for no answers. A restart before the admission keeps the answers that came.
+waits for no replies. A restart before the admission keeps the replies received so far.
 
 Nodes remember from which store a member's votes and promises came, and ignore any other store of that member. Messages
 from before a store's admission do not make nodes remember the store. So an emptied disk that was started by mistake
-does not shut out the admitted store.
+does not lock out the admitted store.
 
 A new store joins an existing cluster if an admitted member of that cluster has registered the store. Otherwise the
-store helps to bootstrap a cluster, but listens first. It bootstraps none if it has an id or was given one, or if it has
-ever heard a rival. A rival that is silent may only be restarting, so the store keeps on disk that it has heard one.
+store helps to bootstrap a cluster, but listens first. It does not bootstrap if it has or was given a cluster id, or if
+it has ever seen a foreign cluster. A silent foreign cluster may only be restarting, so the store records on disk that
+it has seen one.
 
 The log store needs no admission, because losing it could only make a node reuse a ballot. An acceptor records that
 store before it promises, and names it in each reply. Quorums intersect, so only one store of a node ever leads. For a
@@ -50,7 +51,7 @@ AdmissionMessage = Begin | Expired | RegisterStore | StoreRegistered
 REGISTER_STORE = "introduce"
 LISTEN = "listen"
 ACCEPTOR_STORE = "acceptor"
-# A new store listens for a rival a little longer than a leader pauses between two heartbeats.
+# A new store listens for a foreign cluster for slightly longer than one heartbeat interval.
 _LISTEN_HEARTBEATS = 1.2
 _LONGEST_LISTEN_SECONDS = 1.0
 # An acceptor that is not admitted yet sends only these messages, and a StoreRegistered without `is_founded`.
@@ -64,18 +65,18 @@ _UNADMITTED = (
     AskSnapshot,
     *get_args(RollbackMessage),
 )
-# What a proposer's store sends only after a quorum has promised it a ballot.
+# Messages that a proposer's store sends only after a quorum has promised it a ballot.
 _LEADING = (Decided, Heartbeat)
-# What a proposer's store sends to get promises and votes.
+# Messages that a proposer's store sends to get promises and votes.
 _CAMPAIGNING = (Prepare, Accept, Heartbeat)
 
 
 def should_remember_store(store: str, messages: Iterable[Message], receiver: str) -> bool:
-    """Return whether the actor with the store `receiver` has to remember the sender's store as the one of its node.
+    """Return whether the actor with the store `receiver` must record the sender's store as that node's store.
 
-    An acceptor's store is remembered once a message shows that it is admitted. A proposer's store is remembered by an
-    acceptor before that promises anything, and by all others once it leads. So an empty disk that was started by
-    mistake is not taken for the real one.
+    An acceptor's store is recorded once a message shows that it is admitted. A proposer's store is recorded by an
+    acceptor before the acceptor promises anything, and by all other actors once it leads. So an empty disk that was
+    started by mistake is not mistaken for the real one.
     """
     if store == ACCEPTOR_STORE:
         return any(map(_shows_admission, messages))
@@ -112,16 +113,16 @@ class Admission:
         self._known = context.membership.present_stores(context.node, store_reader.peer_stores())
         # Whether this store may promise and vote. Once true, it stays true.
         self.is_admitted = self._facts.is_admitted
-        # Groups in which this store never promises or votes.
-        # It got votes there for two values at one ballot when it replaced a lost member.
+        # Groups in which this store never promises or votes, because it copied votes for two values at one ballot when
+        # it replaced a lost member.
         self.abstains = self._facts.abstentions
         # The other members that have registered this store.
         self.answered_by = {other for other in self._quorum.members if self._facts.is_registered_by(other)}
         # Whether one of those members is admitted and has a cluster id.
         self._is_invited = False
-        # Whether this store has listened long enough to hear a rival.
+        # Whether this store has listened long enough to detect a foreign cluster.
         self._has_listened = False
-        # Whether the store has on disk that it has heard a rival.
+        # Whether the store has recorded on disk that it has seen a foreign cluster.
         self._remembers_rival = self._facts.has_seen_cluster
         self.needed_count = context.quorum.admit_count
         # The pause before the store asks again. It doubles each time.
@@ -152,9 +153,9 @@ class Admission:
                 self.refresh = None
 
     def remember_foreign_cluster(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
-        """Return the record that this store has heard a rival, if that is new. The actor has to sync it.
+        """Return the record that this store has seen a foreign cluster, unless it exists. The actor must sync it.
 
-        A store that `is_refused` stops, and may not have heard the refusing cluster's id.
+        A store that `is_refused` stops, and may not have seen the id of the cluster that refused it.
         """
         foreign_nodes = self._context.foreign_nodes
         if self.is_admitted or self._remembers_rival or not (foreign_nodes or is_refused):
@@ -164,7 +165,7 @@ class Admission:
 
     @property
     def awaits_foreign_cluster(self) -> bool:
-        """Return whether the store has heard a rival, now or in an earlier run, and no cluster has taken it in."""
+        """Return whether the store has ever seen a foreign cluster, and has not joined any cluster."""
         has_cluster = self.is_admitted or bool(self._context.cluster_id.known)
         return not has_cluster and (self._remembers_rival or bool(self._context.foreign_nodes))
 
@@ -174,8 +175,8 @@ class Admission:
             case RegisterStore():
                 return self._register(source, message)
             case Begin() if self.is_admitted:
-                # An admitted store asks once more, only to be refused by members that know another store of this
-                # node. That would show that this may be the directory of another cluster.
+                # An admitted store asks once more, so that members that know another store of this node can reject it.
+                # That would show that this may be the directory of another cluster.
                 return Effects(send=(Send(ACCEPTORS, RegisterStore(self._store_id)),))
             # The other messages only serve the admission.
             case _ if self.is_admitted:
@@ -205,14 +206,14 @@ class Admission:
     def _ask_registration(self) -> Effects:
         """Ask all acceptors to register this store, and repeat that after a pause.
 
-        Their answers also reveal an existing cluster.
+        Their replies also reveal an existing cluster.
         """
         pause = StartTimer(REGISTER_STORE, self._pause_seconds, self._pause_seconds)
         self._pause_seconds = min(2 * self._pause_seconds, self._settings.backoff_cap_seconds)
         return Effects(send=(Send(ACCEPTORS, RegisterStore(self._store_id)),), timers=(pause,))
 
     def _register(self, source: str, message: RegisterStore) -> Effects:
-        """Register another member's store before telling it so. Refuse a second store of that member."""
+        """Register another member's store, and then confirm it. Reject a second store of the same member."""
         # A store cannot vouch for itself, and only members are admitted.
         if source == self._node or source not in self._quorum.members:
             return NOTHING
@@ -221,10 +222,11 @@ class Admission:
         if known != message.store_id:
             return sending(source, StoreMismatch(ACCEPTOR_STORE, known, message.store_id))
         if self.awaits_foreign_cluster:
-            # With this store's answer, members that have not heard the rival could bootstrap a cluster.
+            # With this store's reply, members that have not seen the foreign cluster could bootstrap a new one.
             return NOTHING
         self._known[f"{source}/introduced"] = known
-        # The record is kept by seat, because a name that returns on a new disk gets a new seat (paxos/members.py).
+        # The record is keyed by member id, because a name that is reused on a new disk gets a new id
+        # (paxos/members.py).
         name = f"{self._membership.member_id_of(source)}/introduced"
         is_founded = self.is_admitted and bool(self._context.cluster_id.known)
         effects = Effects(persist=(PeerStore(name, known),), send=(Send(source, StoreRegistered(known, is_founded)),))
@@ -236,17 +238,17 @@ class Admission:
     def _registered(self, source: str, message: StoreRegistered) -> Effects:
         """Count a member that has registered this store, and admit the store if that was the last one needed."""
         is_other_member = source != self._node and source in self._quorum.members
-        # The answer may be for another store of this node, and only other members count.
+        # The reply may be for another store of this node, and only other members count.
         if message.store_id != self._store_id or not is_other_member:
             return NOTHING
         self._is_invited |= message.is_founded
-        # A member that has answered need not be there again if this node restarts before its admission.
+        # Persist the reply, so that the member need not be available again if this node restarts before its admission.
         effects = NOTHING if source in self.answered_by else Effects(persist=(self._facts.note_registered_by(source),))
         self.answered_by.add(source)
         return effects + self._admit() if self._is_admissible() else effects
 
     def _admit(self) -> Effects:
-        """Let the store vote from now on, write that down, and stop asking."""
+        """Admit the store, persist that, and stop requesting registration."""
         self.is_admitted = True
         admitted = Effects(persist=(self._facts.note_admitted(),), timers=(CancelTimer(REGISTER_STORE),))
         return admitted + sending_local(Admitted(tuple(sorted(self.answered_by))))
@@ -255,13 +257,13 @@ class Admission:
 def admission_of(
     context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False
 ) -> VotingGate:
-    """Return what has to happen before the store may vote.
+    """Return the role that decides when the store may vote.
 
-    While the cluster has its first members, a store needs the admission. After a change of the members, every store
-    that is not admitted yet copies the others' votes instead, whichever member it belongs to.
+    While the cluster has its first members, that is the admission. After a membership change, every store that is not
+    admitted yet copies the others' votes instead, whichever member it belongs to.
     """
     admission = Admission(context, store_reader, store_id, has_replica=has_replica)
-    # Memberships are numbered from 0, and each change of the members raises the number.
+    # Memberships are numbered from 0, and each change raises the number.
     has_first_members = context.quorum.number == 0
     if has_first_members or admission.is_admitted:
         return admission

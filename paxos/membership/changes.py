@@ -1,8 +1,8 @@
-"""Changes of the members, as a node's log store sees them: which change may be proposed, and which were decided.
+"""Membership changes as seen by a node's log store: which change may be proposed, and which were decided.
 
-Only a node that counts the latest members proposes the next ones. So the memberships form one chain, and the members of
-each decide the next. A node that learns of a decision restarts with the new members, and the other nodes hear of the
-decision from that node.
+Only a node that has the latest membership proposes the next one. So the memberships form a single chain, and the
+members of each decide the next. A node that learns a decision restarts with the new membership, and then informs the
+other nodes.
 """
 
 from redpaxos.paxos.batch import decode_batch
@@ -18,7 +18,7 @@ from redpaxos.paxos.values import Command
 
 
 class DecisionWatch:
-    """Tells the node when it has learned a decree that decides the next members."""
+    """Notifies the node when it has learned a decree that decides the next membership."""
 
     handles = (Executed,)
 
@@ -28,9 +28,9 @@ class DecisionWatch:
 
 
 class BootstrapWatch:
-    """Takes the cluster's id when the node has learned its decree.
+    """Adopts the cluster id when the node has learned its decree.
 
-    The acceptors that voted for the id take it from this node's frames.
+    The acceptors that voted for the id adopt it from this node's frames.
     """
 
     handles = (Executed,)
@@ -39,7 +39,7 @@ class BootstrapWatch:
         self._context = context
 
     def handle(self, source: str, message: Executed) -> Effects:
-        """Keep the id, and the release that was decided with it."""
+        """Adopt the cluster id, and the cluster version that was decided with it."""
         # The decree's one entry has the cluster's id as its id, and the release as its value.
         entry = message.entries[0]
         context = self._context
@@ -50,9 +50,9 @@ class BootstrapWatch:
 
 
 def learned_members(node: str, members: Membership, store_reader: StoreReader) -> Membership:
-    """Return the latest members whose decrees the store has, or `members` if the node has lost its seat in the change.
+    """Return the latest membership in the store's decrees, or `members` if the node lost its member id.
 
-    A member that leaves continues until another node counts the new members, because the other nodes may need its vote
+    A departing member continues until another node uses the new membership, because the other nodes may need its vote
     to learn the decision.
     """
     latest, _ = _follow(members, store_reader)
@@ -62,18 +62,18 @@ def learned_members(node: str, members: Membership, store_reader: StoreReader) -
 
 
 def objection(group: str, command: Command, context: NodeContext, store_reader: StoreReader) -> str:
-    """Return why this node must not propose these members now, or an empty string."""
+    """Return why this node must not propose this membership now, or an empty string."""
     number = members_number(group)
     members = context.membership
     wanted = decode_members(command.value)
-    # Number 0 decides no members but the cluster's id, which no client may propose.
+    # Number 0 decides the cluster id rather than a membership, and no client may propose it.
     if group == FOUNDING:
         return "only the leader generates the cluster id"
     if wanted is None or wanted.number != number:
-        # Such a value changes no members, so it does no harm.
+        # Such a value does not change the membership, so it is harmless.
         return ""
     if number <= members.number:
-        # The decree is decided already, so a proposal can only bring back that decision.
+        # The decree is decided already, so a proposal can only return that decision.
         return ""
     latest, next_number = _follow(members, store_reader)
     is_next_decree = latest == members and next_number == number
@@ -86,13 +86,13 @@ def objection(group: str, command: Command, context: NodeContext, store_reader: 
 
 
 def _follow(members: Membership, store_reader: StoreReader) -> tuple[Membership, int]:
-    """Return the latest members whose decrees the store has, and the first number that it lacks."""
+    """Return the latest membership in the store's decrees, and the first decree number that the store lacks."""
     number = members.number + 1
     # The store returns one slot however small the limit is, and a decree has no more.
     while learned := store_reader.learned(members_group(number), first_slot=0, limit_bytes=1):
         values = [action.value for action in decode_batch(learned[0].value).actions if isinstance(action, Command)]
         decided = values[0] if values else b""
-        # A decided value that is no valid change uses up its number, and leaves the members as they are.
+        # A decided value that is not a valid change uses up its number, and leaves the membership unchanged.
         members = successor(members, number, decided) or members
         number += 1
     return members, number

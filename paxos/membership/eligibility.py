@@ -1,4 +1,4 @@
-"""Check at a node's start that its stores belong together, and that the node has a seat.
+"""Check at startup that a node's stores belong together, and that the node is a member.
 
 Each function returns why the node must not start, or an empty string.
 """
@@ -13,9 +13,9 @@ from redpaxos.paxos.storage.reader import StoreReader
 
 
 def objection_to_stores(node: str, stores: Mapping[str, StoreReader]) -> str:
-    """Object if one store of the node remembers another id for a store of the same node.
+    """Return an error if one of the node's stores has recorded a different id for one of its stores.
 
-    Other members would notice such a replaced store too, but a single member has nobody to tell it.
+    Other members would also notice a replaced store, but a single-member cluster has no other members.
     """
     for store in stores.values():
         for name, other in stores.items():
@@ -27,14 +27,14 @@ def objection_to_stores(node: str, stores: Mapping[str, StoreReader]) -> str:
 
 
 def objection_to_correction(node: str, name: str, stores: Mapping[str, StoreReader], asked: Membership) -> str:
-    """Object to correcting the first members of the store `name` to `asked`, once the node has taken part.
+    """Return an error if it is too late to correct the first members of the store `name` to `asked`.
 
-    Until then an operator may fix a typo in --members by a restart. A new store has no members to correct.
-    The caller has found that `asked` differs from the store's members.
+    Until the node has participated, an operator may fix a typo in --members by restarting. A new store has no members
+    to correct. The caller has already found that `asked` differs from the store's members.
     """
     facts = StoreFacts(stores[name])
     is_used = any(map(_is_used, stores.values()))
-    # An admission counts only among the members that it was for.
+    # An admission is valid only for the membership in which it was granted.
     has_taken_part = is_used or any(StoreFacts(store).is_admitted for store in stores.values())
     if not facts.first_members or not has_taken_part:
         return ""
@@ -52,26 +52,26 @@ def _is_used(store: StoreReader) -> bool:
     has_chosen_value = bool(store.learned_end(LOG)[0])
     if has_promise_or_vote or has_used_round or has_chosen_value:
         return True
-    # A store that knows of a change of the members has followed a running cluster.
+    # A store that has recorded a membership change has followed a running cluster.
     return StoreFacts(store).later_members.number > 0
 
 
 def objection_to_voting(node: str, acceptor: StoreFacts, latest: Membership) -> str:
-    """Object unless this acceptor may vote, now or after its state transfer."""
+    """Return an error unless this acceptor may vote, now or after its state transfer."""
     if node not in latest.members and latest.number == 0:
         return f"node {node} is not among the members {latest.shown}, so it cannot be an acceptor"
     if node not in latest.members:
-        # Only for the last change do the members tell whether it was a removal or a replacement.
+        # The membership records only for the last change whether it was a removal or a replacement.
         last_change = "it was removed" if latest.has_shrunk else "another node has replaced it"
         how = last_change if latest.former[-1:] == (node,) else "it was removed or replaced"
         return f"node {node} is not a member any more, {how}: the members are {latest.shown}"
     store_id = acceptor.store_id
     is_admitted = acceptor.is_admitted
     is_members_store = is_admitted or latest.store_of(node) == store_id
-    # Only while the first members last can a store be admitted that no decision has named.
+    # A store that no decision has named can be admitted only in the initial membership.
     if latest.number > 0 and not is_members_store:
         return f"node {node} has acceptor store {store_id}, which never belonged to a member: {LOST_STORE_ADVICE}"
-    # A store that voted in a former seat has missed what was chosen since, even if the members name it.
+    # A store that voted under a former member id has missed what was chosen since, even if the members name it.
     has_former_seat = node in latest.returned and not acceptor.has_member_id(latest.member_id_of(node))
     if is_admitted and has_former_seat:
         return f"node {node} has rejoined with a new disk, and this is the old one: do not reuse store {store_id}"

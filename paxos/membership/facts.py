@@ -1,4 +1,4 @@
-"""The facts that a store keeps about itself, as PeerStore records.
+"""A store's metadata about itself, kept as PeerStore records.
 
 Their names begin with a slash, which no node's name does.
 
@@ -7,18 +7,18 @@ name                  value    meaning
 /acquainted/[N/]NODE  own id   NODE has registered the store, after N corrections of the first members
 /abstains/GROUP       own id   the acceptor takes no part in this group
 /refreshed/NUMBER     own id   the acceptor has refreshed its votes among the members of this number
-/seat/SEAT            own id   the store took this seat under a former member's name, before it had voted
-/copied               own id   the store is behind a copy that has taken part, and may never take part again
-/heard                own id   before its admission, the store has heard an existing cluster, and so bootstraps none
+/seat/MEMBER_ID       own id   the store took this member id under a former member's name, before it had voted
+/copied               own id   the store is behind a copy that has participated, and may never participate again
+/heard                own id   before its admission, the store saw an existing cluster, and so never bootstraps
 /heard/N              own id   the same for a cluster without an id, after N corrections of the first members
-/namesake/STATE       own id   another node has answered under this node's name; STATE is `waiting` or `admitted`
+/namesake/STATE       own id   another node has replied under this node's name; STATE is `waiting` or `admitted`
 /life/INCARNATION     N:HEX    a former incarnation made N synced writes, of which the last had these stamps
 /members              names    the first members
 /members-corrected/N  names    the first members, as they were corrected before the store took part
 /members/NUMBER       JSON     the members after a change
 /cluster-id           the id   the cluster's id (paxos/storage/cluster_id.py)
-/founder              empty    a node of release 4 or later has made this log store (paxos/replica/upgrade.py)
-/release/NUMBER       empty    the cluster runs as this release (paxos/storage/formats.py)
+/founder              empty    a node of release 4 or later created this log store (paxos/replica/upgrade.py)
+/release/NUMBER       empty    the cluster version is this release (paxos/storage/formats.py)
 """
 
 from redpaxos.paxos.members import Membership, decode_members, encode_members
@@ -40,9 +40,9 @@ _LATER = "/members/"
 
 
 class StoreFacts:
-    """The facts of one store when this object was made.
+    """A snapshot of one store's metadata, taken when this object is created.
 
-    Each `note_` method returns the record that the caller has to write.
+    Each `note_` or `record_` method returns the record that the caller must write.
     """
 
     def __init__(self, store_reader: StoreReader, store_id: str = "") -> None:
@@ -55,18 +55,18 @@ class StoreFacts:
         self._registered_by = f"{_REGISTERED_BY}{self._correction_count}/" if self._correction_count else _REGISTERED_BY
         # Whether the store may vote, or once was allowed to.
         self.is_admitted = self._known.get(ADMITTED) == self.store_id
-        # Whether the store was found to be stale, and so may never take part again.
+        # Whether the store was found to be stale, and so may never participate again.
         self.is_copied = _COPIED in self._known
         # The groups in which the acceptor takes no part.
         self.abstentions = frozenset(self._under(ABSTAINS))
-        # A cluster without an id cannot invite a store. So a store that heard it through a typo in --members has to
-        # forget it with the correction, or could never join it.
+        # A cluster without an id cannot invite a store. So a store that saw it because of a typo in --members must
+        # forget it after the correction, or it could never join.
         self._heard_without_id = f"{_HEARD}/{self._correction_count}"
-        # Whether the store has heard an existing cluster before its admission.
+        # Whether the store has seen an existing cluster before its admission.
         self.has_seen_cluster = _HEARD in self._known or self._heard_without_id in self._known
-        # A node of the same name that the store heard while it waited is gone once the store has the seat.
+        # A duplicate node that the store saw while it waited is gone once the store is admitted.
         self._duplicate_name = _DUPLICATE_NAME + ("admitted" if self.is_admitted else "waiting")
-        # Whether another node has answered under this node's name.
+        # Whether another node has replied under this node's name.
         self.has_seen_duplicate_name = self._duplicate_name in self._known
 
     def _under(self, prefix: str) -> dict[str, str]:
@@ -90,13 +90,13 @@ class StoreFacts:
 
     @property
     def later_members(self) -> Membership:
-        """Return the members after the last change that the store knows of; none if it knows of no change."""
+        """Return the membership after the last recorded change, or an empty membership if there was no change."""
         found = map(decode_members, self._under(_LATER).values())
         return max(filter(None, found), key=lambda members: members.number, default=Membership())
 
     @property
     def former_incarnations(self) -> list[Mark]:
-        """Return the last mark of each incarnation before the one that began last."""
+        """Return the last write position of each incarnation before the latest."""
         by_incarnation = {int(incarnation): text.split(":") for incarnation, text in self._under(_INCARNATION).items()}
         return [
             Mark(incarnation, int(count), bytes.fromhex(trail))
@@ -125,7 +125,7 @@ class StoreFacts:
         return PeerStore(_COPIED, self.store_id)
 
     def record_seen_cluster(self, cluster_id: str) -> PeerStore:
-        """Return the record of an existing cluster. One that runs as release 3 or earlier has an empty id."""
+        """Return the record of an existing cluster. A cluster at release 3 or earlier has an empty id."""
         return PeerStore(_HEARD if cluster_id else self._heard_without_id, self.store_id)
 
     def note_duplicate_name(self) -> PeerStore:

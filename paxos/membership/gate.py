@@ -16,12 +16,12 @@ _MAX_PROBES = 100
 class VotingGate(Role, Protocol):
     """The role that decides when an acceptor's store may vote: an Admission or a StateTransfer.
 
-    The store may vote in a group if it `is_admitted`, and not `keeps_out_of(group)`.
+    The store may vote in a group if `is_admitted` is true and `keeps_out_of(group)` is false.
     """
 
     # Once true, it stays true.
     is_admitted: bool
-    # The members that have answered, and how many have to.
+    # The members that have replied, and how many are needed.
     answered_by: set[str]
     needed_count: int
 
@@ -32,7 +32,7 @@ class VotingGate(Role, Protocol):
 
     @property
     def awaits_foreign_cluster(self) -> bool:
-        """Whether a rival keeps the store from bootstrapping a cluster."""
+        """Whether a foreign cluster prevents the store from bootstrapping a cluster."""
         ...
 
     def keeps_out_of(self, group: str) -> bool:
@@ -44,14 +44,14 @@ class VotingGate(Role, Protocol):
         ...
 
     def remember_foreign_cluster(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
-        """Return the records to sync, so that the store bootstraps no cluster beside a rival after a restart."""
+        """Return the records to sync, so that a restart does not bootstrap a cluster next to a foreign one."""
         ...
 
 
 class GuardedRoleGroup(RoleGroup):
     """A role group that handles only the admission's messages until the store is admitted.
 
-    Where the store abstains, it handles none.
+    In a group from which the store abstains, it handles no messages.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class GuardedRoleGroup(RoleGroup):
     ) -> None:
         super().__init__(node, roles, readers)
         self._admission = admission
-        # Only a refresh changes this, and the actor makes its role groups again after a refresh has written.
+        # Only a refresh changes this, and the actor rebuilds its role groups after a refresh has written.
         self._abstains = admission.keeps_out_of(group)
         # The last pre-vote of each candidate, which is answered after the admission.
         # So an election that is in progress need not ask again.
@@ -70,7 +70,7 @@ class GuardedRoleGroup(RoleGroup):
         if self._abstains:
             return NOTHING
         if self._admission.is_admitted:
-            # No admission is taken back, so this object's handle() becomes the plain one, which spares the checks.
+            # An admission is never revoked, so switch to the base class's handle(), which skips these checks.
             self.handle = super().handle  # type: ignore[method-assign]
             return self.handle(source, message)
         if isinstance(message, Probe) and len(self._probes) < _MAX_PROBES:
@@ -80,7 +80,7 @@ class GuardedRoleGroup(RoleGroup):
         return RoleGroup.handle(self, source, message) + self._answer_probes()
 
     def _answer_probes(self) -> Effects:
-        """Answer the pre-votes that waited, if the store may vote now."""
+        """Answer the deferred pre-votes, if the store may vote now."""
         if not self._admission.is_admitted:
             return NOTHING
         probes = self._probes

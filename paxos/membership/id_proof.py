@@ -1,17 +1,18 @@
-"""Decide from which frames an actor that has no cluster id may take one.
+"""Decide from which frames an actor without a cluster id may adopt one.
 
-After all disks were emptied, the former cluster's id may still be heard: in a late frame, or from a node that has kept
-its disk. If a new acceptor took that id, the former clients would trust the new cluster. So an actor takes an id only
+After all disks were emptied, the former cluster's id may still appear: in a late frame, or from a node that has kept
+its disk. If a new acceptor adopted that id, the former clients would trust the new cluster. So an actor adopts an id
+only
 
 - if it has voted for that id;
-- from a proposer that has just had it decided, or from an acceptor, if the actor remembers that sender's store from
-  before;
-- from an admitted acceptor that answers this very store's request to be registered;
+- from an acceptor, or from a proposer that announces the decision, if the actor had already recorded the sender's
+  store;
+- from an admitted acceptor that replies to this store's own registration request;
 - or from the acceptor in its own process.
 
-So each id goes back to votes in the actor's own cluster. Only the first members bootstrap a cluster. A node that
-cannot, such as a node without an acceptor, takes the first id that it hears. That is why an ordinary frame of a log
-store proves nothing.
+So each id can be traced back to votes in the actor's own cluster. Only the first members bootstrap a cluster. A node
+that cannot, such as a node without an acceptor, adopts the first id that it sees. That is why an ordinary frame from a
+log store proves nothing.
 """
 
 from redpaxos.paxos.batch import decode_batch
@@ -28,7 +29,7 @@ from redpaxos.paxos.values import Command
 
 
 def _announces_id(envelope: Envelope) -> bool:
-    """Return whether the envelope has the decision on the cluster's id."""
+    """Return whether the envelope contains the decision on the cluster id."""
     return any(
         group_message.group == FOUNDING and isinstance(group_message.message, Decided)
         for group_message in envelope.messages
@@ -36,7 +37,7 @@ def _announces_id(envelope: Envelope) -> bool:
 
 
 class IdProof:
-    """The rule above, for one actor."""
+    """Decides for one actor whether a frame proves the cluster id."""
 
     def __init__(self, context: NodeContext, store_reader: StoreReader, store: str) -> None:
         self._context = context
@@ -45,15 +46,15 @@ class IdProof:
         self._store_id = store_reader.identity.store_id
         # The id of the acceptor store in this process; empty if there is none.
         self._acceptor_store_id = self._store_id if store == ACCEPTOR_STORE else context.cluster_id.acceptor_store_id
-        # From when on the actor may ask for a proof again, in milliseconds.
+        # The earliest time at which the actor may request a proof again, in milliseconds.
         self._asks_at = 0
 
     def is_proven(self, envelope: Envelope, *, is_remembered: bool) -> bool:
-        """Return whether the actor may take the id of this frame.
+        """Return whether the actor may adopt the cluster id of this frame.
 
-        `is_remembered` says whether it remembers the sender's store.
+        `is_remembered` is true if the actor has recorded the sender's store.
         """
-        # An id that the operator has named at the start needs no proof.
+        # An id that the operator gave at startup needs no proof.
         is_given_by_user = envelope.cluster_id == self._context.cluster_id.given
         is_from_own_acceptor = envelope.store_id == self._acceptor_store_id
         if is_given_by_user or is_from_own_acceptor:
@@ -63,25 +64,25 @@ class IdProof:
             return True
         messages = [group_message.message for group_message in envelope.messages]
         cannot_bootstrap = not self._acceptor_store_id or self._is_newcomer()
-        # Such an actor takes the id from any store that has shown that it takes part in the cluster.
+        # Such an actor adopts the id from any store that has shown that it participates in the cluster.
         if cannot_bootstrap:
             return is_remembered or should_remember_store(envelope.store, messages, self._store)
         is_invited = StoreRegistered(self._store_id, is_founded=True) in messages
         return is_invited or self._has_voted_for(envelope.cluster_id)
 
     def ask(self) -> Send | None:
-        """Return a question whose answer proves the id, unless the actor has asked a moment ago."""
+        """Return a request whose response proves the id, or None if the actor sent one recently."""
         now = self._context.time.milliseconds
         if now < self._asks_at:
             return None
         self._asks_at = now + round(1000 * self._context.settings.fetch_backoff_seconds)
         if self._store == ACCEPTOR_STORE:
             return Send(ACCEPTORS, RegisterStore(self._store_id))
-        # Any answer of the acceptor in this process is a proof.
+        # Any reply from the acceptor in this process is a proof.
         return Send(self._context.node, AskReport())
 
     def _is_newcomer(self) -> bool:
-        """Return whether this is an acceptor that is no first member and is not admitted, and so cannot bootstrap.
+        """Return whether this acceptor is neither a first member nor admitted, and so cannot bootstrap.
 
         Such an acceptor votes only after it has copied the votes of the cluster's members.
         """

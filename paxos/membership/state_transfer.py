@@ -2,10 +2,10 @@
 
 A new acceptor has promised nothing and voted for nothing. So a quorum with the new acceptor could miss a value that a
 quorum with the lost acceptor chose. Therefore the new acceptor first asks members for their promises and votes in every
-group, and keeps the highest of each. It asks so many members that one of them was in every such quorum
-(`Membership.transfer_count`). Those members count the new membership already, so they ignore proposers that count the
-former one. Until the transfer is over, the new acceptor takes no part. docs/internals/protocol.md#membership-changes
-has the argument.
+group, and keeps the highest of each. It asks enough members that one of them was in every such quorum
+(`Membership.transfer_count`). Those members already use the new membership, so they ignore proposers that use the
+former one. The new acceptor does not participate until the transfer is complete.
+docs/internals/protocol.md#membership-changes has the argument.
 
 The new acceptor inherits these votes: it reports them to proposers, but never to learners. Slots that members have
 truncated have no votes. So this node's replica needs a snapshot of those slots before the acceptor may vote.
@@ -36,18 +36,18 @@ REPLICA = "replica"
 _START = AskState(group="", slot=0)
 _PAGE_BYTES = 256 * 1024
 _RECORD_BYTES = 64
-# A page has at most so many groups, because each takes a look-up, and votes wait meanwhile.
+# The maximum number of groups in a page. Each needs a lookup, during which votes are delayed.
 _GROUP_COUNT = 100
 _TIMEOUT_FACTOR = 4
 _PAGES_PER_SPEEDUP = 64
-"""After so many pages of one member the pauses are half as long, and so on.
+"""The pause between pages is halved after every this many pages from one member.
 
-Otherwise a transfer might never end under load.
+Otherwise a transfer might never finish under load.
 """
 
 
 class StateSource:
-    """A member's side: sends a new member this acceptor's promises and votes, a page at a time."""
+    """The sending side: sends this acceptor's promises and votes to a new member, one page at a time."""
 
     handles = (AskState,)
 
@@ -58,11 +58,11 @@ class StateSource:
         self._store_reader = store_reader
 
     def handle(self, source: str, message: AskState) -> Effects:
-        """Answer a member. Other nodes get no answer."""
+        """Reply to a member. Ignore other nodes."""
         return sending(source, self._page(message)) if source in self._quorum.members else NOTHING
 
     def _page(self, asked: AskState) -> StatePage:
-        """Return the promises and votes from the asked group and slot on, as many as fit a page."""
+        """Return one page of promises and votes, starting at the requested group and slot."""
         known = self._membership.present_stores(self._node, self._store_reader.peer_stores())
         abstentions = StoreFacts(self._store_reader).abstentions
         groups: list[GroupState] = []
@@ -96,13 +96,13 @@ class StateSource:
 
 
 class StateTransfer:
-    """The new member's side, and its VotingGate. Afterwards the store is admitted, and the node restarts."""
+    """The receiving side, and the new member's VotingGate. When it finishes, the node restarts as admitted."""
 
     handles = get_args(StateTransferMessage)
     # Only the Admission after that restart lets the store vote, or refreshes it.
     is_admitted = False
     refresh = None
-    # A new member never bootstraps a cluster, so rivals do not concern it.
+    # A new member never bootstraps a cluster, so it ignores foreign clusters.
     awaits_foreign_cluster = False
 
     def __init__(
@@ -124,9 +124,9 @@ class StateTransfer:
         # How many members have to send their whole state.
         self.needed_count = context.membership.transfer_count
         self.is_over = False
-        # Members whose whole state is here.
+        # Members whose complete state has been received.
         self.answered_by: set[str] = set()
-        # Members that were doubted since they were last asked.
+        # Members that were suspected since they were last asked.
         self._doubted: set[str] = set()
         # Members that have ever sent their last page, even if they have to be asked again.
         self._has_ended: set[str] = set()
@@ -136,14 +136,14 @@ class StateTransfer:
         self._next_requests = dict.fromkeys(self._sources, _START)
         # The number of pages from the current member.
         self._page_count = 0
-        # Whether a page was requested and has not come. Only such a page is taken: each page is compared with the
-        # store, so the records of the page before it have to be written first.
+        # Whether a page was requested and has not arrived. Only that page is accepted: each page is compared with the
+        # store, so the records of the previous page must be written first.
         self._is_asking = False
-        # The acceptor store of each member, on which all answers so far agree.
+        # The acceptor store of each member, on which all replies so far agree.
         self._stores: dict[str, str] = {}
 
     def keeps_out_of(self, group: str) -> bool:
-        """Return False: abstentions take effect after the restart, and until then the store votes nowhere."""
+        """Return False: abstentions take effect after the restart, and the store does not vote before then."""
         return False
 
     def reload(self, store_reader: StoreReader) -> None:
@@ -154,7 +154,7 @@ class StateTransfer:
         return ()
 
     def handle(self, source: str, message: StateTransferMessage) -> Effects:
-        """Request a page, or keep what it brings."""
+        """Request a page, or store a page that has arrived."""
         match message:
             case _ if self.is_over:
                 return NOTHING
@@ -165,7 +165,7 @@ class StateTransfer:
             case StatePage():
                 return self._take(source, message)
             case Suspected():
-                # This node is never asked for a page, so a doubt about it changes nothing.
+                # This node is never asked for a page, so suspecting it changes nothing.
                 self._doubted |= {message.member} - {self._node}
                 return NOTHING
             case Expired():
@@ -174,13 +174,13 @@ class StateTransfer:
                 assert_never(message)
 
     def _ask(self) -> Effects:
-        """Ask one member for a page, and tell all nodes the membership.
+        """Request a page from one member, and send the membership to all nodes.
 
         A node that does not know the new membership would ignore this node.
         """
         source = self._sources[0]
         self._is_asking = True
-        # The answer to this request is newer than all doubts so far.
+        # The reply to this request is newer than every suspicion so far.
         self._doubted.discard(source)
         timeout = StartTimer(STATE_LOST, self._settings.retry_seconds * _TIMEOUT_FACTOR)
         return Effects(
@@ -189,9 +189,9 @@ class StateTransfer:
         )
 
     def _expired(self, message: Expired) -> Effects:
-        """Ask for the next page after a pause, ask the next member if one is silent, or ask the replica again."""
+        """Handle a timer: request the next page, switch to the next member, or ask the replica again."""
         if message.timer == STATE_LOST:
-            # The member may be away, so the next member is asked.
+            # The member may be down, so the next member is asked.
             self._sources = [*self._sources[1:], self._sources[0]]
             self._page_count = 0
         if message.timer == REPLICA:
@@ -199,9 +199,9 @@ class StateTransfer:
         return self._ask() if message.timer in (STATE_LOST, NEXT_STATE) else NOTHING
 
     def _take(self, source: str, page: StatePage) -> Effects:
-        """Keep what the awaited page brings, and continue with the next page or the next member."""
+        """Store the expected page, and continue with the next page or the next member."""
         is_from_asked_member = self._is_asking and source == self._sources[0]
-        # Any other page is late or repeated.
+        # Any other page is late or a duplicate.
         if not is_from_asked_member or page.asked != self._next_requests[source]:
             return NOTHING
         self._is_asking = False
@@ -215,7 +215,7 @@ class StateTransfer:
             self._next_requests[source] = page.next
             self._page_count += 1
         else:
-            # The member's next request stays that for its last page, in case the member is asked again.
+            # Keep the request for the member's last page, in case the member is asked again.
             self.answered_by.add(source)
             self._sources.remove(source)
             self._page_count = 0
@@ -225,10 +225,10 @@ class StateTransfer:
         return effects + self._advance()
 
     def _take_back_doubted(self) -> None:
-        """Ask the doubted members for their last page again.
+        """Request the last page again from the suspected members.
 
-        The member that has just sent its last page may know that their stores are stale. This happens only once
-        for each member that ends, because under load there are always doubts, and the transfer has to end.
+        The member that has just sent its last page may know that their stores are stale. This happens only once per
+        finished member, because under load there are always suspicions, and the transfer must terminate.
         """
         self._sources += sorted(self.answered_by & self._doubted)
         self.answered_by -= self._doubted
@@ -248,14 +248,14 @@ class StateTransfer:
         return self._finish()
 
     def _finish(self) -> Effects:
-        """Write down that the store may vote, and tell the node."""
+        """Persist that the store may vote, and notify the node."""
         admitted = Effects(persist=(self._facts.note_admitted(),))
         return admitted + sending_local(StateTransferred(tuple(sorted(self.answered_by))))
 
     def _await_replica(self) -> Effects:
         """Ask this node's replica for a snapshot of the truncated slots, until it has one.
 
-        The answer only has to show that the snapshot exists, so its content is not used.
+        The reply only has to show that the snapshot exists, so its content is not used.
         """
         self._awaits_replica = True
         timer = StartTimer(REPLICA, self._settings.retry_seconds)
@@ -273,7 +273,7 @@ class StateTransfer:
         return Effects(timers=(CancelTimer(REPLICA),)) + self._advance()
 
     def _check_stores(self, source: str, page: StatePage) -> None:
-        """Raise ConflictingStoresError if members know different stores of one of them.
+        """Raise ConflictingStoresError if members have recorded different stores for the same member.
 
         One of those stores may belong to another cluster.
         """
@@ -286,9 +286,9 @@ class StateTransfer:
                 )
 
     def _new_records(self, page: StatePage) -> Iterable[Record]:
-        """Yield the records for what the page has that is new, or higher than in this store.
+        """Yield records for everything in the page that is new, or higher than in this store.
 
-        The promise is raised to the highest vote too, because a vote is also a promise of its ballot.
+        The promise is also raised to the highest vote, because a vote is also a promise of its ballot.
         """
         states = {state.group: state for state in page.groups}
         votes: dict[str, list[GroupVote]] = {group: [] for group in states}
@@ -306,7 +306,7 @@ class StateTransfer:
                 yield Truncated(group, state.truncated_end)
             if state.abstains:
                 yield self._facts.note_abstention(group)
-            # Votes that this store has truncated do not come back. The truncation above applies after these votes.
+            # Votes that this store has truncated are not restored. The truncation above applies after these votes.
             truncated_end = self._store_reader.truncated(group)
             yield from self._new_votes(group, [vote for vote in received if vote.slot >= truncated_end])
 
@@ -314,7 +314,7 @@ class StateTransfer:
         """Yield a record for each received vote that has a higher ballot than this store's vote in that slot."""
         if not received:
             return
-        # END_SLOT only serves as a limit that no size reaches.
+        # END_SLOT is used here only as an unreachable size limit.
         own_votes = self._store_reader.votes(group, received[0].slot, received[-1].slot, limit_bytes=END_SLOT)
         known = {vote.slot: vote for vote in own_votes}
         for vote in received:
@@ -336,7 +336,7 @@ class StateTransfer:
 
 
 class Refresh(StateTransfer, Working):
-    """After a removal, each remaining member copies the promises and votes of a quorum, while it continues voting.
+    """After a removal, each remaining member copies the promises and votes of a quorum, and keeps voting.
 
     Three of five members may have chosen a value. If one of them is removed, every quorum of the four still knows the
     value. After a second removal, a quorum of the three might not. So a member takes no part in deciding the next
@@ -344,32 +344,32 @@ class Refresh(StateTransfer, Working):
     chosen it. docs/internals/protocol.md#membership-changes has the argument.
 
     A page is compared with the store only when all promises and votes of the cycle are on disk. Before the next
-    message, the actor makes its acceptors again from the store. So no promise or vote ever falls.
+    message, the actor rebuilds its acceptors from the store. So no promise or vote ever goes backwards.
     """
 
     def __init__(
         self, context: NodeContext, store_reader: StoreReader, store_id: str, *, has_replica: bool = False
     ) -> None:
         super().__init__(context, store_reader, store_id, has_replica=has_replica)
-        # This store is one of the quorum.
+        # This store counts towards the quorum.
         self.answered_by.add(context.node)
         # Pages that wait for the end of the cycle, each with its sender.
         self.backlog: list[tuple[str, StatePage]] = []
-        # Whether the store has got records that the acceptors in memory do not know.
+        # Whether the store has new records that the acceptors in memory have not loaded.
         self.has_written = False
 
     def handle(self, source: str, message: StateTransferMessage) -> Effects:
-        """Put a page off until the end of the cycle, and handle all else as a new member does."""
+        """Defer a page until the end of the cycle, and handle other messages as a new member does."""
         if isinstance(message, StatePage):
             self.backlog.append((source, message))
             return NOTHING
         if isinstance(message, Begin):
-            # The only member has no other to ask, and finishes immediately.
+            # A sole member has nobody to ask, and finishes immediately.
             return self._note_writes(self._advance())
         return self._note_writes(super().handle(source, message))
 
     def work(self) -> Effects:
-        """Keep what the oldest waiting page brings. The actor calls this once the cycle's records are on disk."""
+        """Store the oldest deferred page. The actor calls this once the cycle's records are on disk."""
         return self._note_writes(super().handle(*self.backlog.pop(0)))
 
     def _note_writes(self, effects: Effects) -> Effects:
@@ -377,12 +377,12 @@ class Refresh(StateTransfer, Working):
         return effects
 
     def _new_records(self, page: StatePage) -> Iterable[Record]:
-        """Keep the log's votes for now. They may go only when this node's replica has a snapshot of their slots."""
+        """Defer the log's truncation. Votes may be dropped only once the local replica has a snapshot of them."""
         records = super()._new_records(page)
         return [record for record in records if not (isinstance(record, Truncated) and record.group == LOG)]
 
     def _finish(self) -> Effects:
-        """Write the log's truncation, which was put off, and that the store has refreshed. Tell the node."""
+        """Persist the deferred truncation and the completion of the refresh, and notify the node."""
         truncated = (Truncated(LOG, self._truncated_slot),) if self._truncated_slot else ()
         refreshed = self._facts.note_refreshed(self._membership)
         return Effects(persist=(*truncated, refreshed)) + sending_local(Refreshed(tuple(sorted(self.answered_by))))

@@ -1,12 +1,12 @@
-"""The wire format: a frame holds an envelope, and the envelope holds letters.
+"""The wire format: a frame holds an envelope, and the envelope holds messages.
 
 - A frame is one payload on a channel. Its header is `r`, `p`, the wire version, and 1 if it is signed. In a signed
   frame a tag of 16 bytes follows, made from the channel and the envelope. The rest is the envelope in MessagePack.
-- An envelope names its sender and holds letters, each a message of one group. So many groups share a frame.
+- An envelope names its sender and holds messages, each tagged with its group, so groups can share a frame.
 - A *short frame* has a `Repeat` or an `AskOriginal` in place of the envelope (repeats.py). The last byte of its header
   is higher by 2 or by 4, and its fields follow each other without MessagePack.
 
-Everything is typed and bounded. A frame that does not decode is refused as a whole.
+Everything is typed and bounded. A frame that does not decode is rejected as a whole.
 """
 
 import hashlib
@@ -32,7 +32,7 @@ FRAME_BYTES = 16 * 1024 * 1024
 Secret: TypeAlias = bytes | tuple[bytes, bytes]
 """The key that signs frames, or empty for none.
 
-While a cluster changes it: the key that signs, and a second that is only accepted.
+During key rotation it is a pair: the signing key, and a second key that is only accepted.
 """
 
 _MAGIC = b"rp"
@@ -41,12 +41,12 @@ _TAG_BYTES = 16
 
 DIGEST_BYTES = 4
 MAX_DISTANCE = 255
-"""The distance of a repeat has one byte."""
+"""A repeat's distance is encoded in one byte."""
 _REPEAT_FLAG = 2
 _ASK_FLAG = 4
 FLAGS = slice(3, 4)
 SHORT_FLAGS = frozenset(bytes((flag + signed,)) for flag in (_REPEAT_FLAG, _ASK_FLAG) for signed in (0, 1))
-"""A frame is short if `frame[FLAGS]` is among these. That test makes no call, which counts for every frame."""
+"""A frame is short if `frame[FLAGS]` is in this set. The test runs for every frame, so it avoids a function call."""
 
 
 class GroupMessage(Struct, frozen=True, array_like=True, gc=False):
@@ -57,7 +57,7 @@ class GroupMessage(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Envelope(Struct, frozen=True, array_like=True, gc=False):
-    """Letters from one sender. On each channel the sender numbers its envelopes 1, 2, 3 … within an incarnation."""
+    """Messages from one sender. On each channel the sender numbers its envelopes 1, 2, 3 … within an incarnation."""
 
     cluster: Annotated[str, Meta(max_length=64)]
     source: NodeName
@@ -68,32 +68,32 @@ class Envelope(Struct, frozen=True, array_like=True, gc=False):
     incarnation: Slot
     sequence: Slot
     messages: tuple[GroupMessage, ...]
-    # The members that the node counts, as Quorum.fingerprint; empty for a client.
+    # The sender's membership, as Quorum.fingerprint; empty for a client.
     quorum: Annotated[str, Meta(max_length=16)] = ""
-    # The store that an acceptor answers. Any other store of that node ignores the envelope.
+    # The store that an acceptor replies to. Any other store of that node ignores the envelope.
     addressee: StoreId = ""
-    # The release as which the sender speaks. The header repeats it as the wire version, but is not signed.
+    # The release that the sender uses. The header repeats it as the wire version, but is not signed.
     release: Slot = 1
-    # To a node: the highest release as which the sender is willing to run.
-    # To a client: the cluster's release, as which the client may speak.
+    # To a node: the highest cluster version that the sender supports. To a client: the cluster version, which the
+    # client may use.
     offer: Slot = 1
     # The id of the sender's cluster (paxos/storage/cluster_id.py); empty if the sender knows none.
     cluster_id: Annotated[str, Meta(max_length=16)] = ""
-    # Between nodes: the sender's mark, which names its last synced write, and how often it has recorded the marks of
-    # others (paxos/rollback_detection/detector.py).
+    # Between nodes: the sender's write position, which identifies its last synced write, and how often it has recorded
+    # the positions of others (paxos/rollback_detection/detector.py).
     mark: Mark | None = None
     record_count: Slot = 0
 
 
 class Repeat(Struct, frozen=True, gc=False):
-    """Stands for the envelope of the earlier frame with this digest, under a number that is higher by `distance`."""
+    """A reference to the earlier frame with this digest, with the sequence number increased by `distance`."""
 
     digest: bytes
     distance: int
 
 
 class AskOriginal(Struct, frozen=True, gc=False):
-    """The receiver of a repeat tells its sender that it lacks the frame with this digest."""
+    """The receiver of a repeat reports to the sender that it lacks the frame with this digest."""
 
     digest: bytes
 
@@ -108,12 +108,12 @@ class Codec:
     def __init__(self, cluster: str, secret: Secret = b"") -> None:
         self._cluster = cluster
         keys = secret if isinstance(secret, tuple) else (secret, b"")
-        # The line end that editors add to a file is no part of its secret, whoever reads the file.
-        # A secret of nothing but line ends stays as it is, because an empty one would turn signing off.
+        # Strip the trailing newline that editors add to a secret file, regardless of who read the file. A secret of
+        # only newlines is kept as it is, because an empty one would turn signing off.
         self._secret, self._second_secret = (key.rstrip(b"\r\n") or key for key in keys)
         signed = 1 if self._secret else 0
         self._headers = {release: _header(release, signed) for release in KNOWN_RELEASES}
-        # A frame is accepted only with one of these headers. So a node with a secret refuses unsigned frames.
+        # A frame is accepted only with one of these headers. So a node with a secret rejects unsigned frames.
         self._releases = {header: release for release, header in self._headers.items()}
         self._repeat_header = _header(REPEAT_RELEASE, signed + _REPEAT_FLAG)
         self._ask_header = _header(REPEAT_RELEASE, signed + _ASK_FLAG)
@@ -127,12 +127,12 @@ class Codec:
         return header + body
 
     def frame(self, body: bytes, release: int, channel: str = "") -> bytes:
-        """Return any bytes with a valid header and signature. The simulator tests the body's decoder with this."""
+        """Wrap arbitrary bytes in a valid header and signature. The simulator uses this to test the body's decoder."""
         tag = _tag(self._secret, channel, body) if self._secret else b""
         return self._headers[release] + tag + body
 
     def decode(self, frame: bytes, channel: str = "") -> Envelope:
-        """Return the envelope in a frame that came on this channel.
+        """Return the envelope in a frame that arrived on this channel.
 
         Raises MalformedError if the cluster, version or signature is wrong.
         """
@@ -179,7 +179,7 @@ class Codec:
         raise MalformedError("undecodable", f"a short frame of {len(frame)} bytes")
 
     def _rejection(self, frame: bytes) -> MalformedError:
-        """Return why a frame is refused that is too large or has the wrong header."""
+        """Return the error for a frame that is too large or has the wrong header."""
         if len(frame) > FRAME_BYTES:
             return MalformedError("too large", f"{len(frame)} bytes, at most {FRAME_BYTES} are allowed")
         # The header has the two magic bytes, the wire version at index 2, and then whether the frame is signed.
@@ -194,12 +194,12 @@ class Codec:
         )
 
     def _verified(self, frame: bytes, channel: str) -> bytes:
-        """Return the body of a signed frame; MalformedError if its tag fits neither secret."""
+        """Return the body of a signed frame. Raises MalformedError if its tag matches neither secret."""
         tag = frame[_HEADER_BYTES : _HEADER_BYTES + _TAG_BYTES]
         body = frame[_HEADER_BYTES + _TAG_BYTES :]
         if hmac.compare_digest(tag, _tag(self._secret, channel, body)):
             return body
-        # Only a frame that does not fit the first secret costs a second check.
+        # Only a frame that does not match the first secret costs a second check.
         if self._second_secret and hmac.compare_digest(tag, _tag(self._second_secret, channel, body)):
             return body
         raise MalformedError(
@@ -214,6 +214,6 @@ def _header(release: int, flags: int) -> bytes:
 def _tag(secret: bytes, channel: str, body: bytes) -> bytes:
     """Return the tag of a frame's channel and body. No channel name contains a zero byte.
 
-    The channel is in it because others could repeat the frame on a channel where its sequence number is still new.
+    The channel is included because others could replay the frame on a channel where its sequence number is still new.
     """
     return hmac.digest(secret, b"%b\0%b" % (channel.encode(), body), hashlib.sha256)[:_TAG_BYTES]

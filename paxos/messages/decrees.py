@@ -1,4 +1,4 @@
-"""Messages that list decrees and forget them. Clients send them only to a cluster that runs as release 2 or later."""
+"""Messages that list and forget decrees. Clients send them only if the cluster version is 2 or later."""
 
 from typing import Annotated
 
@@ -7,7 +7,7 @@ from msgspec import Meta, Struct
 from redpaxos.paxos.ballot import Ballot, Digest, Slot
 
 NAME_COUNT = 100
-"""At most so many decrees are listed or forgotten by one message, because votes wait meanwhile."""
+"""The maximum number of decrees that one message lists or forgets, because votes are delayed in the meantime."""
 
 FORGOTTEN_REASON = "the decree was decided, and then forgotten on purpose; its name is never decided again"
 
@@ -23,7 +23,7 @@ class ListDecrees(Struct, frozen=True, array_like=True, tag=62, gc=False):
 
 
 class ListedDecree(Struct, frozen=True, array_like=True, gc=False):
-    """An acceptor's vote for a decree. The ballot is ZERO if it has none, and FORGOTTEN if the decree is.
+    """An acceptor's vote for a decree. The ballot is ZERO without a vote, and FORGOTTEN for a forgotten decree.
 
     The digest is 0 unless the acceptor has cast the vote itself.
     """
@@ -34,9 +34,9 @@ class ListedDecree(Struct, frozen=True, array_like=True, gc=False):
 
 
 class DecreesPage(Struct, frozen=True, array_like=True, tag=63, gc=False):
-    """The acceptor lists decrees in order; a full page may have a next one.
+    """The acceptor lists decrees in order. A full page may be followed by another.
 
-    `quorum_count` of these `members` know every decided decree.
+    Any `quorum_count` of these `members` together know every decided decree.
     """
 
     number: Slot
@@ -53,7 +53,7 @@ class ForgetDecrees(Struct, frozen=True, array_like=True, tag=64, gc=False):
 
 
 class DecreesForgotten(Struct, frozen=True, array_like=True, tag=65, gc=False):
-    """The actor of this kind has it on disk that the decrees are forgotten."""
+    """An actor of this kind confirms that it has durably forgotten the decrees."""
 
     number: Slot
     kind: Annotated[str, Meta(max_length=16)]

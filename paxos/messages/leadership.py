@@ -1,7 +1,7 @@
-"""Messages with which a leader transfers the leadership to another node.
+"""Messages by which a leader transfers leadership to another node.
 
-They decide which node campaigns and when, as elections do. So a message that is lost, repeated or late costs time, and
-never safety.
+Like elections, they only decide which node campaigns and when. So a lost, duplicated or late message costs time, but
+never affects safety.
 """
 
 from msgspec import Struct
@@ -12,10 +12,10 @@ from redpaxos.paxos.ballot import Ballot, NodeName, Priority, Slot
 class AskReady(Struct, frozen=True, array_like=True, tag=40, gc=False):
     """The leader asks one proposer, or all of them, whether it is ready to take over.
 
-    The proposer answers once it has learned every slot below `chosen_through`, all of which are chosen.
+    The proposer replies once it has learned every slot below `chosen_through`, all of which are chosen.
 
     A leader that looks for a successor because it cannot run some replicated classes names them in `broken_classes`.
-    Then only a proposer that can run more answers. Nodes before release 6 ignore the field.
+    Then only a proposer that can run more of them replies. Nodes before release 6 ignore the field.
     """
 
     ballot: Ballot
@@ -24,9 +24,9 @@ class AskReady(Struct, frozen=True, array_like=True, tag=40, gc=False):
 
 
 class Ready(Struct, frozen=True, array_like=True, tag=41, gc=False):
-    """The proposer tells the leader that it is ready to take over. With priority 0 it refuses, because it never leads.
+    """The proposer reports that it is ready to take over. Priority 0 is a refusal, because such a node never leads.
 
-    A node with a higher priority than the leader's also sends this without being asked.
+    A node with a higher priority than the leader also sends this without being asked.
     """
 
     ballot: Ballot
@@ -34,16 +34,16 @@ class Ready(Struct, frozen=True, array_like=True, tag=41, gc=False):
 
 
 class TakeOver(Struct, frozen=True, array_like=True, tag=42, gc=False):
-    """The leader, which has nothing in flight any more, tells the transferee to campaign at once."""
+    """The leader, with nothing left in flight, instructs the transferee to campaign immediately."""
 
     ballot: Ballot
 
 
 class Resigned(Struct, frozen=True, array_like=True, tag=43, gc=False):
-    """The owner of this ballot tells every node that it no longer leads, so that none waits for its leader timeout.
+    """The owner of this ballot announces that it no longer leads, so that no node has to wait for its timeout.
 
-    The other nodes wait a moment before they campaign, so that the transferee can go first. Its name is empty if the
-    leader knows of none.
+    The other nodes wait briefly before they campaign, so that the transferee can go first. `transferee` is empty if the
+    leader knows no suitable node.
     """
 
     ballot: Ballot

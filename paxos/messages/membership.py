@@ -10,9 +10,9 @@ from redpaxos.paxos.members import Membership
 
 
 class StoreMismatch(Struct, frozen=True, array_like=True, tag=23, gc=False):
-    """A node tells another one that it remembers a different store under its name.
+    """A node reports to another that it has recorded a different store under that node's name.
 
-    The store that it found must not take part.
+    The store `found_store_id` must not participate.
     """
 
     store: Annotated[str, Meta(max_length=16)]
@@ -21,7 +21,7 @@ class StoreMismatch(Struct, frozen=True, array_like=True, tag=23, gc=False):
 
 
 class RegisterStore(Struct, frozen=True, array_like=True, tag=38, gc=False):
-    """An acceptor asks the other acceptors to write down its store's id, and to confirm that."""
+    """An acceptor asks the other acceptors to record its store id durably and confirm it."""
 
     store_id: StoreId
 
@@ -30,17 +30,17 @@ class StoreRegistered(Struct, frozen=True, array_like=True, tag=39, gc=False):
     """The acceptor confirms that it has this store's id on disk, and will accept no other store of that node."""
 
     store_id: StoreId
-    # Whether the acceptor is admitted to a cluster that has an id.
-    # The asking store then joins that cluster, and founds none.
+    # Whether the acceptor is admitted to a cluster that has an id. The requesting store then joins that cluster instead
+    # of bootstrapping one.
     is_founded: bool = False
 
 
 class OtherCluster(Struct, frozen=True, array_like=True, tag=80, gc=False):
-    """A node tells a client that it has ignored a request, because the request names another cluster's id."""
+    """A node notifies a client that it has ignored a request, because the request names another cluster's id."""
 
 
 class Members(Struct, frozen=True, array_like=True, tag=52, gc=False):
-    """A node tells others which nodes vote now. Nodes take this message whatever members they and the sender count."""
+    """A node announces the current membership. It is accepted even if sender and receiver disagree on that."""
 
     membership: Membership
 
@@ -58,7 +58,7 @@ class AskState(Struct, frozen=True, array_like=True, tag=53, gc=False):
 class GroupState(Struct, frozen=True, array_like=True, gc=False):
     """What an acceptor has promised in a group. Every slot below `chosen_through` is chosen.
 
-    It has no votes any more for slots below `truncated_end`, not even those on earlier pages. An acceptor that
+    It no longer has votes for slots below `truncated_end`, not even those on earlier pages. An acceptor that
     `abstains` does not know what may be chosen in the group, so a new acceptor that learns from it must abstain too.
     """
 
@@ -72,7 +72,7 @@ class GroupState(Struct, frozen=True, array_like=True, gc=False):
 class GroupVote(Struct, frozen=True, array_like=True, gc=False):
     """An acceptor's vote in a slot of a group.
 
-    It may be another acceptor's vote that it learned when it replaced one itself.
+    The vote may be inherited from another acceptor, if this one joined as a replacement.
     """
 
     group: GroupName
@@ -82,7 +82,7 @@ class GroupVote(Struct, frozen=True, array_like=True, gc=False):
 
 
 class StatePage(Struct, frozen=True, array_like=True, tag=54, gc=False):
-    """The member sends a page of its state, in answer to `asked`.
+    """The member sends a page of its state, in response to `asked`.
 
     `next` asks for the following page; after the last one it names no group.
 

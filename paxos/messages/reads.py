@@ -6,13 +6,13 @@ from redpaxos.paxos.ballot import Ballot, NodeName, Slot
 
 
 class Read(Struct, frozen=True, array_like=True, tag=27, gc=False):
-    """The client asks a node for a machine's answer to a question.
+    """The client sends a query for a state machine to a node.
 
-    - `linearizable`: the answer reflects every write that was answered before the question was asked.
-    - Otherwise the node answers once it has executed every slot below `from_slot`.
-    - With `waits`, it answers once the machine has something to say. A question that is repeated under the same number
-      waits once.
-    - The client has room for an answer of `room_bytes`, or of any size if that is 0.
+    - `linearizable`: the result reflects every write that was acknowledged before the query was sent.
+    - Otherwise the node replies once it has executed every slot below `from_slot`.
+    - With `waits`, it replies once the machine has a result. A query that is resent with the same number waits only
+      once.
+    - `room_bytes` is the largest result that the client accepts, or 0 for no limit.
     """
 
     number: Slot
@@ -25,11 +25,11 @@ class Read(Struct, frozen=True, array_like=True, tag=27, gc=False):
 
 
 class Answer(Struct, frozen=True, array_like=True, tag=28, gc=False):
-    """The node sends the machine's answer, which reflects every slot below `end_slot`.
+    """The node sends the result of a query, which reflects every slot below `end_slot`.
 
-    If it is not `known`, another node may have it, unless `body` has a reason: the machine does not exist, or it cannot
-    answer. `delay` says what the read waits for, if it waits for a replicated class. `needed_bytes` is the size of an
-    answer that the node has kept back, because the client had no room for it.
+    If the result is not `known`, another node may have it, unless `body` gives a reason: the machine does not exist, or
+    it cannot answer. `delay` says what the read is waiting for, if that is a replicated class. `needed_bytes` is the
+    size of a result that the node withheld because it exceeds the client's `room_bytes`.
     """
 
     number: Slot

@@ -16,7 +16,7 @@ class AskCopy(Struct, frozen=True, array_like=True, tag=125, gc=False):
 
 
 class LearnedRow(Struct, frozen=True, array_like=True, gc=False):
-    """A learned slot as a store has it: with a ballot at which it was chosen, and a value that may be purged."""
+    """A learned slot as stored: a ballot at which it was chosen, and its value, which may be purged."""
 
     ballot: Ballot
     value: bytes
@@ -39,7 +39,7 @@ class LearnedCopy(Struct, frozen=True, array_like=True, tag=126, gc=False):
 
 
 class VoteCopy(Struct, frozen=True, array_like=True, tag=127, gc=False):
-    """The acceptor sends its vote in the slot. Without an intact one, the ballot is ZERO."""
+    """The acceptor sends its vote in the slot. The ballot is ZERO if it has no intact vote."""
 
     group: GroupName
     slot: Slot

@@ -1,13 +1,14 @@
-"""Send a periodic frame that says nothing new as a few bytes, and restore it at the receiver.
+"""Send an unchanged periodic frame as a few bytes, and reconstruct it at the receiver.
 
-In an idle cluster, each heartbeat and each echo differs from an earlier one only in its number. So the sender publishes
-a *repeat*, which names that earlier frame, its *original*, by a digest. The receiver makes the whole envelope from the
-original, and only then checks it. So the checks and the roles get what they would get without repeats.
+In an idle cluster, each heartbeat and heartbeat response differs from an earlier one only in its sequence number. So
+the sender publishes a *repeat*, which refers to that earlier frame, its *original*, by a digest. The receiver rebuilds
+the whole envelope from the original before it checks it. So the checks and the roles see the same input as without
+repeats.
 
-A receiver that lacks the original, because it has just started or a frame was lost, asks for it. The sender then sends
-its last message again at once, as a new original.
+A receiver that lacks the original, because it has just started or a frame was lost, requests it. The sender then
+immediately resends its last message as a new original.
 
-A repeat has nine bytes, so most of the idle traffic is the names of channels. Two thirds of that traffic are the
+A repeat has nine bytes, so most of the idle traffic consists of channel names. Two thirds of that traffic are the
 leader's heartbeats, which go to six actors in a cluster of three.
 """
 
@@ -32,7 +33,7 @@ from redpaxos.paxos.releases import REPEAT_RELEASE
 PERIODIC = frozenset((Heartbeat, Echo, AskReport))
 """The messages whose frames may be repeated. An actor sends AskReport to itself, to test that it may publish."""
 
-# A busy cluster makes a new original of each heartbeat, so only so many are kept. A forgotten one costs a question.
+# In a busy cluster every heartbeat is a new original, so the cache is bounded. A miss costs one request.
 _ORIGINAL_COUNT = 256
 # No periodic frame of a node is larger. Anyone may publish a larger one, which must not fill the memory.
 _ORIGINAL_BYTES = 1024
@@ -46,12 +47,12 @@ def _may_repeat(envelope: Envelope) -> bool:
 
 
 def _digest(frame: bytes, channel: str) -> bytes:
-    """Return the name of an original. Equal frames on two channels get different names."""
+    """Return the digest that identifies an original. Equal frames on two channels get different digests."""
     return blake2b(channel.encode(errors="replace") + frame, digest_size=DIGEST_BYTES).digest()
 
 
 class _Original(Struct, frozen=True, gc=False):
-    """A frame that was sent whole."""
+    """A frame that was sent in full."""
 
     channel: str
     digest: bytes
@@ -72,13 +73,13 @@ class SentOriginals:
 
     def __init__(self, codec: Codec) -> None:
         self._codec = codec
-        # By the channel, and the envelope without its number.
+        # Keyed by the channel and the envelope without its sequence number.
         self._originals: dict[tuple[str, Envelope], _Original] = {}
-        # By the channel. Each of these channels has an original.
+        # Keyed by channel. Each of these channels has an original.
         self._last_repeats: dict[str, LastRepeat] = {}
 
     def encode(self, envelope: Envelope, channel: str, target: str) -> bytes:
-        """Return a repeat if the envelope was sent on this channel lately under another number, else a whole frame."""
+        """Return a repeat if this envelope, apart from its number, was recently sent here; otherwise a full frame."""
         if not _may_repeat(envelope):
             return self._codec.encode(envelope, channel)
         key = (channel, replace(envelope, sequence=0))
@@ -97,7 +98,8 @@ class SentOriginals:
     def forget(self, question: AskOriginal) -> LastRepeat | None:
         """Forget all originals of the channel on which a receiver lacks one, and return that channel's last repeat.
 
-        Return None if the original is not this actor's, or is forgotten. So many questions for it get one answer.
+        Return None if the original is not this actor's or is already forgotten, so that repeated requests get one
+        reply.
         """
         channels = [each.channel for each in self._originals.values() if each.digest == question.digest]
         if not channels:
@@ -108,16 +110,17 @@ class SentOriginals:
 
 
 class FrameReader:
-    """Decodes frames of any kind, and keeps the latest that their senders may repeat."""
+    """Decodes frames of any kind, and caches the latest ones that their senders may repeat."""
 
     def __init__(self, codec: Codec, original_count: int = _ORIGINAL_COUNT) -> None:
         self._codec = codec
         self._original_count = original_count
-        # By the channel and the digest, oldest first. With the channel in the key, no sender repeats another's frame.
+        # Keyed by channel and digest, oldest first. Including the channel stops a sender from repeating another's
+        # frame.
         self._originals: dict[tuple[str, bytes], Envelope] = {}
 
     def read(self, frame: bytes, channel: str) -> Envelope | Repeat | AskOriginal:
-        """Return the envelope that a frame has or repeats, a repeat whose original is unknown, or a question for one.
+        """Return the frame's envelope, or a Repeat whose original is unknown, or an AskOriginal.
 
         Raises MalformedError as the codec does.
         """
@@ -132,7 +135,7 @@ class FrameReader:
         return replace(original, sequence=original.sequence + content.distance)
 
     def keep(self, frame: bytes, channel: str, envelope: Envelope) -> None:
-        """Keep the envelope of a whole frame, if that may be repeated."""
+        """Cache the envelope of a full frame, if it may be repeated."""
         if not _may_repeat(envelope) or len(frame) > _ORIGINAL_BYTES:
             return
         self._originals[channel, _digest(frame, channel)] = envelope

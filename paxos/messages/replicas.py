@@ -6,7 +6,7 @@ from redpaxos.paxos.ballot import Slot
 
 
 class SnapshotSaved(Struct, frozen=True, array_like=True, tag=55, gc=False):
-    """The replica tells every node that a snapshot of the state before `saved_slot` is on its disk.
+    """The replica announces to every node that a snapshot of the state before `saved_slot` is on its disk.
 
     The slots below `truncated_end` are not needed any more to restore its state.
     """
@@ -16,7 +16,7 @@ class SnapshotSaved(Struct, frozen=True, array_like=True, tag=55, gc=False):
 
 
 class NoReplica(Struct, frozen=True, array_like=True, tag=120, gc=False):
-    """An acceptor answers a `SnapshotSaved`: its node has no replica, and so will have no snapshot. Since release 7."""
+    """An acceptor's reply to `SnapshotSaved` if its node has no replica, and so no snapshot. Since release 7."""
 
 
 class AskSnapshot(Struct, frozen=True, array_like=True, tag=56, gc=False):
@@ -32,7 +32,7 @@ class AskSnapshot(Struct, frozen=True, array_like=True, tag=56, gc=False):
 
 
 class SnapshotPage(Struct, frozen=True, array_like=True, tag=57, gc=False):
-    """The replica sends a piece of that part, which has `size` bytes in all.
+    """The replica sends a chunk of the requested part. `size` is the size of the whole part in bytes.
 
     Only the last part of a snapshot has a `digest`.
     """
@@ -61,7 +61,7 @@ class StateDigest(Struct, frozen=True, array_like=True, tag=47, gc=False):
 
 
 class AskCheck(Struct, frozen=True, array_like=True, tag=90, gc=False):
-    """The replica asks the leader to compare the replicas, because a command raised in this slot.
+    """The replica asks the leader to compare the replicas, because a command raised an exception in this slot.
 
     Release 4 added it.
     """

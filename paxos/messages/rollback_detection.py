@@ -1,6 +1,6 @@
 """The messages of paxos/rollback_detection/, which defines their terms. They need release 4.
 
-They travel in frames of their own, which have no sequence number. Each may be repeated.
+They are sent in separate frames without a sequence number. Each may be duplicated.
 """
 
 from typing import Annotated
@@ -14,26 +14,26 @@ from redpaxos.paxos.storage.records import Mark, Marked
 class LookForTwin(Struct, frozen=True, array_like=True, tag=100, gc=False):
     """An actor that has just started asks whether another process runs on a copy of its store.
 
-    The others answer with Marks.
+    Other actors reply with Marks.
     """
 
     number: Slot
 
 
 class TwinFound(Struct, frozen=True, array_like=True, tag=101, gc=False):
-    """An actor tells this incarnation, which runs on a copy of its store, that it came later."""
+    """An actor notifies this incarnation, which runs on a copy of its store, that it is the later of the two."""
 
     incarnation: Slot
 
 
 class Marks(Struct, frozen=True, array_like=True, tag=102, gc=False):
-    """An actor passes on what it has recorded of the members' stores."""
+    """An actor relays the write positions that it has recorded for the members' stores."""
 
     recorded: tuple[Marked, ...]
 
 
 class CheckMarks(Struct, frozen=True, array_like=True, tag=103, gc=False):
-    """An actor asks the store of this name to confirm that it contains every mark of it in `recorded`."""
+    """An actor asks the named store to confirm that it has reached all of its write positions in `recorded`."""
 
     store: Annotated[str, Meta(max_length=16)]
     number: Slot
@@ -41,7 +41,7 @@ class CheckMarks(Struct, frozen=True, array_like=True, tag=103, gc=False):
 
 
 class MarksChecked(Struct, frozen=True, array_like=True, tag=104, gc=False):
-    """The store confirms CheckMarks. It adds its own mark, with a long trail, and what it has recorded."""
+    """The store confirms CheckMarks. It adds its own position, with a long trail, and the positions it recorded."""
 
     number: Slot
     mark: Mark
@@ -49,11 +49,11 @@ class MarksChecked(Struct, frozen=True, array_like=True, tag=104, gc=False):
 
 
 class StoreBehind(Struct, frozen=True, array_like=True, tag=105, gc=False):
-    """An actor says that it stops because its store is behind, so that `status` can tell why the node is missing."""
+    """An actor announces that it is stopping because its store is stale, so that `status` can report the cause."""
 
 
 class FramesHeard(Struct, frozen=True, array_like=True, tag=106, gc=False):
-    """An actor that got a repeated frame tells the sender the highest number that came from it on that channel."""
+    """An actor that received a duplicate frame reports the highest sequence number it has seen on that channel."""
 
     store_id: StoreId
     incarnation: Slot

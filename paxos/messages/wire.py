@@ -6,7 +6,7 @@ Messages between the roles of one actor are in paxos/messages/local.py.
 `gc=False` is safe here and on every other frozen struct that holds only plain values: these never form reference
 cycles.
 
-A client names the incarnation of the node that it asks, so that a restarted node does not carry out a request again.
+A client's request names the node's incarnation, so that a restarted node does not execute the request again.
 """
 
 from enum import IntEnum
@@ -48,7 +48,7 @@ class Vote(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Promise(Struct, frozen=True, array_like=True, tag=2, gc=False):
-    """1b: The acceptor promises to refuse lower ballots, and sends its votes.
+    """1b: The acceptor promises to reject lower ballots, and sends its votes.
 
     The votes are those from `first_slot` up to, not including, `end_slot`.
     """
@@ -69,9 +69,9 @@ class Accept(Struct, frozen=True, array_like=True, tag=3, gc=False):
 
 
 class Accepted(Struct, frozen=True, array_like=True, tag=4, gc=False):
-    """2b: The acceptor tells the proposer that it voted at this ballot in every slot of the range, both ends included.
+    """2b: The acceptor reports that it voted at this ballot in every slot of the range, both ends included.
 
-    For a decree, `value_digest` tells the value: a proposer with an old copy of its store may use a first ballot for
+    For a decree, `value_digest` identifies the value, because a proposer with a stale store may use a first ballot for
     two values.
     """
 
@@ -82,7 +82,7 @@ class Accepted(Struct, frozen=True, array_like=True, tag=4, gc=False):
 
 
 class Decided(Struct, frozen=True, array_like=True, tag=46, gc=False):
-    """The proposer that owns this ballot tells the learners that a quorum voted for this value at it."""
+    """The owner of this ballot notifies the learners that a quorum voted for this value at that ballot."""
 
     ballot: Ballot
     slot: Slot
@@ -90,7 +90,7 @@ class Decided(Struct, frozen=True, array_like=True, tag=46, gc=False):
 
 
 class Nack(Struct, frozen=True, array_like=True, tag=5, gc=False):
-    """The acceptor refuses `ballot` and names the ballot that it has promised."""
+    """The acceptor rejects `ballot` and names the ballot that it has promised."""
 
     ballot: Ballot
     promised: Ballot
@@ -100,9 +100,9 @@ class Nack(Struct, frozen=True, array_like=True, tag=5, gc=False):
 
 
 class Heartbeat(Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """The leader tells every node its ballot and its priority. Every slot below `chosen_through` is chosen.
+    """The leader announces its ballot and priority to every node. Every slot below `chosen_through` is chosen.
 
-    Acceptors answer if it `wants_echo`, and return its `bit` (paxos/election/echo_requests.py).
+    If `wants_echo` is set, acceptors respond with an Echo that returns `bit` (paxos/election/echo_requests.py).
     """
 
     ballot: Ballot
@@ -113,25 +113,25 @@ class Heartbeat(Struct, frozen=True, array_like=True, tag=6, gc=False):
 
 
 class Echo(Struct, frozen=True, array_like=True, tag=7, gc=False):
-    """The acceptor tells the leader that it hears the heartbeats of this ballot and of no higher one."""
+    """A heartbeat response: the acceptor receives heartbeats for this ballot, and for no higher one."""
 
     ballot: Ballot
     bit: bool = False
 
 
 class Probe(Struct, frozen=True, array_like=True, tag=8, gc=False):
-    """A pre-vote: a node asks the acceptors whether they hear a leader.
+    """A pre-vote: a node asks the acceptors whether they see a live leader.
 
-    A learner that hears none asks too, to find out what is chosen.
+    A learner without a leader also sends it, to find out what is chosen.
     """
 
     number: Slot
 
 
 class ProbeReply(Struct, frozen=True, array_like=True, tag=9, gc=False):
-    """The acceptor reports what it knows of leaders and ballots.
+    """The acceptor's reply to a pre-vote: whether it sees a leader, and the highest ballot that it knows.
 
-    `priority` is that of the proposer on its node, 0 if there is none.
+    `priority` is the priority of the proposer on its node, or 0 if there is none.
     """
 
     number: Slot
@@ -156,14 +156,14 @@ class ChosenPage(Struct, frozen=True, array_like=True, tag=11, gc=False):
 
     `end` is the first slot that it has not learned.
 
-    `truncated_slots` lists the gaps in the page: the first slot that is missing, and the next one that is not.
+    `truncated_slots` lists the gaps in the page, each as the first missing slot and the next slot that is present.
     """
 
     first_slot: Slot
     values: tuple[tuple[Ballot, bytes], ...]
     end: Slot
     truncated_slots: tuple[tuple[Slot, Slot], ...] = ()
-    # One for each value, if the asker wants them or the log is trimmed, and how far it is trimmed.
+    # One numbering per value, and how far the log is trimmed. Sent on request, or if the log is trimmed.
     numberings: tuple[Numbering, ...] = ()
     horizon: Horizon | None = None
 
@@ -191,7 +191,7 @@ class VotesPage(Struct, frozen=True, array_like=True, tag=13, gc=False):
 
 
 class OutcomeKind(IntEnum):
-    """How a request ended. Only UNKNOWN leaves open whether the command is in the log, or will be."""
+    """The outcome of a request. Only UNKNOWN leaves open whether the command is in the log, or will be."""
 
     DONE = 0
     REJECTED = 1
@@ -205,16 +205,16 @@ class OutcomeKind(IntEnum):
 OVERLOADED = "overloaded, try later"
 """The reason in an outcome that is NOT_DONE because a queue is full."""
 NO_QUORUM = "no quorum of acceptors answered; redpaxos status shows which are missing, and why"
-"""The reason in an outcome for which the answering node has waited in vain."""
+"""The reason in an outcome when the node timed out waiting for a quorum."""
 NO_PREDECESSOR = "the id that it must follow is not in the log"
 """The reason in an outcome that is NOT_DONE because of an append's `after`."""
 
 
 class FindLeader(Struct, frozen=True, array_like=True, tag=14, gc=False):
-    """The client asks the proposers which node leads. It may wait for the cluster to turn to `needed_release`.
+    """The client asks the proposers which node leads. It may be waiting for cluster version `needed_release`.
 
-    `leaving` are members that the client is about to remove or replace. The turn does not wait for them if they are
-    silent.
+    `leaving` lists members that the client is about to remove or replace. Finalization does not wait for them if they
+    are silent.
     """
 
     needed_release: Slot = 1
@@ -222,9 +222,9 @@ class FindLeader(Struct, frozen=True, array_like=True, tag=14, gc=False):
 
 
 class LeaderInfo(Struct, frozen=True, array_like=True, tag=15, gc=False):
-    """The proposer names the leader, which may be itself, and its own incarnation. `leader` is empty if it knows none.
+    """The proposer reports the leader, which may be itself, and its own incarnation.
 
-    `members` are the nodes whose acceptors vote.
+    `leader` is empty if it is unknown. `members` are the nodes whose acceptors vote.
     """
 
     leader: NodeName
@@ -233,7 +233,7 @@ class LeaderInfo(Struct, frozen=True, array_like=True, tag=15, gc=False):
 
 
 class Submit(Struct, frozen=True, array_like=True, tag=16, gc=False):
-    """The client asks one incarnation of a proposer to have these commands chosen. Each command gets an Outcome.
+    """The client asks one incarnation of a proposer to propose these commands. Each command gets an Outcome.
 
     The client uses every `attempt` number once. Another incarnation ignores the message, since it does not know what
     became of the attempt.
@@ -260,7 +260,7 @@ class SubmitAppend(Struct, frozen=True, array_like=True, tag=107, gc=False):
 class Query(Struct, frozen=True, array_like=True, tag=17, gc=False):
     """The client asks one incarnation of a proposer for the value of a decree.
 
-    The answer is an Outcome with this id.
+    The response is an Outcome with this id.
     """
 
     id: str
@@ -269,10 +269,10 @@ class Query(Struct, frozen=True, array_like=True, tag=17, gc=False):
 
 
 class Outcome(Struct, frozen=True, array_like=True, tag=18, gc=False):
-    """The proposer tells the client how the command with this id ended. `entries` has the chosen entry if it is DONE.
+    """The proposer reports the outcome of the command with this id. `entries` has the chosen entry if it is DONE.
 
-    `leader` is the node to ask next after REDIRECT, and a hint otherwise. `attempts` are those that this answers: after
-    NOT_DONE or REDIRECT they can have no effect any more.
+    `leader` is the node to try next after REDIRECT, and a hint otherwise. `attempts` lists the attempts that this
+    outcome applies to. After NOT_DONE or REDIRECT they can no longer take effect.
     """
 
     id: str
@@ -288,9 +288,7 @@ class Outcome(Struct, frozen=True, array_like=True, tag=18, gc=False):
 class ReadLog(Struct, frozen=True, array_like=True, tag=19, gc=False):
     """The client asks one learner for the entries from this revision on.
 
-    With `waits`, the learner answers once there is one.
-
-    The answer has the same `number`.
+    With `waits`, the learner replies once there is such an entry. The response has the same `number`.
     """
 
     number: Slot
@@ -312,9 +310,9 @@ class LogPage(Struct, frozen=True, array_like=True, tag=20, gc=False):
 class Call(Struct, frozen=True, array_like=True, tag=24, gc=False):
     """The client asks one incarnation of the leader to execute these actions, each once.
 
-    The answer is Results or CallDeclined.
+    The response is Results or CallDeclined.
 
-    CloseSession gets no answer: if it is lost, the session expires.
+    CloseSession gets no response: if it is lost, the session expires.
     """
 
     actions: tuple[OpenSession | Operations | CloseSession, ...]
@@ -323,7 +321,7 @@ class Call(Struct, frozen=True, array_like=True, tag=24, gc=False):
 
 
 class ResultKind(IntEnum):
-    """How operations ended."""
+    """The outcome of operations."""
 
     DONE = 0
     OPENED = 1
@@ -339,9 +337,9 @@ class ResultKind(IntEnum):
 
 
 class Result(Struct, frozen=True, array_like=True, gc=False):
-    """How consecutive operations ended.
+    """The result of consecutive operations.
 
-    `number` is that of the first one, or the request's nonce for an OPENED session.
+    `number` is the number of the first operation, or the request's nonce for an OPENED session.
     """
 
     session: Slot
@@ -351,7 +349,7 @@ class Result(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Results(Struct, frozen=True, array_like=True, tag=25, gc=False):
-    """The leader tells the client how operations ended.
+    """The leader sends the results of operations to the client.
 
     A replica that has executed every slot below `end_slot` has executed them.
     """
@@ -369,7 +367,7 @@ class CallDeclined(Struct, frozen=True, array_like=True, tag=26, gc=False):
 
 
 class TransferLeadership(Struct, frozen=True, array_like=True, tag=44, gc=False):
-    """The client asks one incarnation of the leader to make another node lead. The answer is LeadershipTransferred."""
+    """The client asks one incarnation of the leader to transfer leadership. The reply is LeadershipTransferred."""
 
     transferee: NodeName
     attempt: Slot
@@ -377,7 +375,7 @@ class TransferLeadership(Struct, frozen=True, array_like=True, tag=44, gc=False)
 
 
 class LeadershipTransferred(Struct, frozen=True, array_like=True, tag=45, gc=False):
-    """The node tells the client how the transfer ended: DONE if the wanted node leads.
+    """The node reports the outcome of the transfer: DONE if the requested node leads.
 
     `leader` is the node that leads, if it is known.
     """
@@ -439,4 +437,4 @@ CLIENT_MESSAGES = frozenset(
         ForgetDecrees,
     )
 ) | {ReadBackup, ReadDecrees, ReadVotes, ExecuteVotes, LoadLog}
-"""The messages that clients may send. Nodes take all others only from senders that own a store."""
+"""The messages that clients may send. Nodes accept all others only from senders that own a store."""

@@ -1,12 +1,12 @@
-"""Search for a clone of this actor when it starts.
+"""Search for a clone of this actor at startup.
 
-An actor that starts asks everyone several times, a heartbeat apart. If a clone runs, the clone answers, and the actor
+A starting actor broadcasts a query several times, one heartbeat apart. If a clone is running, it replies, and the actor
 stops. During the search the actor sends nothing else. So no member records the start of a copy, which would make the
 original look stale.
 
-A question counts only when Redis has delivered it back to the actor, so that an outage of Redis hides no clone. If two
-clones search at the same time, the clone with the lower incarnation prolongs its search, until the other clone has
-finished and can answer.
+A query counts only once Redis has delivered it back to the actor, so that a Redis outage cannot hide a clone. If two
+clones search at the same time, the one with the lower incarnation extends its search until the other has finished and
+can reply.
 """
 
 import math
@@ -19,36 +19,35 @@ LOOK = "look"
 
 
 class CloneSearch:
-    """One actor's search, which takes about an election timeout."""
+    """One actor's search for a clone, which takes about one election timeout."""
 
     def __init__(self, context: NodeContext, incarnation: int) -> None:
         self._incarnation = incarnation
         self._pause_seconds = context.settings.heartbeat_seconds
         self._needed_count = math.ceil(context.settings.election_timeout_seconds / self._pause_seconds)
-        # The number of the own question that Redis has to deliver next.
+        # The number of this actor's query that Redis must deliver next.
         self._number = 0
         # The search is over when `_number` has reached this.
         self._end_number = self._needed_count
 
     @property
     def is_over(self) -> bool:
-        """Return whether a clone had time to answer."""
+        """Return whether a clone has had enough time to reply."""
         return self._number >= self._end_number
 
     def ask(self) -> Effects:
-        """Ask everyone, and again after a pause."""
+        """Broadcast the query, and start the timer for the next one."""
         return Effects(
             send=(Send(EVERYONE, LookForTwin(self._number)),), timers=(StartTimer(LOOK, self._pause_seconds),)
         )
 
     def hear(self, incarnation: int, message: LookForTwin) -> None:
-        """Count the actor's own question, or prolong the search after that of a clone with a higher incarnation.
+        """Count the actor's own query, or extend the search on a query from a clone with a higher incarnation.
 
-        A question of a lower incarnation is ignored, because it may be a late frame of this store's former start.
+        A query from a lower incarnation is ignored, because it may be a late frame from this store's previous start.
         """
         if incarnation > self._incarnation:
-            # A whole search and one question more outlast the clone's search, so the clone can answer the last
-            # question.
+            # A full search plus one query outlasts the clone's search, so the clone can answer the last query.
             self._end_number = self._number + self._needed_count + 1
         elif incarnation == self._incarnation and message.number == self._number:
             self._number += 1

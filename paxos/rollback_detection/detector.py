@@ -1,32 +1,32 @@
-"""Detect stale stores, and keep their votes out of every quorum that has a member which knows better.
+"""Detect stale stores, and keep their votes out of every quorum in which a member has seen their later writes.
 
 The rules hold once the upgrade to release 4 is finalized:
 
-1. Each synced write includes the store's next mark, and each frame carries the last synced mark. So a store that has
-   only crashed has reached every mark that it ever sent.
-2. A few times a second, each actor records the latest marks of the members' stores, without a sync, and sends them to
-   everyone.
-3. A store that hears of a mark of its own that it has not reached stops for good.
-4. The roles get a frame only if its mark continues all that the actor knows of the sender's store, and the actor has
-   heard all that the sender has recorded. Nearly always the frame itself shows both. Otherwise the actor holds the
-   frame, and sends a check to that store. So a late frame costs a round trip but stops no node, and a restart needs no
-   member whose vote is not needed anyway.
-5. When the actor gets a doubt about an acceptor, the roles take back that acceptor's answers. So a stale store never
-   forms a quorum with a member that has recorded its later incarnation, whichever of the two answers first.
+1. Each synced write includes the store's next write position, and each frame carries the last synced position. So a
+   store that has only crashed has reached every position that it ever sent.
+2. A few times a second, each actor records the latest positions of the members' stores, without a sync, and broadcasts
+   them.
+3. A store that learns of one of its own positions that it has not reached stops permanently.
+4. A frame is delivered to the roles only if its position continues everything that the actor knows about the sender's
+   store, and the actor has received everything that the sender has recorded. Nearly always the frame itself shows both.
+   Otherwise the actor holds the frame, and sends a check to that store. So a late frame costs a round trip but stops no
+   node, and a restart needs no member whose vote is not needed anyway.
+5. When the actor gets a new suspicion about an acceptor, the roles discard that acceptor's replies. So a stale store
+   never forms a quorum with a member that has recorded its later incarnation, whichever of the two replies first.
 6. An incarnation begins only after a search for a clone (clones.py), and others record it only after a check. A store
-   that hears its clone makes one more synced write, which leaves the clone behind for good.
-7. A machine that is reverted with its memory may have synced nothing since the snapshot, but it repeats the numbers of
-   its frames. The receivers report that to the node. The node then restarts, because it has forgotten what it proposed
-   at its ballot.
+   that detects its clone makes one more synced write, which leaves the clone permanently behind.
+7. A machine that is reverted with its memory may have synced nothing since the snapshot, but it reuses the sequence
+   numbers of its frames. The receivers report that to the node. The node then restarts, because it has forgotten what
+   it proposed at its ballot.
 
-What remains is a quorum in which no member had recorded the later incarnation. Rule 5 is that of the crash vectors in
-Michael, Ports, Sharma, Szekeres, "Recovering Shared Objects Without Stable Storage" (2017).
+The remaining gap is a quorum in which no member had recorded the later incarnation. Rule 5 corresponds to the crash
+vectors in Michael, Ports, Sharma, Szekeres, "Recovering Shared Objects Without Stable Storage" (2017).
 docs/internals/protocol.md#rollback-detection has the reasons.
 
-Two cases of the remaining gap are easy to overlook. A machine that was reverted with its memory may never be detected
-if it keeps voting in such quorums, because a store forgets old stamps. That takes 4,096 more writes than the lost
-history had, or 16 more and a restart. Also, a power failure may corrupt the last synced write and lose its count in the
-guard file, which leaves a stale store that cannot tell.
+Two cases of that gap are easy to overlook. A machine that was reverted with its memory may never be detected if it
+keeps voting in such quorums, because a store forgets old stamps. That takes 4,096 more writes than the lost history
+had, or 16 more and a restart. Also, a power failure may corrupt the last synced write and lose its count in the guard
+file, which leaves a stale store that cannot detect its own staleness.
 """
 
 from collections import deque
@@ -62,9 +62,9 @@ _EARLY_COUNT = 4096
 
 
 class RollbackDetector:
-    """Decides for each envelope that Peers has accepted whether the roles get it now, later or never.
+    """Decides for each envelope that Peers has accepted whether it is delivered to the roles now, later or never.
 
-    OwnStore judges the actor's own store, and OtherStores remembers the stores of all other actors.
+    OwnStore checks the actor's own store, and OtherStores tracks the stores of all other actors.
     """
 
     def __init__(
@@ -77,7 +77,7 @@ class RollbackDetector:
         has_searched: bool,
         has_acceptor: bool,
     ) -> None:
-        """Read the marks of the own store, and those that the actor has recorded of other stores.
+        """Load the write positions of this store, and those that the actor has recorded for other stores.
 
         - `known` has the remembered store ids, as Peers.known.
         - `has_searched` says whether this process has searched for a clone already.
@@ -86,34 +86,34 @@ class RollbackDetector:
         self._context = context
         self._node = context.node
         self._own_store = OwnStore(context, store_reader, store)
-        # The incarnations and marks of the own store.
+        # The incarnations and write positions of this actor's store.
         self.own = self._own_store.write_counter
         self._others = OtherStores(context, store_reader, self._own_store.name, known)
         self._answers = CheckAnswers(context.node, self.own, self._others, has_acceptor=has_acceptor)
-        # How often this incarnation has recorded new marks.
-        # Frames carry the count, so a receiver notices if it has missed a `Marks`.
+        # How often this incarnation has recorded new positions. Frames carry the count, so a receiver notices if it has
+        # missed a `Marks` message.
         self.record_count = 0
-        # The own mark when the actor last sent `Marks`.
+        # This store's position when the actor last sent `Marks`.
         self._announced: Mark | None = None
-        # Whether the cluster runs as release 4.
+        # Whether the cluster version is 4 or later.
         self.is_enabled = False
         # Whether this incarnation has begun.
         self.is_alive = False
         # The search for a clone, while it runs between the upgrade and the beginning of this incarnation.
         self.search: CloneSearch | None = None
-        # A new store has met no other store, and needs no search. Names with a leading slash are no stores (facts.py).
+        # A new store has seen no other store, and needs no search. Names with a leading slash are metadata (facts.py).
         self._may_have_clone = not has_searched and any(not name.startswith("/") for name in known)
         # Before release 4, a clone and its original both stop (peers.py). So an actor that still runs at this time has
         # no clone, and a later upgrade needs no search.
         self._searches_until = context.time.milliseconds + 1000 * context.settings.election_timeout_seconds
-        # The frames that came before this incarnation began.
+        # The frames that arrived before this incarnation began.
         self._early: deque[Frame] = deque(maxlen=_EARLY_COUNT)
         # Whether the actor has to sync in this cycle, even if its roles do not.
         self.needs_sync = False
-        # The highest frame numbers that others have got from this incarnation.
-        # If the actor has not sent so many, its machine was reverted.
+        # The highest sequence numbers that others have received from this incarnation. If the actor has not sent that
+        # many frames, its machine was reverted.
         self.heard: list[FramesHeard] = []
-        # Frames that were held, and that the roles may have now.
+        # Frames that were held and can now be delivered to the roles.
         self.resumed: deque[Frame] = deque()
 
     @property
@@ -124,7 +124,7 @@ class RollbackDetector:
     def turn(self) -> Effects:
         """Search for a clone, or begin this incarnation.
 
-        The actor calls this once, as soon as it knows that the cluster runs as release 4.
+        The actor calls this once, as soon as it knows that the cluster version is 4 or later.
         """
         self.is_enabled = True
         if not self._may_have_clone or self._context.time.milliseconds > self._searches_until:
@@ -133,9 +133,9 @@ class RollbackDetector:
         return self.search.ask()
 
     def expired(self, timer: str) -> Effects:
-        """Handle a timer: ask for a clone again, or record the marks that have changed.
+        """Handle a timer: repeat the query for a clone, or record the positions that have changed.
 
-        The timer RECORD also judges the frames that had to wait for the first synced mark of this incarnation.
+        The RECORD timer also processes the frames that were waiting for this incarnation's first synced position.
         """
         if timer == LOOK:
             return NOTHING if self.search is None else self.search.ask()
@@ -143,16 +143,16 @@ class RollbackDetector:
         return next_time + self._record() + self._receive_early()
 
     def receive(self, channel: str, envelope: Envelope) -> Effects | None:
-        """Return None if the roles may have the envelope now, and otherwise what to do in its place.
+        """Return None if the envelope can be delivered to the roles now, or else the effects to apply instead.
 
-        Raise StoreBehindError or CloneRunsError if this node has to stop.
+        Raise StoreBehindError or CloneRunsError if this node must stop.
         """
         is_from_client = not envelope.store_id or envelope.source.startswith(CLIENT_PREFIX)
-        # A client has no store to judge. Its frame waits only while the actor searches for a clone.
+        # A client has no store to check. Its frame waits only while the actor searches for a clone.
         if is_from_client:
             return None if self.search is None else self._keep_for_later(channel, envelope)
         name = f"{envelope.source}/{envelope.store}/{envelope.store_id}"
-        # A RollbackMessage travels in a frame of its own, so the first message tells the kind of the frame.
+        # A RollbackMessage is sent in a separate frame, so the first message determines the kind of frame.
         message = envelope.messages[0].message if envelope.messages else None
         if name == self._own_store.name:
             return self._receive_own(envelope, message)
@@ -162,44 +162,45 @@ class RollbackDetector:
         if self.search is not None:
             return self._keep_for_later(channel, envelope)
         witness = self._others.witnesses.get(name)
-        # The usual case: the frame itself shows both conditions of rule 4.
+        # The common case: the frame itself shows both conditions of rule 4.
         if witness is not None and witness.lets_pass(envelope):
             return None
         has_known_marks = witness is not None and bool(witness.marks)
         if envelope.mark is None and not has_known_marks:
-            # The sender has not heard of the upgrade yet.
-            # No node has recorded a mark of the sender, so the sender is not stale.
+            # The sender does not know about the upgrade yet. No node has recorded a position for it, so it is not
+            # stale.
             return None
         if all(isinstance(group_message.message, StoreMismatch) for group_message in envelope.messages):
-            # The sender refuses this store, so it would not answer a check.
+            # The sender rejects this store, so it would not answer a check.
             return None
-        # The sender may be stale, so the frame waits for the answer to a check (rule 4).
+        # The sender may be stale, so the frame waits for the response to a check (rule 4).
         witness = self._others.witness(name)
         witness.held.append((channel, envelope))
         return self._others.check(witness)
 
     def witness_of(self, envelope: Envelope) -> Witness | None:
-        """Return what this actor knows of the sender's store, or None."""
+        """Return this actor's view of the sender's store, or None."""
         return self._others.witnesses.get(f"{envelope.source}/{envelope.store}/{envelope.store_id}")
 
     def note_repeated(self, channel: str, envelope: Envelope, highest: int) -> Effects:
-        """Tell the sender of a repeated frame the highest number that came from the sender on this channel.
+        """Report to the sender of a duplicate frame the highest sequence number received from it on this channel.
 
-        A sender that has not sent so many frames was reverted (rule 7). Each is told at most once in `retry_seconds`.
+        A sender that has not sent that many frames was reverted (rule 7). Each sender is notified at most once per
+        `retry_seconds`.
         """
         witness = self._others.witness(f"{envelope.source}/{envelope.store}/{envelope.store_id}")
         now = self._context.time.milliseconds
-        # A copy of the latest frame is an ordinary repetition, and shows no revert.
+        # A copy of the latest frame is an ordinary duplicate, and does not indicate a revert.
         if highest <= envelope.sequence or now < witness.tells_at:
             return NOTHING
         witness.tells_at = now + round(1000 * self._context.settings.retry_seconds)
         return sending(witness.node, FramesHeard(envelope.store_id, envelope.incarnation, channel, highest))
 
-    # ---- the own store -----------------------------------------------------------------------------------------------
+    # ---- this actor's store ------------------------------------------------------------------------------------------
 
     def _begin_incarnation(self) -> Effects:
-        """End the clone search, have the first mark of this incarnation synced, and judge the frames that waited."""
-        # If the search has shown this store to be stale, the error that was put off is raised now.
+        """End the clone search, request a sync of this incarnation's first position, and process the held frames."""
+        # If the search has shown this store to be stale, the deferred error is raised now.
         self._own_store.stop_if_accused()
         self.search = None
         self.is_alive = True
@@ -211,15 +212,15 @@ class RollbackDetector:
         return NOTHING
 
     def _receive_early(self) -> Effects:
-        """Judge the frames that came before this incarnation began."""
+        """Process the frames that arrived before this incarnation began."""
         early = self._early
         self._early = deque(maxlen=_EARLY_COUNT)
         return self._receive_again(early)
 
     def _receive_own(self, envelope: Envelope, message: object) -> Effects | None:
-        """Do what receive() does for a frame with this store's own id, which may also be late or from a clone."""
+        """Like receive(), for a frame with this store's own id. It may be a late frame, or come from a clone."""
         sender = envelope.incarnation
-        # During the search, only a clone's answer and the questions for a clone matter.
+        # During the search, only a clone's reply and the queries for a clone matter.
         if self.search is not None:
             if message == TwinFound(self._own_store.incarnation):
                 raise CloneRunsError(self._node)
@@ -233,15 +234,17 @@ class RollbackDetector:
         if sender == self._own_store.incarnation or not self.is_alive:
             return NOTHING if type(message) in ROLLBACK_MESSAGES else None
         if self._own_store.note_clone(sender):
-            # One more synced write leaves the clone behind for good.
+            # One more synced write leaves the clone permanently behind.
             self.needs_sync = True
-        # A sender without a mark has not begun its incarnation, so that sender is the one to stop.
+        # A sender without a position has not begun its incarnation, so that sender is the one to stop.
         return sending(self._node, TwinFound(sender)) if envelope.mark is None else NOTHING
 
     def _judge_own_store(self, reporter: Witness, envelope: Envelope, recorded: Iterable[Marked]) -> bool:
-        """Return whether the own store has reached all its marks in `recorded`. Raise StoreBehindError if it must stop.
+        """Return whether this store has reached all its positions in `recorded`.
 
-        The error waits for the end of the search for a clone, because the later process has to stop with CloneRunsError
+        Raise StoreBehindError if it must stop.
+
+        The error is deferred until the search for a clone ends, because the later process must stop with CloneRunsError
         instead. After StoreBehindError a node may rejoin on a new store, and a clone would then replace its running
         original.
         """
@@ -253,10 +256,10 @@ class RollbackDetector:
     # ---- the other stores --------------------------------------------------------------------------------------------
 
     def _handle(self, sender: Witness, channel: str, envelope: Envelope, message: RollbackMessage) -> Effects:
-        """Handle another store's message about marks or clones. The roles never get such a message."""
+        """Handle another store's message about positions or clones. These messages never reach the roles."""
         match message:
             case LookForTwin():
-                # The asker has just started. From these marks it learns immediately if it is stale.
+                # The sender has just started. These positions show it immediately whether it is stale.
                 return sending(sender.node, Marks(self._others.latest_marks())) if self.is_alive else NOTHING
             case Marks():
                 return self._take_passed_on(sender, envelope, message)
@@ -268,7 +271,8 @@ class RollbackDetector:
                 sender.is_behind = True
                 return NOTHING
             case FramesHeard():
-                # The actor compares the number with what it has sent (rule 7). Each incarnation counts anew.
+                # The actor compares the number with what it has sent (rule 7). Numbering restarts with each
+                # incarnation.
                 own = self._own_store
                 if message.store_id == own.store_id and message.incarnation == own.incarnation:
                     self.heard.append(message)
@@ -280,12 +284,12 @@ class RollbackDetector:
                 assert_never(message)
 
     def _take_passed_on(self, sender: Witness, envelope: Envelope, message: Marks) -> Effects:
-        """Take the marks that another store has recorded, if the sender's own mark continues the known one.
+        """Accept the positions that another store has recorded, if the sender's own position continues the known one.
 
         Otherwise check the sender first, because it may be a clone that has recorded other clones.
         """
         self._judge_own_store(sender, envelope, message.recorded)
-        # During the search the actor sends no check. Without a mark, the sender cannot show that it is not stale.
+        # During the search the actor sends no check. Without a position, the sender cannot show that it is not stale.
         if self.search is not None or envelope.mark is None:
             return NOTHING
         if not sender.follow(envelope.mark):
@@ -294,9 +298,9 @@ class RollbackDetector:
         return self._others.take_marks(sender.node, message.recorded)
 
     def _record(self) -> Effects:
-        """Write the marks that have changed, and send all marks to everyone.
+        """Persist the positions that have changed, and broadcast all positions.
 
-        The frame's header carries this store's own mark.
+        The frame's header carries this store's own position.
         """
         latest = self._others.latest_marks()
         changed = self._others.record_changes(latest)
@@ -308,31 +312,31 @@ class RollbackDetector:
         return Effects(persist=changed) + sending(EVERYONE, Marks(latest))
 
     def _answer_check(self, caller: Witness, channel: str, envelope: Envelope, check: CheckMarks) -> Effects:
-        """Confirm a check if the check is for this store, and this store has reached the marks in it.
+        """Confirm a check if it is for this store, and this store has reached the positions in it.
 
-        Raise StoreBehindError if the marks show that this store is stale.
+        Raise StoreBehindError if the positions show that this store is stale.
         """
         has_reached = self._judge_own_store(caller, envelope, check.recorded)
         if self.own.mark is None:
-            # The answer needs a mark of this incarnation.
+            # The response needs a position from this incarnation.
             return self._keep_for_later(channel, envelope)
         # A stale store must confirm nothing. A node has one store for its acceptor and one for its log. The actors of
-        # both get each check, and only that of the named store answers.
+        # both get each check, and only the named store's actor responds.
         if not has_reached or check.store != self._own_store.store:
             return NOTHING
         return self._answers.answer(caller, check)
 
     def _take_answer(self, sender: Witness, envelope: Envelope, answer: MarksChecked) -> Effects:
-        """Take the answer to a check: resume the frames that came before the check, and judge the later ones again.
+        """Handle the response to a check: release the frames that preceded the check, and process the later ones again.
 
         A new incarnation of the sender's store is recorded immediately, with a sync.
         """
         question = sender.question
-        # The answer is late or repeated.
+        # The response is late or a duplicate.
         if question is None or question.number != answer.number:
             return NOTHING
         is_new_incarnation = not sender.is_in_incarnation(envelope.incarnation)
-        # The answer vouches only for the frames that came before the check was sent.
+        # The response covers only the frames that arrived before the check was sent.
         covered_frames = sender.confirm(question, answer.mark, envelope.record_count)
         self._judge_own_store(sender, envelope, answer.recorded)
         effects = self._others.take_marks(sender.node, answer.recorded)
@@ -342,18 +346,18 @@ class RollbackDetector:
         later_frames = list(sender.held)
         sender.held.clear()
         if sender.doubts:
-            # The answer has not settled every doubt, so the covered frames have to wait for another check.
+            # The response has not cleared every suspicion, so the covered frames must wait for another check.
             effects += self._receive_again(covered_frames + later_frames)
         else:
             self.resumed += covered_frames
             effects += self._receive_again(later_frames)
-        # Checks of other nodes may have waited for this answer of the node's own acceptor.
+        # Checks from other nodes may have been waiting for this response from the local acceptor.
         if sender.node == self._node and sender.store == ACCEPTOR_STORE:
             effects += self._answers.answer_deferred(sender)
         return effects
 
     def _receive_again(self, frames: Iterable[Frame]) -> Effects:
-        """Judge frames that were held, and resume those that the roles may have now."""
+        """Process held frames again, and release those that can now be delivered to the roles."""
         effects = NOTHING
         for frame in frames:
             instead = self.receive(*frame)

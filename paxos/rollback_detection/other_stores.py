@@ -1,4 +1,4 @@
-"""Remember how far the stores of the other actors got, and exchange checks with those actors.
+"""Track the write positions of the other actors' stores, and exchange checks with those actors.
 
 A store's full name is NODE/STORE/ID, such as n2/acceptor/ID.
 """
@@ -18,7 +18,7 @@ from redpaxos.paxos.storage.records import Mark, Marked
 
 
 class OtherStores:
-    """The witnesses of one actor, and the marks of other stores that the actor has on its disk."""
+    """One actor's view of all other stores, and their write positions as recorded on its disk."""
 
     def __init__(
         self, context: NodeContext, store_reader: StoreReader, own_name: str, known: Mapping[str, str]
@@ -29,15 +29,15 @@ class OtherStores:
         self._known = known
         # By the store's full name.
         self.witnesses: dict[str, Witness] = {}
-        # The marks of other stores that are on this actor's disk, by the store's full name.
+        # The positions of other stores that are on this actor's disk, by the store's full name.
         self._recorded = {name: marks for name, marks in store_reader.marks().items() if name != OWN}
         self._question_number = context.first_number
-        # After a start, each store has to confirm again what the actor had recorded of that store.
-        # The reporter's name is empty, because these marks come from the own disk.
+        # After a start, each store must reconfirm what the actor had recorded for it. The reporter's name is empty,
+        # because these positions come from the local disk.
         self.take_marks("", (Marked(name, marks) for name, marks in self._recorded.items()))
 
     def witness(self, name: str) -> Witness:
-        """Return the witness of the store with this full name. Make one if the store is new."""
+        """Return the witness for the store with this full name, creating it if necessary."""
         if name not in self.witnesses:
             self.witnesses[name] = Witness(name)
         return self.witnesses[name]
@@ -48,9 +48,9 @@ class OtherStores:
         return self.witnesses.get(f"{store}/{self._known.get(store)}")
 
     def take_marks(self, reporter: str, recorded: Iterable[Marked]) -> Effects:
-        """Keep the marks that the node `reporter` has passed on as doubts.
+        """Record the positions that the node `reporter` has relayed as suspicions.
 
-        An acceptor with a new doubt may be stale, so the roles are told to take back that acceptor's answers.
+        An acceptor with a new suspicion may be stale, so the roles are instructed to discard its replies.
         """
         doubted = []
         for row in recorded:
@@ -62,7 +62,7 @@ class OtherStores:
         return sending_local(*doubted) if doubted else NOTHING
 
     def latest_marks(self) -> tuple[Marked, ...]:
-        """Return the latest marks of the members' stores."""
+        """Return the latest write positions of the members' stores."""
         rows = (Marked(name, witness.latest) for name, witness in self.witnesses.items() if self._is_present(name))
         return tuple(row for row in rows if row.marks)
 
@@ -73,9 +73,9 @@ class OtherStores:
         return changed
 
     def check(self, witness: Witness) -> Effects:
-        """Ask a store to confirm its marks, unless that store was asked a moment ago.
+        """Ask a store to confirm its positions, unless it was asked very recently.
 
-        No timer repeats the question, only a further call does. So a dead node is not asked for ever.
+        Only another call resends the check, never a timer. So a dead node is not polled forever.
         """
         now = self._context.time.milliseconds
         question = witness.question
@@ -85,14 +85,15 @@ class OtherStores:
         elif now < question.sent_at + 1000 * self._context.settings.fetch_backoff_seconds:
             return NOTHING
         question.sent_at = now
-        # A log store answers for the acceptor of its node too, so the check has the marks of the node's other store.
+        # A log store also responds for its node's acceptor, so the check includes the positions of the node's other
+        # store.
         of_node = (row for row in self.latest_marks() if row.store.startswith(f"{witness.node}/"))
         of_other_store = (row for row in of_node if row.store != witness.name)
         rows = (Marked(witness.name, question.marks), *of_other_store)
         return sending(witness.node, CheckMarks(witness.store, question.number, rows))
 
     def _is_present(self, name: str) -> bool:
-        """Return whether the store's node is a member, and the actor remembers no other store in that place."""
+        """Return whether the store's node is a member, and the actor has not recorded a different store for it."""
         node = name.partition("/")[0]
         store, _, store_id = name.rpartition("/")
         return node in self._context.quorum.members and self._known.get(store, store_id) == store_id
@@ -103,12 +104,12 @@ class _DeferredCheck(NamedTuple):
 
     asking_node: str
     number: int
-    # The marks that the acceptor of this node has to confirm first.
+    # The positions that the local acceptor must confirm first.
     marks: frozenset[Mark]
 
 
 class CheckAnswers:
-    """Answers the checks of other stores. A log store waits until the acceptor of its node has confirmed its marks too.
+    """Responds to other stores' checks. A log store waits until the local acceptor has confirmed its positions too.
 
     The reason is a leader that is reverted with its memory, which may propose a second value for a slot. The leader's
     log store cannot show the revert, because a proposal needs no sync. The leader's acceptor can, because the acceptor
@@ -124,19 +125,19 @@ class CheckAnswers:
         self._deferred: dict[str, _DeferredCheck] = {}
 
     def answer(self, caller: Witness, check: CheckMarks) -> Effects:
-        """Confirm a check whose marks the own store has reached: now, or when this node's acceptor has confirmed."""
+        """Confirm a check that this store has passed, either now or once the local acceptor has confirmed it too."""
         # An acceptor has no witness of its own store, so only a log store can find one to wait for.
         acceptor = self._others.own_acceptor() if self._has_acceptor else None
-        # There is no acceptor to wait for, or the asking store is that very acceptor.
+        # There is no acceptor to wait for, or the asking store is that acceptor.
         if acceptor is None or caller.node == self._node:
             return self._confirm(caller.node, check.number)
-        # The asker's marks of the acceptor become doubts, and the check is answered once those are gone.
+        # The caller's positions for the acceptor become suspicions, and the check is answered once they are cleared.
         doubted = self._others.take_marks(caller.node, (row for row in check.recorded if row.store == acceptor.name))
         self._deferred[caller.name] = _DeferredCheck(caller.node, check.number, frozenset(acceptor.doubts.values()))
         return doubted + self.answer_deferred(acceptor)
 
     def answer_deferred(self, acceptor: Witness) -> Effects:
-        """Answer the checks whose marks this node's acceptor has confirmed, and ask the acceptor about the rest."""
+        """Answer the checks whose positions the local acceptor has confirmed, and ask it about the rest."""
         answers = []
         for caller, check in list(self._deferred.items()):
             if check.marks.isdisjoint(acceptor.doubts.values()):

@@ -1,6 +1,7 @@
 """Decide whether the actor's own store is stale. This is rule 3 of detector.py.
 
-If another node knows a mark that this store has never reached, this store has forgotten writes, and its node must stop.
+If another node knows a write position that this store has never reached, this store has forgotten writes, and its node
+must stop.
 """
 
 from collections.abc import Iterable
@@ -15,7 +16,7 @@ from redpaxos.paxos.storage.records import Mark, Marked
 
 
 class OwnStore:
-    """Compares the store's own history with the marks that other processes know of the store."""
+    """Compares the store's own history with the write positions that other processes have recorded for it."""
 
     def __init__(self, context: NodeContext, store_reader: StoreReader, store: str) -> None:
         self._node = context.node
@@ -24,20 +25,20 @@ class OwnStore:
         self.store = store
         self.store_id = store_reader.identity.store_id
         self.incarnation = store_reader.identity.incarnation
-        # The name under which other nodes record this store's marks.
+        # The name under which other nodes record this store's positions.
         self.name = f"{context.node}/{store}/{self.store_id}"
         self.write_counter = WriteCounter(StoreFacts(store_reader), store_reader.marks(), self.incarnation)
-        # Who knows a mark that this store has not reached, in words for the error; empty if nobody does.
+        # The node or store that knows a position this store has not reached, for the error message; empty if none.
         self._accuser = ""
-        # The incarnation of the clone that was heard last.
+        # The incarnation of the most recently seen clone.
         self._last_clone = 0
 
     def has_reached(self, reporter: Witness, reporter_incarnation: int, recorded: Iterable[Marked]) -> bool:
-        """Return whether this store has reached every mark of it that the store `reporter` has recorded.
+        """Return whether this store has reached every position that the store `reporter` has recorded for it.
 
-        If not, the reporter becomes the accuser, and stop_if_accused() raises. But a reporter with this node's name may
-        belong to a clone's process. So it is believed only in an incarnation in which it has answered this actor's
-        question about its own marks, or if there is no other member to tell.
+        If not, the reporter is saved, and stop_if_accused() raises. But a reporter with this node's name may belong to
+        a clone's process. So it is trusted only in an incarnation in which it has responded to this actor's check of
+        its own positions, or if there is no other member.
         """
         own_marks = (mark for row in recorded if row.store == self.name for mark in row.marks)
         if not any(map(self.write_counter.lacks, own_marks)):
@@ -54,19 +55,19 @@ class OwnStore:
             raise StoreBehindError(self._node, self.store, self._accuser)
 
     def stop_if_clone_is_ahead(self, incarnation: int, mark: Mark) -> None:
-        """Raise StoreBehindError if this mark, from a frame with this store's own id, proves that the store is behind.
+        """Raise StoreBehindError if this position, from a frame with this store's own id, proves that it is stale.
 
-        A later mark in one of this store's own incarnations is such a proof. If the clone is in an incarnation of its
-        own, either process may be the copy. Then the other members decide: they stop the process whose incarnation they
-        have not recorded. A cluster of one member has no others to decide, so there any mark that this store lacks
-        stops the node.
+        A later position in one of this store's own incarnations is such a proof. If the clone has a separate
+        incarnation, either process may be the copy. Then the other members decide: they stop the process whose
+        incarnation they have not recorded. A single-member cluster has no other members, so there any position that
+        this store lacks stops the node.
         """
         if self.write_counter.lacks(mark) and (self.write_counter.has_incarnation(incarnation) or self._is_only_member):
             raise StoreBehindError(self._node, self.store, "its twin")
 
     def note_clone(self, incarnation: int) -> bool:
-        """Note a frame that another incarnation sent with this store's id. Return whether the sender is a new clone."""
-        # A clone is noted once, and a frame of one of the store's own incarnations is only late.
+        """Record a frame from another incarnation with this store's id. Return whether the sender is a new clone."""
+        # A clone is reported once, and a frame of one of the store's own incarnations is only late.
         if incarnation == self._last_clone or self.write_counter.has_incarnation(incarnation):
             return False
         self._last_clone = incarnation

@@ -1,4 +1,4 @@
-"""What one actor knows of another actor's store, and the frames of that store that wait for a check."""
+"""One actor's view of another actor's store, and the frames from that store that are waiting for a check."""
 
 from collections import deque
 from collections.abc import Iterable
@@ -10,16 +10,16 @@ from redpaxos.paxos.rollback_detection.write_counters import STAMP_BYTES, Trail,
 from redpaxos.paxos.storage.records import Mark
 
 Frame = tuple[str, Envelope]
-"""A channel, and the envelope that came on it."""
+"""A channel, and the envelope that arrived on it."""
 
 _HELD_COUNT = 256
-# Besides the highest mark of an incarnation, so many lower ones are kept.
+# The number of lower positions that are kept in addition to an incarnation's highest.
 _LOWER_COUNT = 3
 _CHECKED_COUNT = 64
 
 
 class Question(Struct):
-    """A check that is not answered yet: the marks that the store has to confirm, and the frames that wait for that."""
+    """A pending check: the positions that the store must confirm, and the frames that are waiting for it."""
 
     number: int
     marks: tuple[Mark, ...]
@@ -29,10 +29,10 @@ class Question(Struct):
 
 
 def _ends(marks: Iterable[Mark]) -> tuple[Mark, ...]:
-    """Return a few marks that stand for all of these, so that a check stays small.
+    """Return a few positions that represent all of these, so that a check stays small.
 
-    A mark is dropped if a later one is known to contain it. Of the rest, each incarnation keeps its highest and its
-    lowest three. The highest alone is not enough: it may come from a machine that was reverted with its memory, and has
+    A position is dropped if a later one is known to contain it. Of the rest, each incarnation keeps its highest and its
+    lowest three. The highest alone is not enough: it may come from a machine that was reverted with its memory and has
     since made more writes.
     """
     by_incarnation: dict[int, list[Mark]] = {}
@@ -43,70 +43,70 @@ def _ends(marks: Iterable[Mark]) -> tuple[Mark, ...]:
 
 
 class Witness:
-    """One store, as one actor knows it."""
+    """One actor's view of one other store."""
 
     def __init__(self, name: str) -> None:
         # The node, the store's name and its id, as in n2/acceptor/ID.
         self.name = name
         self.node, _, rest = name.partition("/")
         self.store = rest.partition("/")[0]
-        # The store's writes up to its latest mark that is known to continue its earlier ones; None until it has
-        # answered a check.
+        # The store's writes up to its latest position that is known to continue the earlier ones; None until it has
+        # responded to a check.
         self._trail: Trail | None = None
-        # Passed-on marks that the store has yet to confirm.
-        # The key is the node that passed one on, and an index among that node's marks.
+        # Relayed positions that the store has not confirmed yet. The key is the relaying node, and an index among that
+        # node's positions.
         self.doubts: dict[tuple[str, int], Mark] = {}
-        # How often the store had recorded marks of others when it last passed them on; -1 before that.
+        # The store's `record_count` when it last relayed the positions of others; -1 before that.
         self.record_count = -1
         # The check that the store has yet to answer.
         self.question: Question | None = None
-        # The latest frames that wait for the next question. Older ones are lost, as on a network.
+        # The latest frames that wait for the next check. Older ones are lost, as on a network.
         self.held: deque[Frame] = deque(maxlen=_HELD_COUNT)
-        # Whether the store has announced that it stops as a stale store.
-        # A later mark or answer clears this, since another copy then runs.
+        # Whether the store has announced that it is stopping because it is stale. A later position or response clears
+        # this, since another copy is then running.
         self.is_behind = False
-        # The earliest time at which the store is told again that it repeats frames, in milliseconds.
+        # The earliest time at which the store is notified again of duplicate frames, in milliseconds.
         self.tells_at = 0
-        # Marks that the store has confirmed. They cause no new doubt when other nodes pass them on again.
+        # Positions that the store has confirmed. They raise no new suspicion when other nodes relay them again.
         self._checked: deque[Mark] = deque(maxlen=_CHECKED_COUNT)
 
     @property
     def mark(self) -> Mark | None:
-        """Return the store's latest mark that is known to continue its earlier ones, with a long trail."""
+        """Return the store's latest position that is known to continue its earlier ones, with a long trail."""
         return None if self._trail is None else self._trail.long_mark
 
     def lets_pass(self, envelope: Envelope) -> bool:
-        """Return whether the roles may have this frame of the store without a check. Keep its mark if that is new."""
+        """Return whether this frame can be delivered to the roles without a check. Record its position if it is new."""
         mark = envelope.mark
-        # Without both marks nothing can be compared, so the frame needs a check.
+        # Without both positions nothing can be compared, so the frame needs a check.
         if mark is None or self._trail is None:
             return False
         last = self._trail.last
-        # Nearly every frame has the last mark again, or that of the next write. Neither needs the long trail.
+        # Nearly every frame carries the same position as the last, or the next one. Neither needs the long trail.
         if mark != last:
             is_next_write = mark.write_count == last.write_count + 1 and mark.incarnation == last.incarnation
             # The trail of the next write drops the oldest stamp and adds one. The rest has to be the same.
             overlap = mark.trail[:-STAMP_BYTES]
             trails_agree = overlap and overlap == last.trail[STAMP_BYTES:]
-            # With doubts the mark goes through follow(), which drops the doubts that the mark contains.
+            # With suspicions the position goes through follow(), which clears those that it contains.
             if is_next_write and trails_agree and not self.doubts:
                 self._trail.add(mark)
                 self.is_behind = False
             elif not self.follow(mark):
                 return False
-        # With another count, the sender has recorded marks that this actor has not heard yet.
+        # If the count differs, the sender has recorded positions that this actor has not received yet.
         return not self.doubts and envelope.record_count == self.record_count
 
     @property
     def marks(self) -> tuple[Mark, ...]:
-        """Return every mark that the store has to contain."""
+        """Return every position that the store must have reached."""
         doubts = tuple(self.doubts.values())
         known = self.mark
         return doubts if known is None else (*doubts, shortened(known))
 
     @property
     def latest(self) -> tuple[Mark, ...]:
-        """Return the marks that the store has to contain, without those that a later one is known to contain."""
+        """Return the positions that the store must have reached, except those known to be contained in a later one."""
         return _ends(self.marks) if self.doubts else self.marks
 
     def is_in_incarnation(self, incarnation: int) -> bool:
@@ -114,13 +114,13 @@ class Witness:
         return self.mark is not None and self.mark.incarnation == incarnation
 
     def follow(self, mark: Mark) -> bool:
-        """Return whether a mark in the store's own frame equals or continues the known one, and keep it if so.
+        """Return whether a position in the store's own frame equals or continues the known one, and record it if so.
 
-        An earlier mark needs a check: the frame may only be late, but the machine may also have been reverted with its
-        memory.
+        An earlier position needs a check: the frame may only be late, but the machine may also have been reverted with
+        its memory.
         """
         known = self.mark
-        # Only the answer to a check gives the first known mark.
+        # The first known position can come only from the response to a check.
         if known is None:
             return False
         if mark.write_count <= known.write_count:
@@ -135,42 +135,42 @@ class Witness:
         return True
 
     def doubt(self, reporter: str, marks: Iterable[Mark]) -> list[Mark]:
-        """Keep as doubts the marks from the node `reporter` that the store is not known to have reached.
+        """Record as suspicions the positions from `reporter` that the store is not known to have reached.
 
-        Return the doubts that are new.
+        Return the new suspicions.
         """
         unproven = [mark for mark in marks if not self._has_reached(mark)]
         new_doubts = [mark for mark in unproven if mark not in self._checked and mark not in self.doubts.values()]
         if new_doubts:
-            # The reporter's former and new doubts are thinned out together, so that their number stays small.
+            # The reporter's old and new suspicions are pruned together, so that their number stays small.
             former_doubts = [self.doubts.pop(key) for key in list(self.doubts) if key[0] == reporter]
             for index, mark in enumerate(_ends(former_doubts + new_doubts)):
                 self.doubts[reporter, index] = mark
         return new_doubts
 
     def _has_reached(self, mark: Mark) -> bool:
-        """Return whether the store's latest mark is known to contain this mark."""
+        """Return whether the store's latest position is known to contain this one."""
         known = self.mark
         return known is not None and bool(contains(known, mark))
 
     def ask(self, number: int) -> Question:
-        """Begin a check that covers all known marks and all held frames."""
+        """Begin a check that covers all known positions and all held frames."""
         self.question = Question(number, self.marks, list(self.held))
         self.held.clear()
         return self.question
 
     def confirm(self, question: Question, mark: Mark, record_count: int) -> list[Frame]:
-        """Take the store's answer, in which the store confirms the question's marks and names its present `mark`.
+        """Handle the store's response, which confirms the positions in the check and reports its current one, `mark`.
 
-        Return the frames that waited for the answer, without those of another incarnation than the answer's: the
-        process that has answered cannot vouch for another one.
+        Return the frames that were waiting for the response, except those from a different incarnation: the responding
+        process cannot vouch for another one.
         """
         self.question = None
         self.record_count = record_count
         self.is_behind = False
         self._checked += question.marks
         self.doubts = {key: doubt for key, doubt in self.doubts.items() if doubt not in question.marks}
-        # The answer's mark neither continues the known one nor lies before it, so a new trail begins.
+        # The reported position neither continues nor precedes the known one, so a new trail begins.
         if not self.follow(mark) and not self._has_reached(mark):
             self._begin_trail(mark)
         return [
@@ -178,10 +178,10 @@ class Witness:
         ]
 
     def _begin_trail(self, mark: Mark) -> None:
-        """Continue from a mark that cannot be joined to the known mark, such as the mark of a new incarnation."""
+        """Continue from a position that cannot be joined to the known one, such as that of a new incarnation."""
         former = self.mark
         self._trail = Trail(mark)
         self.doubts = {key: doubt for key, doubt in self.doubts.items() if not contains(mark, doubt)}
         if former is not None:
-            # The former mark becomes a doubt unless the store has confirmed that mark.
+            # The former position becomes a suspicion unless the store has confirmed it.
             self.doubt("", (shortened(former),))

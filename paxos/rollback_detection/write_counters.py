@@ -1,10 +1,10 @@
-"""Count a store's synced writes, and compare marks.
+"""Count a store's synced writes, and compare write positions.
 
 Each incarnation counts from zero. Its number includes a random nonce, so a copy that is started never has the same
 incarnation as its original.
 
 A machine that is reverted with its memory stays in the same incarnation, and reaches the same counts with other writes.
-The trail of a mark tells those apart.
+The trail of a position distinguishes the two histories.
 """
 
 from collections.abc import Mapping
@@ -13,18 +13,18 @@ from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.storage.records import Mark, Marked, PeerStore
 
 OWN = ""
-"""The name under which a store keeps its own mark."""
+"""The name under which a store keeps its own write position."""
 
 STAMP_BYTES = 2
 _STAMP_END = 1 << 8 * STAMP_BYTES
-# A trail has 16 stamps in frames and on disk, 256 in the answer to a check, and 4,096 in memory.
+# A trail has 16 stamps in frames and on disk, 256 in the response to a check, and 4,096 in memory.
 _SHORT_BYTES = 16 * STAMP_BYTES
 _ANSWER_BYTES = 256 * STAMP_BYTES
 _LONG_BYTES = 4096 * STAMP_BYTES
 
 
 def shortened(mark: Mark, trail_bytes: int = _SHORT_BYTES) -> Mark:
-    """Return the mark with only its latest stamps."""
+    """Return the position with only its latest stamps."""
     return Mark(mark.incarnation, mark.write_count, mark.trail[-trail_bytes:])
 
 
@@ -41,7 +41,7 @@ def contains(later: Mark, earlier: Mark) -> bool | None:
 
 
 def extended(known: Mark, found: Mark) -> Mark | None:
-    """Return the later mark `found` with both trails joined; None unless the trails overlap, and agree there."""
+    """Return the later position `found` with both trails joined; None unless the trails overlap, and agree there."""
     if found.incarnation != known.incarnation:
         return None
     new_bytes = (found.write_count - known.write_count) * STAMP_BYTES
@@ -60,7 +60,7 @@ class Trail:
     __slots__ = ("_stamps", "last")
 
     def __init__(self, mark: Mark) -> None:
-        # The mark of the last write, with a short trail as frames carry it.
+        # The position of the last write, with a short trail as frames carry it.
         self.last = shortened(mark)
         self._stamps = bytearray(mark.trail)
 
@@ -72,53 +72,56 @@ class Trail:
 
     @property
     def long_mark(self) -> Mark:
-        """Return the mark of the last write, with all stamps that are kept."""
+        """Return the position of the last write, with all stamps that are kept."""
         return Mark(self.last.incarnation, self.last.write_count, bytes(self._stamps))
 
 
 class WriteCounter:
-    """The incarnations of the actor's own store, and how far the synced writes of each got."""
+    """The incarnations of the actor's own store, and the write position that each reached."""
 
     def __init__(self, facts: StoreFacts, stored: Mapping[str, tuple[Mark, ...]], incarnation: int) -> None:
         self._facts = facts
-        # The own mark on disk, which the former incarnation wrote last; empty if there is none.
+        # This store's position on disk, as last written by the previous incarnation; empty if there is none.
         self._stored = stored.get(OWN, ())
         # The writes of each incarnation.
         self._trails = {mark.incarnation: Trail(mark) for mark in (*facts.former_incarnations, *self._stored)}
         self._incarnation = incarnation
-        # What frames announce: the mark of the last synced write, or None before the first one of this incarnation.
+        # The position that frames announce: that of the last synced write, or None before this incarnation's first.
         self.mark: Mark | None = None
 
     def begin(self) -> tuple[PeerStore, ...]:
-        """Begin this incarnation. Return the former one's record, which must be in one write with the first mark."""
+        """Begin this incarnation.
+
+        Return the previous one's record, to be written atomically with the first position.
+        """
         self._trails.setdefault(self._incarnation, Trail(Mark(self._incarnation, 0, b"")))
         former = (mark for mark in self._stored if mark.incarnation != self._incarnation)
         return tuple(map(self._facts.note_former_incarnation, former))
 
     def next_record(self, milliseconds: int) -> Marked:
-        """Return the record of the next mark, stamped with this time, for a write that is about to be synced."""
+        """Return the record of the next position, stamped with this time, for a write that is about to be synced."""
         last = self._trails[self._incarnation].last
         trail = last.trail + (milliseconds % _STAMP_END).to_bytes(STAMP_BYTES)
         return Marked(OWN, (Mark(last.incarnation, last.write_count + 1, trail[-_SHORT_BYTES:]),))
 
     def note_synced(self, record: Marked) -> None:
-        """Announce this record's mark from now on, because it is on disk."""
+        """Announce this record's position from now on, because it is on disk."""
         (self.mark,) = record.marks
         self._trails[self._incarnation].add(self.mark)
 
     @property
     def answer(self) -> Mark:
-        """Return the mark for the answer to a check.
+        """Return the position for the response to a check.
 
-        Its longer trail also covers the older marks that nodes may still pass on.
+        Its longer trail also covers the older positions that nodes may still relay.
         """
         return shortened(self._trails[self._incarnation].long_mark, _ANSWER_BYTES)
 
     def has_incarnation(self, incarnation: int) -> bool:
-        """Return whether this is the present incarnation or a former one."""
+        """Return whether this is the current incarnation or a former one."""
         return incarnation in self._trails
 
     def lacks(self, mark: Mark) -> bool:
-        """Return whether this store never got to that mark. Where the stamps are forgotten, the count decides."""
+        """Return whether this store never reached that position. If the stamps are gone, only the count is compared."""
         history = self._trails.get(mark.incarnation)
         return history is None or contains(history.long_mark, mark) is False

@@ -7,6 +7,6 @@ scrubber        checks every row within `scrub_seconds`, in small steps
 snapshot_check  checks the snapshot file in each pass, and saves a new one if it is damaged
 repair          replaces a damaged row with another store's copy, or stops the node
 copies          sends this store's copy of a row to a store that repairs it
-chosen_mark     tells an acceptor's store which votes may be repaired
+chosen_mark     records in an acceptor's store which votes may be repaired
 damaged_replay  reports a row that a starting replica could not replay
 """

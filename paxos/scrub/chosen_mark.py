@@ -1,7 +1,7 @@
-"""Keeps an acceptor's store informed of how far the log is chosen.
+"""Records in an acceptor's store how far the log is chosen.
 
-A store outlives a damaged vote only in a slot that it knows to be chosen. The acceptor itself writes that down once in
-many slots, which would leave the last votes of a quiet log unprotected for ever.
+A store survives a damaged vote only in a slot that it knows to be chosen. The acceptor itself persists that only once
+in many slots, which would leave the last votes of an idle log unprotected forever.
 """
 
 from redpaxos.paxos.context import NodeContext
@@ -13,7 +13,7 @@ from redpaxos.paxos.storage.records import KnownChosen
 
 
 class ChosenMark:
-    """Writes what the leader's heartbeats say is chosen. The record needs no sync."""
+    """Persists the chosen watermark from the leader's heartbeats. The record needs no sync."""
 
     handles = (Heartbeat,)
 
@@ -22,7 +22,7 @@ class ChosenMark:
         self._written_through = written_through
 
     def handle(self, source: str, message: Heartbeat) -> Effects:
-        """Write the heartbeat's figure if it is higher than the last."""
+        """Persist the heartbeat's `chosen_through` if it has increased."""
         if message.chosen_through <= self._written_through or self._releases.cluster < STORE_CHECK_RELEASE:
             return NOTHING
         self._written_through = message.chosen_through

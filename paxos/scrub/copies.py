@@ -1,4 +1,4 @@
-"""Answers a store that repairs a row. A damaged row is never sent."""
+"""Replies to a store that is repairing a row. A damaged row is never sent."""
 
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.effects import Effects, sending, sending_local
@@ -9,7 +9,7 @@ from redpaxos.paxos.storage.reader import StoreReader
 
 
 def send_vote(caller: str, request: AskCopy, store_reader: StoreReader) -> Effects:
-    """Send this acceptor's vote. An inherited one will do, since the asker counts no voters."""
+    """Send this acceptor's vote. An inherited vote is acceptable, since the caller does not count voters."""
     group = request.group
     slot = request.slot
     no_vote = sending(caller, VoteCopy(group, slot, ZERO, b""))
@@ -29,7 +29,7 @@ def send_learned(caller: str, request: AskCopy, store_reader: StoreReader) -> Ef
     try:
         page = store_reader.learned(group, slot, limit_bytes=0)
     except DamagedValueError as error:
-        # If the slot is deleted here, the read has met the next one.
+        # If the slot was deleted here, the read reached the next one instead.
         copy = LearnedCopy(group, slot, None, horizon, truncated_end, is_damaged=error.damage.slot == slot)
         return sending(caller, copy) + sending_local(DamageFound(error.damage))
     row = None

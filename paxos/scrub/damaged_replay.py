@@ -1,4 +1,4 @@
-"""Reports the damaged row at which a starting replica had to give up its replay."""
+"""Reports the damaged row that stopped a starting replica's replay."""
 
 from redpaxos.paxos.effects import Effects, sending_local
 from redpaxos.paxos.messages.local import Begin, DamageFound
@@ -6,7 +6,7 @@ from redpaxos.paxos.storage.damage import Damage
 
 
 class DamagedReplay:
-    """A role beside a replica that has no state because of this row. The node restarts when the row is repaired."""
+    """Runs next to a replica that has no state because of this row. The node restarts when the row is repaired."""
 
     handles = (Begin,)
 
@@ -14,5 +14,5 @@ class DamagedReplay:
         self._damage = damage
 
     def handle(self, source: str, message: Begin) -> Effects:
-        """Have the row repaired."""
+        """Request the repair of the row."""
         return sending_local(DamageFound(self._damage))

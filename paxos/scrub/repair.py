@@ -1,9 +1,9 @@
 """Replaces damaged copies of chosen values with the copies of other stores, one row at a time.
 
 A learned row is replaced by another learner's. A vote is replaced by the chosen value, at a ballot that is no lower
-than one at which it was chosen, and counts as inherited. docs/internals/protocol.md#scrubbing-and-repair says why that
-is safe. The node stops if every store that could have a copy keeps answering that it has none. While one is silent,
-the repair keeps asking.
+than one at which it was chosen, and counts as inherited. docs/internals/protocol.md#scrubbing-and-repair explains why
+that is safe. The node stops if every store that could have a copy keeps replying that it has none. As long as any of
+them is silent, the repair keeps retrying.
 """
 
 import zlib
@@ -26,11 +26,11 @@ REPAIR = "repair"
 
 _TIMEOUT_FACTOR = 4
 FAILED_ATTEMPT_COUNT = 10
-"""The node stops after so many attempts in a row in which no store had a copy."""
+"""The node stops after this many consecutive attempts in which no store had a copy."""
 
 
 class _Attempt:
-    """One request for the copies of a row, and what the answers have shown."""
+    """One request for copies of a row, and the state collected from the replies."""
 
     def __init__(self, damage: Damage) -> None:
         self.damage = damage
@@ -38,7 +38,7 @@ class _Attempt:
         self.lacking: set[str] = set()
         # For a vote whose value the learners have purged: a ballot at which it was chosen.
         self.chosen_ballot: Ballot | None = None
-        # Whether a copy was taken. If the row is still damaged afterwards, the attempt has failed.
+        # Whether a copy was accepted. If the row is still damaged afterwards, the attempt has failed.
         self.has_copy = False
 
 
@@ -48,12 +48,12 @@ class Repair:
     def __init__(self, context: NodeContext, store_reader: StoreReader) -> None:
         self._context = context
         self._store_reader = store_reader
-        # The damaged rows in the order of their turns, each with its failed attempts in a row.
+        # The queue of damaged rows, each with its number of consecutive failed attempts.
         self.damaged: dict[Damage, int] = {}
         self._attempt: _Attempt | None = None
 
     def add(self, damage: Damage) -> Effects:
-        """Note a damaged row, and begin to repair it if it is the only one."""
+        """Queue a damaged row, and start repairing it if the queue was empty."""
         is_idle = not self.damaged
         self.damaged.setdefault(damage, 0)
         return _continue_after(0.0) if is_idle else NOTHING
@@ -104,7 +104,7 @@ class Repair:
         return sending(EVERYONE, AskCopy(copy.group, copy.slot, wants_vote=True))
 
     def _take_vote(self, attempt: _Attempt, source: str, copy: VoteCopy) -> Effects:
-        """Copy a member's vote if it is for the chosen value, as is every vote from a choosing ballot on."""
+        """Copy a member's vote if it is for the chosen value, which holds at and above the choosing ballot."""
         if attempt.chosen_ballot is None or source not in self._context.quorum.members:
             return NOTHING
         if copy.ballot < attempt.chosen_ballot:
@@ -115,7 +115,7 @@ class Repair:
     # ---- learned rows ------------------------------------------------------------------------------------------------
 
     def _take_learned(self, attempt: _Attempt, copy: LearnedCopy) -> Effects:
-        """Take another learner's row, or delete the row as that learner has, unless this store needs more of it."""
+        """Adopt another learner's row or its deletion, unless this store still needs data that the copy lacks."""
         row = copy.row
         if row is None:
             is_deleted = copy.slot < copy.truncated_end
@@ -127,20 +127,20 @@ class Repair:
         # A compacted slot cannot be executed, so a snapshot must cover it.
         if is_compacted(row.value) and not self._is_truncated(copy):
             return NOTHING
-        # The purge does not come back to a slot, so the trimmed values of this copy would stay on the disk.
+        # The purge never revisits a slot, so the trimmed values of this copy would stay on the disk.
         purged_slot = self._store_reader.horizon(copy.group).purged_slot
         if copy.horizon.purged_slot <= copy.slot < purged_slot:
             return NOTHING
         repaired = Repaired(copy.group, copy.slot, row.ballot, row.value, row.first_revision, row.command_count)
-        # If the row was compacted here, the store may take only a compacted copy, which the sender will have later.
-        # So the attempt stays open for other answers, and does not count as failed.
+        # If the row was compacted here, the store may accept only a compacted copy, which the sender will have later.
+        # So the attempt stays open for other replies, and does not count as failed.
         may_be_compacted_here = copy.slot < purged_slot and self._is_truncated(copy)
         if may_be_compacted_here and not is_compacted(row.value):
             return Effects(persist=(repaired,))
         return self._replace(attempt, repaired)
 
     def _has_discarded_as_much(self, copy: LearnedCopy) -> bool:
-        """Return whether this store has given up all values and ids that the copy's store has."""
+        """Return whether this store has discarded all values and ids that the copy's store has discarded."""
         own = self._store_reader.horizon(copy.group)
         is_trimmed = own.first_revision >= copy.horizon.first_revision
         has_expired = own.first_id_revision >= copy.horizon.first_id_revision
@@ -168,7 +168,7 @@ class Repair:
         return False
 
     def _count_failure(self, attempt: _Attempt) -> None:
-        """Send the row to the end of the queue, and stop the node if no store has had a copy for long."""
+        """Move the row to the end of the queue, and stop the node after too many failed attempts."""
         damage = attempt.damage
         failure_count = self.damaged.pop(damage) + 1
         has_failed = attempt.has_copy or self._asked_stores(attempt) <= attempt.lacking
@@ -177,7 +177,7 @@ class Repair:
             raise UnrepairableError(f"{DamageFound(damage)}, and no node has a copy to repair it: {REPLACE_ADVICE}")
 
     def _asked_stores(self, attempt: _Attempt) -> set[str]:
-        """Return the other stores that could have a copy, as far as this one has ever heard from them."""
+        """Return the other stores that could have a copy, among those known to this store."""
         membership = self._context.membership
         members = self._context.quorum.members
         known = membership.present_stores(self._context.node, self._store_reader.peer_stores())
@@ -193,7 +193,7 @@ def _may_be_purged(copy: LearnedCopy, row: LearnedRow) -> bool:
     """Return whether the row's value may differ from the chosen one, because entries are trimmed."""
     if row.command_count:
         return row.first_revision < copy.horizon.first_revision
-    # A slot of repeated or refused commands has no entries, and is purged too.
+    # A slot of duplicate or rejected commands has no entries, and is purged too.
     return is_compacted(row.value) or chosen_checksum(row.value, decode_batch(row.value)) != zlib.crc32(row.value)
 
 

@@ -1,6 +1,7 @@
-"""Checks all rows of a store again and again, so that damage is found while other nodes still have good copies.
+"""Continuously checks all rows of a store, so that damage is found while other nodes still have good copies.
 
-A pass begins twice in `scrub_seconds`, and is paced to end before the next. So every row is checked within that time.
+A pass begins twice per `scrub_seconds`, and is paced to finish before the next. So every row is checked within that
+time.
 """
 
 from redpaxos.paxos.context import NodeContext
@@ -11,7 +12,7 @@ from redpaxos.paxos.storage.reader import StoreReader
 SCRUB = "scrub"
 """The name of the timer for the next step."""
 
-# A step takes about a millisecond, for which the actor handles no message.
+# A step takes about a millisecond, during which the actor handles no message.
 STEP_BYTES = 64 * 1024
 _SHORTEST_PAUSE_SECONDS = 0.002
 # A small store is checked sooner than it has to be.
@@ -26,7 +27,7 @@ class Scrubber:
         self._store_reader = store_reader
         self._time = context.time
         self._period_seconds = context.settings.scrub_seconds
-        # When the present pass began, and how much it has checked. None between two passes.
+        # When the current pass began, and how much it has checked. None between two passes.
         self._began_seconds: float | None = None
         self._checked_bytes = 0
         # When the last pass ended, or the actor started if none has.
@@ -52,7 +53,7 @@ class Scrubber:
             self._has_completed = True
             pause_seconds = seconds_left
         else:
-            # A large row makes a step longer than asked, and earns a longer pause.
+            # A large row makes a step longer than requested, so the pause is longer too.
             bytes_left = max(self._store_reader.size_bytes() - self._checked_bytes, 0)
             share = step.checked_bytes / (bytes_left + step.checked_bytes + STEP_BYTES)
             pause_seconds = min(seconds_left * share, _LONGEST_PAUSE_SECONDS)

@@ -14,7 +14,7 @@ from redpaxos.paxos.storage.snapshot import verify_in_steps
 CHECK_SNAPSHOT = "check snapshot"
 
 NEXT_STEP = Effects(timers=(StartTimer(CHECK_SNAPSHOT, 0.02),))
-"""Begins a check, or goes on with the present one. A step reads one part, which takes about a millisecond."""
+"""Begins a check, or continues the current one. A step reads one part, which takes about a millisecond."""
 
 # A new snapshot may be unable to begin, or may fail, so the file is checked until it is intact.
 _CHECK_AGAIN = Effects(timers=(StartTimer(CHECK_SNAPSHOT, 10.0),))
@@ -28,11 +28,11 @@ class SnapshotCheck:
     def __init__(self, store_reader: StoreReader, replica: Replica) -> None:
         self._store_reader = store_reader
         self._replica = replica
-        # The rest of the present check; None between two checks.
+        # The remaining steps of the current check; None between checks.
         self._steps: Iterator[bool] | None = None
 
     def handle(self, source: str, message: Expired) -> Effects:
-        """Check the next part. At any damage, report it and save a new snapshot."""
+        """Check the next part. If it is damaged, report it and save a new snapshot."""
         if message.timer != CHECK_SNAPSHOT:
             return NOTHING
         if self._steps is None:

@@ -1,10 +1,8 @@
-"""The cluster's id, which tells it apart from any other cluster that has or had the same name.
+"""The cluster id, which distinguishes a cluster from any other that has or had the same name.
 
-A leader draws the id, and a quorum decides it like a decree (paxos/replica/upgrade.py). Every store keeps it for good,
-and every frame carries it. paxos/membership/peers.py and redpaxos/rpc/connection.py refuse the frames of other
-clusters.
-
-To *draw* an id is to make a random one.
+A leader generates a random id, and a quorum decides it like a decree (paxos/replica/upgrade.py). Every store keeps it
+permanently, and every frame carries it. paxos/membership/peers.py and redpaxos/rpc/connection.py reject frames from
+other clusters.
 """
 
 import re
@@ -18,7 +16,7 @@ from redpaxos.paxos.storage.records import PeerStore
 FOUNDER = "/founder"
 """The name of a PeerStore record.
 
-A log store has it if a node with ID_RELEASE made the store, which so comes from no older cluster.
+A log store has it if a node with ID_RELEASE created the store, which therefore does not come from an older cluster.
 """
 
 _NAME = "/cluster-id"
@@ -26,7 +24,7 @@ _FORM = re.compile("[0-9a-f]{16}")
 _RIVAL_COUNT = 100
 
 UNREAD_ID = "unread"
-"""Stands for the id of a rival of which only a repeat was heard so far (paxos/messages/repeats.py)."""
+"""A placeholder for the id of a foreign cluster from which only a repeat has arrived (paxos/messages/repeats.py)."""
 
 
 def draw_cluster_id(store_id: str, incarnation: int) -> str:
@@ -35,24 +33,24 @@ def draw_cluster_id(store_id: str, incarnation: int) -> str:
 
 
 def founding_value(release: int) -> bytes:
-    """Return the value that is decided with the id. It names the release to which that decision turns the cluster."""
+    """Return the value that is decided with the id. It holds the cluster version that this decision sets."""
     return b"%d" % release
 
 
 def founded_release(value: bytes) -> int:
-    """Return the release that the value of the id's decree names. Release 4 names none, and writes `null`."""
+    """Return the release in the value of the cluster id's decree. Release 4 writes `null` instead."""
     return int(value) if value.isdigit() else ID_RELEASE
 
 
 def is_cluster_id(text: object) -> bool:
-    """Return whether this has the form of an id."""
+    """Return whether the text is a well-formed cluster id."""
     return isinstance(text, str) and _FORM.fullmatch(text) is not None
 
 
 def checked_cluster_id(given: object) -> str:
     """Return the id that a user gave, which may be empty.
 
-    Raise ConfigurationError if it does not have the form of an id.
+    Raise ConfigurationError if it is malformed.
     """
     text = given.strip().lower() if isinstance(given, str) else given
     if text != "" and not is_cluster_id(text):
@@ -68,53 +66,53 @@ def recorded_cluster_id(peer_stores: Mapping[str, str]) -> str:
 
 
 class ClusterId:
-    """What one actor knows of its cluster's id, and of other clusters of that name.
+    """One actor's knowledge of its cluster id, and of other clusters with the same name.
 
-    The actor notes what it hears, and roles read that.
+    The actor updates it from the frames that it receives, and the roles read it.
     """
 
     __slots__ = ("_rivals", "acceptor_store_id", "given", "is_awaited", "known")
 
     def __init__(self, given: str = "", acceptor_store_id: str = "") -> None:
-        # The id in the actor's store; empty until it has heard one. Frames carry only this, because a given one may
+        # The id in the actor's store; empty until it has adopted one. Frames carry only this, because a given one may
         # have a typo.
         self.known = ""
         # The id that the operator expects, if any.
         self.given = given
         # A node has one store for its acceptor and one for its log, each with an id of its own. This is the id of the
-        # acceptor's store; empty if the node has none. The log's actor takes the cluster's id from that store's frames
+        # acceptor's store; empty if the node has none. The log's actor adopts the cluster id from that store's frames
         # without a proof (paxos/membership/id_proof.py).
         self.acceptor_store_id = acceptor_store_id
         # Whether this node leads a new cluster, and proposes nothing to the log until the id is decided.
         self.is_awaited = False
-        # The nodes of founded clusters that are not known to be this one: each one's id, if it has one, and when it was
-        # last heard.
+        # The nodes of bootstrapped clusters that are not known to be this one, each with its cluster id, if it has one,
+        # and the time when it was last seen.
         self._rivals: dict[str, tuple[str, int]] = {}
 
     @property
     def expected(self) -> str:
-        """The only id that this actor may have; empty if it takes the first that it hears."""
+        """The only id that this actor may have; empty if it adopts the first one that it sees."""
         return self.known or self.given
 
     def adopt(self, cluster_id: str) -> tuple[PeerStore, ...]:
-        """Take this id, unless the actor has one.
+        """Adopt this id, unless the actor already has one.
 
-        Return what has to be on disk before the actor sends anything more.
+        Return the records that must be on disk before the actor sends anything else.
         """
         if self.known:
             return ()
         self.known = cluster_id
-        # Nodes that were heard with this very id have turned out to be no rivals. An unread id is read soon.
+        # Nodes that were seen with this id are not foreign after all. An unread id will be read again soon.
         self._rivals = {node: heard for node, heard in self._rivals.items() if heard[0] not in (cluster_id, UNREAD_ID)}
         return (PeerStore(_NAME, cluster_id),)
 
     def note_foreign_cluster(self, node: str, cluster_id: str, now: int) -> None:
-        """Note a frame of a founded cluster that is not known to be this one."""
-        # This bounds the memory. A rival that still runs is heard again.
+        """Record a frame from a bootstrapped cluster that is not known to be this one."""
+        # This bounds memory. A foreign cluster that is still running will be seen again.
         if len(self._rivals) >= _RIVAL_COUNT:
             self._rivals.clear()
         self._rivals[node] = cluster_id, now
 
     def foreign_nodes(self, since: int) -> dict[str, str]:
-        """Return the nodes of rivals that were heard since this time in milliseconds, each with its cluster's id."""
+        """Return the foreign nodes seen since this time in milliseconds, each with its cluster id."""
         return {node: cluster_id for node, (cluster_id, heard_at) in self._rivals.items() if heard_at >= since}

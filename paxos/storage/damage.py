@@ -28,7 +28,7 @@ class CheckStep(Struct, frozen=True):
 
 
 class DamagedValueError(PaxosError):
-    """A read has met a damaged copy of a chosen value. The store remains usable."""
+    """A read encountered a damaged copy of a chosen value. The store remains usable."""
 
     def __init__(self, damage: Damage) -> None:
         super().__init__(f"{damage.group}: the stored copy of slot {damage.slot} ({damage.kind}) is damaged")

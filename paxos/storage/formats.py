@@ -1,7 +1,8 @@
-"""Releases: one number names the formats on the wire and on disk, and what commands do.
+"""Releases: one number determines the wire and disk formats, and the behaviour of commands.
 
-A cluster runs as the release that its log names, at first 1, whatever its nodes could do (paxos/replica/upgrade.py).
-The numbers of all formats follow from the release, so a node can name the release that wrote what it cannot read:
+The cluster version is the release recorded in the log, initially 1, even if the nodes support a later one
+(paxos/replica/upgrade.py). The numbers of all formats follow from the release, so a node can report which release wrote
+data that it cannot read:
 
     release   wire version   store format (SQLite, journal)   snapshot format
     1         10             11, 12                           5
@@ -49,20 +50,20 @@ def snapshot_format(release: int) -> bytes:
 
 
 def require_known(release: int) -> None:
-    """Raise ConfigurationError if the cluster turns to a release that this code does not have."""
+    """Raise ConfigurationError if the cluster upgrades to a release that is newer than this code."""
     if release > RELEASE:
         raise ConfigurationError(f"the cluster runs as 0.{release}, and this node has version 0.{RELEASE}: upgrade it")
 
 
 def recorded_release(names: Iterable[str]) -> int:
-    """Return the cluster's release, as the names of PeerStore records show it."""
+    """Return the cluster version recorded in the names of PeerStore records."""
     return max((int(name.removeprefix(_NAME)) for name in names if name.startswith(_NAME)), default=1)
 
 
 def release_of_record(record: Record) -> int:
     """Return the release whose format a store must have before this record is written."""
     if isinstance(record, PeerStore):
-        # The record of a turn needs the release that it names. For any other name this gives 1.
+        # The record of a finalized upgrade needs the release that it names. For any other name this gives 1.
         return recorded_release((record.store,))
     if isinstance(record, Marked):
         return ROLLBACK_DETECTION_RELEASE
@@ -74,20 +75,20 @@ def release_of_record(record: Record) -> int:
 
 
 class Releases:
-    """What one actor knows of releases. The actor notes what it hears, and the roles read that."""
+    """One actor's knowledge of releases. The actor updates it from incoming frames, and the roles read it."""
 
     __slots__ = ("cluster", "executed", "offered")
 
     def __init__(self) -> None:
-        # The cluster has turned to this release, by its log or by deciding its id. It never decreases.
+        # The cluster version, as set by the log or by the decision on the cluster id. It never decreases.
         self.cluster = 1
-        # The release as which this node's replica executes commands, which may be behind.
+        # The release under which this node's replica executes commands. It may lag behind the cluster version.
         self.executed = 1
-        # The highest release to which each node would turn, by its last message.
+        # The highest cluster version that each node supports, according to its last message.
         self.offered: dict[str, int] = {}
 
     def turn_to(self, release: int) -> tuple[PeerStore, ...]:
-        """Note that the cluster has turned. Return what has to be on disk before the actor sends anything more."""
+        """Raise the cluster version. Return the records that must be on disk before the actor sends anything else."""
         if release <= self.cluster:
             return ()
         self.cluster = release

@@ -1,6 +1,6 @@
 """Snapshots: the executor's state before one slot, in parts that are small enough to write between two cycles.
 
-A snapshot is used only if it is complete, its digest is right, it was made beside this store, and this node has each of
+A snapshot is used only if it is complete, its digest is correct, it was saved for this store, and this node has each of
 its machines that was ever called. Otherwise the state comes from the log or, if that is truncated, from another
 replica. A machine that the snapshot lacks starts empty, unless the log already has operations for it. Ongaro,
 "Consensus: Bridging Theory and Practice", section 5.
@@ -40,11 +40,11 @@ class LogPosition(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Origin(Struct, frozen=True, array_like=True, gc=False):
-    """The store beside which a snapshot was saved, and the machines in it, sorted by name."""
+    """The store for which a snapshot was saved, and the snapshot's machines, sorted by name."""
 
     store_id: str
     machines: tuple[str, ...]
-    # Where the log may be truncated, and how much was executed in all: a restarted replica goes on with both.
+    # The possible truncation points, and the total bytes executed. A restarted replica continues from both.
     log_positions: tuple[LogPosition, ...] = (LogPosition(),)
     executed_bytes: int = 0
     # Another replica provided the state, and no majority digest has confirmed it since.
@@ -61,7 +61,7 @@ def origin_of(store_id: str, machines: Iterable[str]) -> Origin:
 
 
 class SnapshotReader(Protocol):
-    """Where a replica reads its snapshots."""
+    """The interface through which a replica reads its snapshots."""
 
     @property
     def durable_slot(self) -> int:
@@ -81,14 +81,14 @@ class SnapshotReader(Protocol):
         ...
 
     def read_back(self) -> Iterable[SnapshotPart]:
-        """Return the parts as the disk has them, bypassing caches if possible. A read error counts as damage."""
+        """Return the parts as stored on disk, bypassing caches if possible. A read error counts as damage."""
         ...
 
 
 class _Digests:
     """The digest of a snapshot's contents in the format of each of these releases.
 
-    A snapshot shows its release by which of them it has.
+    The digest that matches identifies the snapshot's release.
     """
 
     def __init__(self, releases: Iterable[int] = KNOWN_RELEASES) -> None:
@@ -133,9 +133,9 @@ class SnapshotWriter:
 
 
 class Verdict(Struct, frozen=True, gc=False):
-    """Whether a snapshot can be used: it holds everything below `slot`.
+    """The result of checking a snapshot.
 
-    If not, the slot is 0 and `problem` says why.
+    A usable snapshot covers everything below `slot`. Otherwise the slot is 0 and `problem` says why.
     """
 
     slot: int = 0
@@ -172,7 +172,7 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
     saved = msgspec.msgpack.decode(last.content, type=Origin)
     if saved.store_id != origin.store_id:
         return Verdict(problem=f"the snapshot belongs to store {saved.store_id}, this one is {origin.store_id}")
-    # This node has to have each of the snapshot's machines, except those that were never called.
+    # This node must have each of the snapshot's machines, except those that were never called.
     if set(saved.machines).difference(origin.machines, saved.unused_machines or ()):
         given = ", ".join(origin.machines)
         return Verdict(
@@ -201,7 +201,7 @@ def verify_in_steps(parts: Iterable[SnapshotPart], from_slot: int = 0) -> Iterat
 
 
 class SnapshotCopier:
-    """Makes a snapshot of this store from another replica's, part by part."""
+    """Copies another replica's snapshot into this store, part by part."""
 
     def __init__(self, slot: int, store_id: str) -> None:
         self.slot = slot

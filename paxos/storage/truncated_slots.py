@@ -16,9 +16,9 @@ T = TypeVar("T")
 def find_truncated_slots(
     learned: Sequence[Learned], group: str, first_slot: int, store_reader: StoreReader
 ) -> tuple[SlotRange, ...]:
-    """Return the ranges that `learned`, a page from `first_slot` on, lacks.
+    """Return the slot ranges that are missing from `learned`, a page that starts at `first_slot`.
 
-    An empty page lacks all truncated slots from there on.
+    An empty page is missing all truncated slots from there on.
     """
     if not learned:
         truncated = store_reader.truncated(group)
@@ -36,7 +36,7 @@ def assign_slots(
     first_slot: int, contents: Iterable[T], truncated_slots: Iterable[SlotRange]
 ) -> tuple[list[tuple[int, T]], int]:
     """Return each item of a page with its slot, and the slot after the page."""
-    # A slot that begins a gap maps to the slot behind the gap.
+    # A slot that begins a gap maps to the slot after the gap.
     ends = dict(truncated_slots)
     slot = ends.get(first_slot, first_slot)
     found: list[tuple[int, T]] = []

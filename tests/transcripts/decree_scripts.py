@@ -1,6 +1,6 @@
-"""Scripted schedules of one decree: each walks into a trap that an implementation of this field fell into.
+"""Scripted schedules for one decree. Each reproduces a pitfall that has caught a real Paxos implementation.
 
-The real roles get through; the mistaken role named beside each script in test_transcripts.py does not.
+The real roles pass, while the mutant listed next to each script in test_transcripts.py fails.
 """
 
 from redpaxos.paxos.groups import decree_group
@@ -10,7 +10,7 @@ COLOUR = decree_group("colour")
 
 
 def one_value_is_chosen() -> ScriptedCluster:
-    """No trap: two phases, and everybody knows."""
+    """The basic case: two phases, and every node learns the value."""
     cluster = ScriptedCluster(COLOUR, proposers=1)
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2 a3: Prepare 1.p1")
@@ -25,7 +25,7 @@ def one_value_is_chosen() -> ScriptedCluster:
 
 
 def a_round_is_never_used_twice() -> ScriptedCluster:
-    """A proposer restarts after its first Prepare, and is asked for something else."""
+    """A proposer restarts after its first Prepare, and is asked to propose a different value."""
     cluster = ScriptedCluster(COLOUR, proposers=1)
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2: Prepare 1.p1")
@@ -62,7 +62,7 @@ def a_promise_outlives_a_crash() -> ScriptedCluster:
 
 
 def a_vote_outlives_a_crash() -> ScriptedCluster:
-    """An acceptor of the majority that chose restarts, and another proposer asks it."""
+    """An acceptor in the majority that chose a value restarts, and another proposer then asks it."""
     cluster = ScriptedCluster(COLOUR)
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2: Prepare 1.p1")
@@ -94,7 +94,7 @@ def an_accept_above_the_promise_raises_it() -> ScriptedCluster:
 
 
 def a_prepare_with_an_equal_round_is_refused() -> ScriptedCluster:
-    """Two proposers begin with the same round; their names tell their ballots apart."""
+    """Two proposers begin with the same round; their names distinguish their ballots."""
     cluster = ScriptedCluster(COLOUR)
     cluster.propose("p1", "red")
     cluster.propose("p2", "blue")
@@ -119,7 +119,7 @@ def an_accept_at_the_promised_ballot_is_taken() -> ScriptedCluster:
 
 
 def the_highest_vote_is_kept() -> ScriptedCluster:
-    """Two acceptors report votes of different ballots; the lower one is a ghost that may not return."""
+    """Two acceptors report votes of different ballots; the lower one is obsolete and must not be revived."""
     cluster = ScriptedCluster(COLOUR)
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2: Prepare 1.p1")
@@ -142,9 +142,7 @@ def the_highest_vote_is_kept() -> ScriptedCluster:
 
 
 def a_vote_keeps_its_ballot() -> ScriptedCluster:
-    """An acceptor that voted long ago promises a higher ballot to somebody who is gone; its old vote is no newer for
-    that.
-    """
+    """An acceptor with an old vote promises a higher ballot to a proposer that dies. The vote's ballot is unchanged."""
     cluster = ScriptedCluster(COLOUR)
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2: Prepare 1.p1")
@@ -197,7 +195,7 @@ def a_duplicated_vote_counts_once() -> ScriptedCluster:
 
 
 def votes_of_different_ballots_never_add_up() -> ScriptedCluster:
-    """One vote for red, one for blue, and a proposer that hears of both."""
+    """One vote for red, one for blue, and a proposer that sees both."""
     cluster = ScriptedCluster(COLOUR)
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2: Prepare 1.p1")
@@ -226,7 +224,7 @@ def votes_of_different_ballots_never_add_up() -> ScriptedCluster:
 
 
 def one_vote_convinces_nobody() -> ScriptedCluster:
-    """A proposer hears of one vote, and is never heard of again."""
+    """A proposer receives one vote, and then disappears."""
     cluster = ScriptedCluster(COLOUR)
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2: Prepare 1.p1")
@@ -292,7 +290,7 @@ def _a_value_that_looks_like_none(value: str, shown: str) -> ScriptedCluster:
 
 
 def duelling_proposers_end() -> ScriptedCluster:
-    """Each Prepare ruins the other's Accept, until one goes far enough above and the other waits."""
+    """Each Prepare preempts the other proposer's Accept, until one proposer backs off and the other wins."""
     cluster = ScriptedCluster(COLOUR)
     cluster.propose("p1", "red")
     cluster.propose("p2", "blue")
@@ -316,7 +314,7 @@ def duelling_proposers_end() -> ScriptedCluster:
 
 
 def a_refused_proposer_goes_straight_above() -> ScriptedCluster:
-    """A refusal names the ballot that it lost to; counting up to it one by one would take for ever."""
+    """A rejection carries the promised ballot. Counting up to it one round at a time would take forever."""
     cluster = ScriptedCluster(COLOUR)
     cluster.propose("p2", "blue")
     for _ in range(3):
@@ -332,7 +330,7 @@ def a_refused_proposer_goes_straight_above() -> ScriptedCluster:
 
 
 def an_old_refusal_is_ignored() -> ScriptedCluster:
-    """A refusal of the first ballot arrives when the second is about to succeed."""
+    """A rejection of the first ballot arrives when the second is about to succeed."""
     cluster = ScriptedCluster(COLOUR)
     cluster.propose("p2", "blue")
     cluster.deliver("p2 -> a1 a2: Prepare 1.p2")

@@ -5,7 +5,7 @@ from tests.transcripts.decree_scripts import COLOUR
 
 
 def a_first_ballot_needs_no_phase_1() -> ScriptedCluster:
-    """No trap: below the lowest ballot there is nothing to find."""
+    """The basic case: no value can have been chosen below the lowest ballot."""
     cluster = ScriptedCluster(COLOUR, proposers=1, first_ballot_owner="p1")
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2: Accept 0.p1 red")
@@ -17,7 +17,7 @@ def a_first_ballot_needs_no_phase_1() -> ScriptedCluster:
 
 
 def a_first_ballot_is_never_used_twice() -> ScriptedCluster:
-    """Its owner restarts after an Accept at its first ballot, and is asked for something else."""
+    """The owner restarts after an Accept at its first ballot, and is asked to propose a different value."""
     cluster = ScriptedCluster(COLOUR, proposers=1, first_ballot_owner="p1")
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2: Accept 0.p1 red")
@@ -34,7 +34,7 @@ def a_first_ballot_is_never_used_twice() -> ScriptedCluster:
 
 
 def a_first_ballot_gives_way_to_a_promise() -> ScriptedCluster:
-    """Another proposer has asked before the first ballot's owner proposes."""
+    """Another proposer has sent a Prepare before the first ballot's owner proposes."""
     cluster = ScriptedCluster(COLOUR, first_ballot_owner="p1")
     cluster.propose("p2", "blue")
     cluster.deliver("p2 -> a2 a3: Prepare 1.p2")

@@ -1,4 +1,4 @@
-"""Scripted schedules of a log: changes of leader, at the worst moments."""
+"""Scripted schedules for a log, with leader changes at the worst moments."""
 
 from redpaxos.paxos.groups import LOG
 from tests.simulation.scripted.scripted_cluster import ScriptedCluster
@@ -13,7 +13,7 @@ def elect(cluster: ScriptedCluster, leader: str, *acceptors: str, ballot: str) -
 
 
 def tell(cluster: ScriptedCluster, leader: str, ballot: str, *slots: int) -> None:
-    """A leader tells a learner at once what was decided in the first slot, and what followed on it a moment later."""
+    """The leader sends the first slot's decision immediately, and the following ones shortly afterwards."""
     if len(slots) > 1:
         cluster.expire(leader, "tell")
     for slot in slots:
@@ -21,7 +21,7 @@ def tell(cluster: ScriptedCluster, leader: str, ballot: str, *slots: int) -> Non
 
 
 def a_leader_needs_one_phase_a_slot() -> ScriptedCluster:
-    """No trap: phase 1 once, then one Accept a slot."""
+    """The basic case: phase 1 once, then one Accept per slot."""
     cluster = ScriptedCluster(LOG, proposers=1)
     elect(cluster, "p1", "a1", "a2", ballot="1.p1")
     cluster.propose("p1", "red")
@@ -60,7 +60,7 @@ def a_gap_is_filled() -> ScriptedCluster:
 
 
 def a_value_known_to_a_dead_leader_only() -> ScriptedCluster:
-    """A leader learns that its value is chosen, tells nobody, and is gone."""
+    """A leader learns that its value is chosen, and dies before it informs any other node."""
     cluster = ScriptedCluster(LOG)
     elect(cluster, "p1", "a1", "a2", ballot="1.p1")
     cluster.propose("p1", "red")
@@ -98,9 +98,7 @@ def two_leaders_at_once() -> ScriptedCluster:
 
 
 def a_leader_learns_what_another_decided() -> ScriptedCluster:
-    """A leader that does not know of the other hears what that one got chosen, in a slot for which it proposed
-    something else.
-    """
+    """An unaware old leader learns the new leader's value for a slot in which it proposed a different one."""
     cluster = ScriptedCluster(LOG)
     elect(cluster, "p1", "a1", "a2", ballot="1.p1")
     elect(cluster, "p2", "a2", "a3", ballot="1.p2")
@@ -118,7 +116,7 @@ def a_leader_learns_what_another_decided() -> ScriptedCluster:
 
 
 def a_command_through_two_leaders_executes_once() -> ScriptedCluster:
-    """A client hears nothing from a leader that is deposed, and proposes the same command through the next."""
+    """A client gets no reply from a leader that is deposed, and proposes the same command through the next."""
     cluster = ScriptedCluster(LOG)
     elect(cluster, "p1", "a1", "a2", ballot="1.p1")
     cluster.propose("p1", "pay", command_id="c1-id")
@@ -156,9 +154,7 @@ def a_leader_that_missed_a_value_finds_it() -> ScriptedCluster:
 
 
 def a_majority_that_has_a_value_has_not_chosen_it() -> ScriptedCluster:
-    """Three of five acceptors end up with the same value, but not at one ballot, and another value wins (Raft's figure
-    8).
-    """
+    """Three of five acceptors hold one value at different ballots, and another value wins (Raft's figure 8)."""
     cluster = ScriptedCluster(LOG, acceptors=5)
     elect(cluster, "p1", "a1", "a2", "a3", ballot="1.p1")
     cluster.propose("p1", "red")
@@ -187,9 +183,7 @@ def a_majority_that_has_a_value_has_not_chosen_it() -> ScriptedCluster:
 
 
 def an_empty_disk_is_not_admitted() -> ScriptedCluster:
-    """Two acceptors start without the third; one of them loses its disk; then only the third, which never heard it
-    before, is there.
-    """
+    """Two acceptors start, and one loses its disk. Then only the third, which has never seen it, is reachable."""
     cluster = ScriptedCluster(LOG, is_first_start=True)
     cluster.begin("a1", "a2")
     cluster.lose("a1 a2 -> a3: RegisterStore")
@@ -220,7 +214,7 @@ def an_empty_disk_is_not_admitted() -> ScriptedCluster:
 
 
 def an_admitted_store_takes_part_again_at_once() -> ScriptedCluster:
-    """No trap: three acceptors start, each is admitted by the two others, and a restart asks nobody."""
+    """The basic case: each of three acceptors is admitted by the other two, and a restart needs no new admission."""
     cluster = ScriptedCluster(LOG, is_first_start=True, proposers=1)
     cluster.begin("a1", "a2", "a3")
     cluster.deliver("a1 -> a2 a3: RegisterStore a1-disk-1")

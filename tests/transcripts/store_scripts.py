@@ -1,6 +1,4 @@
-"""Scripted schedules of the key-value store: who reads or writes through a leader that is none any more, or under a
-lock that it lost.
-"""
+"""Scripted schedules for the key-value store: reads and writes through a deposed leader, or under a lost lock."""
 
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import CompareAndSet, Condition, Delete, Put, Subject, Transaction
@@ -28,9 +26,7 @@ def _read(cluster: ScriptedCluster, client: str, leader: str, ballot: str, *acce
 
 
 def a_deposed_leader_answers_no_fresh_read() -> ScriptedCluster:
-    """A leader does not know that another was elected, and that a value which it has is old; then it is
-    asked for it.
-    """
+    """A leader receives a read without knowing that another leader was elected and has overwritten the value."""
     cluster = ScriptedCluster(LOG, learners=0)
     elect(cluster, "p1", "a1", "a2", ballot="1.p1")
     _write(cluster, "c1", "p1", "red")
@@ -54,9 +50,7 @@ def a_deposed_leader_answers_no_fresh_read() -> ScriptedCluster:
 
 
 def who_lost_a_lock_writes_nothing() -> ScriptedCluster:
-    """The holder of a lock stands still for so long that another takes the lock over, and writes on as if nothing had
-    happened.
-    """
+    """A lock holder is paused until another client takes over the lock, and then keeps writing."""
     cluster = ScriptedCluster(LOG, proposers=1, learners=0)
     elect(cluster, "p1", "a1", "a2", ballot="1.p1")
     cluster.operate("c1", "p1", CompareAndSet("lock", 0, b"c1"), "takes the lock: revision 1")
@@ -80,7 +74,7 @@ def _under_the_lock(revision: int, value: bytes) -> Transaction:
 
 
 def a_client_that_left_writes_nothing() -> ScriptedCluster:
-    """What a client had sent comes late, after its session has ended and another has written."""
+    """A client's write arrives late, after its session has ended and another client has written."""
     cluster = ScriptedCluster(LOG, proposers=1, learners=0)
     elect(cluster, "p1", "a1", "a2", ballot="1.p1")
     _write(cluster, "c1", "p1", "red")

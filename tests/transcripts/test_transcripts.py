@@ -1,8 +1,7 @@
-"""Each known mistake of the field in one readable schedule: the real roles get through, and mistaken ones do not
-(tests/mutations).
+"""One readable schedule for each well-known Paxos bug: the real roles pass, and mutants fail (tests/mutations).
 
-The ladder that a script draws is kept beside it, under ladders/, for people to read; `python -m
-tests.transcripts.write` draws them again after a change.
+Each script's sequence diagram is stored under ladders/ for people to read. `python -m tests.transcripts.write`
+regenerates them after a change.
 """
 
 from collections.abc import Callable
@@ -28,7 +27,7 @@ NO_TRAP: tuple[Script, ...] = (
     log.an_admitted_store_takes_part_again_at_once,
 )
 
-# For each a mistake is planted that falls into the trap: tests/mutations.
+# Each script has a mutant in tests/mutations that fails it.
 TRAPS: tuple[Script, ...] = (
     first.a_first_ballot_is_never_used_twice,
     decree.a_round_is_never_used_twice,
@@ -70,9 +69,9 @@ SCRIPTS = NO_TRAP + TRAPS
 
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
-def test_the_real_roles_get_through(script: Script) -> None:
+def test_the_real_roles_pass_the_script(script: Script) -> None:
     assert script().ladder() == (LADDERS / f"{script.__name__}.txt").read_text()
 
 
-def test_every_ladder_that_is_kept_belongs_to_a_script() -> None:
+def test_every_stored_sequence_diagram_belongs_to_a_script() -> None:
     assert {path.stem for path in LADDERS.iterdir()} == {script.__name__ for script in SCRIPTS}

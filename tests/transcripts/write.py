@@ -1,10 +1,10 @@
-"""Draw the ladders of all scripts again: python -m tests.transcripts.write."""
+"""Regenerate the sequence diagrams of all scripts: python -m tests.transcripts.write."""
 
 from tests.transcripts.test_transcripts import LADDERS, SCRIPTS
 
 
 def write_all() -> None:
-    """Replace what is kept by what the scripts draw."""
+    """Replace the stored diagrams with the scripts' current output."""
     LADDERS.mkdir(exist_ok=True)
     for path in LADDERS.iterdir():
         path.unlink()

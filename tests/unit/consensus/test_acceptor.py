@@ -76,7 +76,7 @@ def test_a_prepare_with_an_equal_ballot_from_another_node_is_refused(promised: B
     assert acceptor.promised == promised
 
 
-def test_p2c_a_promise_tells_the_latest_vote_of_every_slot_from_the_first_one_on() -> None:
+def test_p2c_a_promise_reports_the_latest_vote_of_every_slot_from_the_first_one_on() -> None:
     acceptor = Acceptor(LOG, empty_store())
     acceptor.handle("p1", Accept(FIRST, 0, b"old", 0))
     acceptor.handle("p1", Accept(FIRST, 1, b"one", 0))
@@ -97,7 +97,7 @@ def test_a_vote_is_persisted_in_the_effects_that_send_it_whatever_its_value(valu
     )
 
 
-def test_a_vote_of_a_decree_says_for_which_value() -> None:
+def test_a_vote_for_a_decree_carries_the_digest_of_its_value() -> None:
     decree = decree_group("who")
     (send,) = Acceptor(decree, empty_store()).handle("p1", Accept(FIRST, 0, b"v", 0)).send
     assert send.message == Accepted(FIRST, 0, 0, value_digest(b"v"))
@@ -113,7 +113,7 @@ def test_p1_an_acceptor_votes_for_the_first_proposal_that_it_receives() -> None:
     assert Voted(LOG, 0, FIRST, b"v") in effects.persist
 
 
-def test_the_first_vote_for_a_decree_is_the_one_that_the_role_gives() -> None:
+def test_first_vote_returns_the_same_effects_as_the_role() -> None:
     group, accept = decree_group("colour"), Accept(FIRST, 0, b"blue", 0)
     assert first_vote(group, "p1", accept, empty_store()) == Acceptor(group, empty_store()).handle("p1", accept)
 
@@ -192,7 +192,7 @@ def test_an_acceptor_rebuilt_from_its_store_remembers_its_promise_and_its_votes(
     )
 
 
-def test_groups_are_apart() -> None:
+def test_groups_are_independent() -> None:
     store_reader = empty_store()
     keep(store_reader, Acceptor("decree:a", store_reader).handle("p1", Accept(SECOND, 0, b"v", 0)))
     assert Acceptor("decree:b", store_reader).promised == ZERO

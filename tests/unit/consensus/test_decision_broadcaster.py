@@ -33,14 +33,14 @@ class Stage:
             assert self.broadcaster.handle("p1", Chosen(slot, ballot, batch(BLUE))) == NOTHING
 
     def tell_at(self, milliseconds: int) -> None:
-        """Let this time come, and send a decision then."""
+        """Advance the clock to this time, and send a decision."""
         self.time.milliseconds = milliseconds
         self.choose(9)
         assert self.broadcaster.flush() == Effects(send=decided(9))
 
 
 def decided(*slots: int, ballot: Ballot = FIRST) -> tuple[Send, ...]:
-    """Return the messages with which the other learners hear of these decisions."""
+    """Return the messages that send these decisions to the other learners."""
     return tuple(Send(LEARNERS, Decided(ballot, slot, batch(BLUE))) for slot in slots)
 
 
@@ -60,7 +60,7 @@ def test_a_node_that_never_led_sends_nothing() -> None:
     assert broadcaster.flush() == NOTHING
 
 
-def test_a_decision_is_sent_at_once_unless_another_was_just_sent(stage: Stage) -> None:
+def test_a_decision_is_sent_immediately_unless_another_was_just_sent(stage: Stage) -> None:
     stage.choose(0)
     assert stage.broadcaster.flush() == WAIT
     stage.time.milliseconds = 1004
@@ -118,7 +118,7 @@ def test_a_deposed_leader_still_sends_its_decisions(stage: Stage) -> None:
     )
 
 
-def test_the_outcome_of_a_decree_is_sent_at_once() -> None:
+def test_the_outcome_of_a_decree_is_sent_immediately() -> None:
     stage = Stage(decree_group("colour"))
     stage.choose(0)
     assert stage.broadcaster.flush() == Effects(send=decided(0))
@@ -134,7 +134,7 @@ def test_waiting_decisions_are_sent_before_a_heartbeat(stage: Stage) -> None:
     )
 
 
-def test_a_decision_that_a_fresh_read_on_another_node_needs_is_sent_at_once(stage: Stage) -> None:
+def test_a_decision_that_a_fresh_read_on_another_node_needs_is_sent_immediately(stage: Stage) -> None:
     stage.choose(0)
     assert stage.broadcaster.flush() == WAIT
     assert stage.broadcaster.handle("p1", SlotsAwaited(2)) == Effects(send=decided(0), timers=(CancelTimer(BROADCAST),))
@@ -144,14 +144,14 @@ def test_a_decision_that_a_fresh_read_on_another_node_needs_is_sent_at_once(stag
     assert stage.broadcaster.flush() == WAIT, "only slots below 2 are awaited"
 
 
-def test_a_large_value_is_sent_at_once(stage: Stage) -> None:
+def test_a_large_value_is_sent_immediately(stage: Stage) -> None:
     long = batch(Command("", b"x" * SLOW_VALUE_BYTES))
     stage.choose(0)
     stage.broadcaster.handle("p1", Chosen(1, FIRST, long))
     assert stage.broadcaster.flush() == Effects(send=(*decided(0), Send(LEARNERS, Decided(FIRST, 1, long))))
 
 
-def test_values_that_are_large_together_are_sent_at_once(stage: Stage) -> None:
+def test_values_that_are_large_together_are_sent_immediately(stage: Stage) -> None:
     half = batch(Command("", b"x" * (SLOW_VALUE_BYTES // 2)))
     for first in (0, 2):
         stage.broadcaster.handle("p1", Chosen(first, FIRST, half))
@@ -160,7 +160,7 @@ def test_values_that_are_large_together_are_sent_at_once(stage: Stage) -> None:
         assert len(stage.broadcaster.flush().send) == 2
 
 
-def test_only_so_many_decisions_are_held_back(stage: Stage) -> None:
+def test_the_number_of_decisions_held_back_is_bounded(stage: Stage) -> None:
     stage.choose(*range(UNSENT_COUNT - 1))
     assert stage.broadcaster.flush() == WAIT
     stage.choose(UNSENT_COUNT - 1)

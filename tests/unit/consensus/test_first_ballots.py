@@ -79,7 +79,7 @@ def test_first_ballots_are_not_used_if_quorums_of_one_phase_need_not_intersect()
 # ---- their use -------------------------------------------------------------------------------------------------------
 
 
-def test_the_owner_proposes_at_once_and_writes_down_that_its_first_ballot_is_used() -> None:
+def test_the_owner_proposes_immediately_and_persists_that_its_first_ballot_is_used() -> None:
     proposer = new_proposer()
     effects = proposer.handle("n1", Propose((BLUE,))) + proposer.flush()
     value = batch(BLUE, ballot=LOWEST)

@@ -50,13 +50,13 @@ def vote(acceptor: str, slot: int = 0, ballot: Ballot = FIRST) -> tuple[str, Acc
 # ---- counting --------------------------------------------------------------------------------------------------------
 
 
-def test_a_learner_asked_before_there_is_a_value_knows_of_none() -> None:
+def test_a_learner_returns_no_value_before_one_is_chosen() -> None:
     learner = new_learner()
     assert learner.next_slot == 0
     assert learner.handle("n8", AskChosen(0)) == sending("n8", ChosenPage(0, (), 0))
 
 
-def test_a_learner_never_believes_one_acceptor() -> None:
+def test_a_learner_never_trusts_a_single_acceptor() -> None:
     learner = new_learner()
     assert sent(learner, proposed(), vote("a1")) == ()
     assert learner.next_slot == 0
@@ -125,7 +125,7 @@ def test_a_decree_vote_for_an_unknown_value_or_another_nodes_ballot_does_not_cou
     assert sent(learner, ("a1", Accepted(FIRST, 0, 0, value_digest(VALUE)))) == (), "its owner counts"
 
 
-def test_a_vote_of_a_node_that_is_no_acceptor_does_not_count() -> None:
+def test_a_vote_of_a_node_that_is_not_an_acceptor_does_not_count() -> None:
     outsider = ("a9", VotesPage((Vote(0, FIRST, VALUE),)))
     assert sent(new_learner(), proposed(), vote("a1"), vote("a9"), vote("p1"), outsider) == ()
 
@@ -160,7 +160,7 @@ def test_chosen_slots_are_sent_in_order_and_once() -> None:
     assert learner.next_slot == 2
 
 
-def test_a_range_of_votes_counts_for_every_slot_in_it() -> None:
+def test_a_range_of_votes_counts_forevery_slot_in_it() -> None:
     learner = new_learner()
     for slot in range(3):
         learner.handle(*proposed(slot))
@@ -236,7 +236,7 @@ def test_votes_far_ahead_are_left_to_catch_up() -> None:
 # ---- restarts and pages ----------------------------------------------------------------------------------------------
 
 
-def test_a_learner_rebuilt_from_its_store_goes_on_where_it_was() -> None:
+def test_a_learner_rebuilt_from_its_store_continues_where_it_was() -> None:
     store_reader = empty_store()
     store_reader.write((Learned(LOG, 0, FIRST, VALUE, 1, 1, (("id-blue", 1),)),), sync=True)
     learner = new_learner(store_reader)
@@ -250,7 +250,7 @@ def test_a_learner_ignores_the_timers_of_other_roles() -> None:
     assert learner.handle("n9", Expired("election")) == NOTHING
 
 
-def test_another_learner_is_believed_because_it_has_counted() -> None:
+def test_another_learner_is_trusted_because_it_has_counted_the_votes() -> None:
     learner = new_learner()
     assert learner.handle("n8", ChosenPage(0, ((FIRST, VALUE), (SECOND, OTHER)), 2)) == sending_local(
         Chosen(0, FIRST, VALUE), Chosen(1, SECOND, OTHER)
@@ -279,13 +279,13 @@ def decided(slot: int = 0, ballot: Ballot = FIRST, value: bytes = VALUE) -> tupl
     return ballot.node, Decided(ballot, slot, value)
 
 
-def test_the_owner_of_a_ballot_is_believed_about_it() -> None:
+def test_a_decision_from_the_ballots_owner_is_trusted() -> None:
     learner = new_learner()
     assert sent(learner, decided(0), decided(1)) == (Chosen(0, FIRST, VALUE), Chosen(1, FIRST, VALUE))
     assert learner.next_slot == 2
 
 
-def test_only_its_owner_is_believed_about_a_ballot() -> None:
+def test_a_decision_from_a_node_that_does_not_own_the_ballot_is_ignored() -> None:
     learner = new_learner()
     assert sent(learner, (COMPETING_BALLOT.node, Decided(FIRST, 0, VALUE))) == ()
     assert learner.next_slot == 0

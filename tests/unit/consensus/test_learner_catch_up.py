@@ -101,7 +101,7 @@ def test_votes_sent_on_request_count_like_all_others() -> None:
     assert learner.handle("a3", page) == NOTHING
 
 
-def test_after_a_page_that_is_not_the_last_the_next_is_requested_at_once() -> None:
+def test_after_a_page_that_is_not_the_last_the_next_is_requested_immediately() -> None:
     learner = new_learner()
     effects = learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9))
     assert effects.send == (Send("p1", AskChosen(1)),)
@@ -198,7 +198,7 @@ def test_own_proposals_are_always_kept() -> None:
     assert learner.next_slot == 30
 
 
-def test_own_proposals_of_many_terms_take_no_more_room_than_one_window() -> None:
+def test_own_proposals_of_many_terms_use_no_more_memory_than_one_window() -> None:
     learner = new_learner()
     large = b"x" * 1024 * 1024
     for round_number in range(1, 20):
@@ -211,7 +211,7 @@ def test_own_proposals_of_many_terms_take_no_more_room_than_one_window() -> None
     assert learner.next_slot == 8, "four own values, and as many others as still fit"
 
 
-def test_acceptors_that_have_more_than_one_page_of_votes_are_asked_for_the_rest_at_once() -> None:
+def test_acceptors_that_have_more_than_one_page_of_votes_are_asked_for_the_rest_immediately() -> None:
     learner = new_learner()
     learner.handle("p1", LEADER_KNOWS_FIVE)
     page = VotesPage((Vote(0, FIRST, VALUE), Vote(1, FIRST, VALUE)))
@@ -222,14 +222,14 @@ def test_acceptors_that_have_more_than_one_page_of_votes_are_asked_for_the_rest_
     assert learner.handle("a3", page) == NOTHING, "it brings nothing new"
 
 
-def test_a_learner_that_votes_bring_up_to_date_asks_for_no_more() -> None:
+def test_a_learner_that_catches_up_from_votes_requests_no_more() -> None:
     learner = new_learner()
     page = VotesPage((Vote(0, FIRST, VALUE),))
     learner.handle("a1", page)
     assert learner.handle("a2", page) == sending_local(Chosen(0, FIRST, VALUE))
 
 
-def test_a_slot_missing_after_the_last_page_waits_only_the_usual_time() -> None:
+def test_a_slot_missing_after_the_last_page_waits_only_the_normal_time() -> None:
     learner = new_learner()
     learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 2))
     learner.handle("p1", ChosenPage(1, ((FIRST, VALUE),), 2))
@@ -240,7 +240,7 @@ def test_a_page_that_brings_nothing_causes_no_request_and_delays_none() -> None:
     assert new_learner().handle("n8", ChosenPage(3, ((FIRST, VALUE),), 9)) == WAIT
 
 
-def test_a_node_that_knows_no_more_is_not_asked() -> None:
+def test_a_node_that_is_not_ahead_is_not_asked() -> None:
     learner = new_learner()
     learner.handle("p1", Heartbeat(FIRST, 0))
     learner.handle("p2", LEADER_KNOWS_FIVE)
@@ -248,7 +248,7 @@ def test_a_node_that_knows_no_more_is_not_asked() -> None:
     assert asked == ["p2", ACCEPTORS]
 
 
-def test_learned_values_take_no_room() -> None:
+def test_learned_values_use_no_memory() -> None:
     learner = CatchingUpLearner(LOG, context("n9", settings=Settings(window_bytes=2 * len(VALUE))), empty_store("n9"))
     learner.handle("n8", ChosenPage(0, ((FIRST, VALUE),) * 200, 200))
     for slot in range(200, 210):
@@ -275,7 +275,7 @@ def test_only_a_few_nodes_ahead_are_remembered() -> None:
     assert asked == [f"p{number}" for number in range(19, 11, -1)] + [ACCEPTORS]
 
 
-def test_the_slots_of_a_page_are_sent_on_even_if_more_are_requested() -> None:
+def test_the_slots_of_a_page_are_delivered_even_if_more_are_requested() -> None:
     learner = new_learner()
     effects = learner.handle("p2", ChosenPage(0, ((FIRST, VALUE), (FIRST, VALUE)), 9))
     assert effects.send_local == (Chosen(0, FIRST, VALUE), Chosen(1, FIRST, VALUE))
@@ -288,7 +288,7 @@ def test_the_sender_of_a_page_is_asked_again_while_it_knows_more() -> None:
     assert learner.handle("n9", Expired(CATCH_UP)) == sending("p2", AskChosen(1)) + WAIT
 
 
-def test_a_page_is_cut_by_its_bytes() -> None:
+def test_a_page_is_limited_by_its_size() -> None:
     store_reader = empty_store("n9")
     store_reader.write(
         [Learned(LOG, slot, FIRST, b"v" * SETTINGS.page_bytes, slot + 1, 0, ()) for slot in range(3)], sync=True

@@ -102,7 +102,7 @@ def test_a_refused_proposer_goes_straight_above_the_ballot_that_it_lost_to() -> 
     assert send.message == Prepare(Ballot(8, "p1"), 0)
 
 
-def test_a_campaign_goes_above_what_the_candidate_has_heard_of() -> None:
+def test_a_campaign_exceeds_the_highest_ballot_that_the_candidate_has_seen() -> None:
     (send,) = new_proposer().handle("p1", StartCampaign(HIGH)).send
     assert send.message == Prepare(Ballot(8, "p1"), 0)
 
@@ -143,7 +143,7 @@ def test_one_acceptor_that_promises_twice_is_not_counted_twice() -> None:
     assert isinstance(proposer.phase, Preparing)
 
 
-def test_a_promise_of_a_node_that_is_no_acceptor_does_not_count() -> None:
+def test_a_promise_of_a_node_that_is_not_an_acceptor_does_not_count() -> None:
     proposer = campaigning()
     proposer.handle("a1", promise())
     assert proposer.handle("a9", promise()) == NOTHING
@@ -220,7 +220,7 @@ def test_a_promise_is_complete_only_with_all_its_pages() -> None:
     assert Elected(FIRST, 2) in last.send_local
 
 
-def test_slots_that_a_quorum_has_reported_are_proposed_again_at_once() -> None:
+def test_slots_that_a_quorum_has_reported_are_proposed_again_immediately() -> None:
     proposer = campaigning()
     proposer.handle("a1", promise(Vote(1, OLD, b"one"), end_slot=3))
     assert accepts(proposer.flush()) == [], "one acceptor is no quorum"
@@ -276,7 +276,7 @@ def test_a_lost_proposal_of_a_campaign_is_sent_again() -> None:
     assert accepts(proposer.handle("p1", Expired(RETRY))) == []
 
 
-def test_a_proposer_far_behind_asks_for_more_votes_only_when_it_has_room() -> None:
+def test_a_proposer_far_behind_requests_more_votes_only_when_its_window_has_space() -> None:
     proposer = new_proposer(settings=Settings(window_bytes=4))
     proposer.handle("p1", StartCampaign(ZERO))
     proposer.handle("a1", promise(Vote(0, OLD, b"1234"), Vote(1, OLD, b"5678"), end_slot=2))
@@ -302,7 +302,7 @@ def test_lost_proposals_of_a_campaign_are_sent_again_part_by_part() -> None:
     assert [accept.slot for accept in accepts(proposer.flush())] == [16, 17, 18, 19]
 
 
-def test_votes_for_learned_slots_take_no_room() -> None:
+def test_votes_for_learned_slots_use_no_window_space() -> None:
     proposer = new_proposer(settings=Settings(window_bytes=4))
     proposer.handle("p1", StartCampaign(ZERO))
     proposer.handle("p1", Chosen(0, OLD, b"1234"))
@@ -310,8 +310,8 @@ def test_votes_for_learned_slots_take_no_room() -> None:
     assert proposer.flush() == Effects(send=(Send("a1", Prepare(FIRST, 2)),))
 
 
-def test_only_one_vote_for_each_slot_takes_room() -> None:
-    # Nothing is proposed here, because that would make room.
+def test_only_one_vote_per_slot_uses_window_space() -> None:
+    # Nothing is proposed here, because that would free space in the window.
     proposer = new_proposer(settings=Settings(window_bytes=4, window_slots=0))
     proposer.handle("p1", StartCampaign(ZERO))
     proposer.handle("a1", promise(Vote(0, OLD, b"123"), end_slot=1))
@@ -320,7 +320,7 @@ def test_only_one_vote_for_each_slot_takes_room() -> None:
     assert proposer.flush().send == (Send("a3", Prepare(FIRST, 1)),)
 
 
-def test_an_acceptor_that_has_reported_all_votes_makes_no_room_for_others() -> None:
+def test_an_acceptor_that_has_reported_all_votes_frees_no_space_for_others() -> None:
     proposer = new_proposer(settings=Settings(window_bytes=4, window_slots=1))
     proposer.handle("p1", StartCampaign(ZERO))
     proposer.handle("a2", promise())
@@ -336,7 +336,7 @@ def test_votes_for_later_slots_do_not_keep_others_from_reporting_earlier_ones() 
     assert Send("a2", Prepare(FIRST, 1)) in proposer.flush().send
 
 
-def test_an_acceptor_that_has_only_late_votes_makes_no_room_for_others() -> None:
+def test_an_acceptor_that_has_only_late_votes_frees_no_space_for_others() -> None:
     proposer = new_proposer(settings=Settings(window_bytes=4, window_slots=0))
     proposer.handle("p1", StartCampaign(ZERO))
     proposer.handle("a1", promise(Vote(90, OLD, b"late"), end_slot=91))
@@ -400,7 +400,7 @@ def test_an_unanswered_prepare_is_sent_again_to_those_that_have_not_promised() -
 # ---- refusals --------------------------------------------------------------------------------------------------------
 
 
-def test_a_deposed_leader_stops_at_once() -> None:
+def test_a_deposed_leader_stops_immediately() -> None:
     proposer = leading()
     proposer.handle("p1", Propose((BLUE,)))
     proposer.flush()
@@ -477,7 +477,7 @@ def test_a_promise_with_a_second_value_at_one_ballot_of_the_log_does_not_count()
     assert [accept.value for accept in accepts(proposer.handle("a3", promise()))] == [batch(RED)]
 
 
-def test_a_node_that_has_taken_the_seat_of_the_reverted_leader_goes_on() -> None:
+def test_a_node_that_has_replaced_the_reverted_leader_under_its_name_continues() -> None:
     members = replace(context().membership, number=1, former=("p1",))
     proposer = LogProposer(LOG, replace(context(), membership=members), empty_store())
     proposer.handle("p1", StartCampaign(ZERO))
@@ -492,7 +492,7 @@ def test_a_node_that_has_taken_the_seat_of_the_reverted_leader_goes_on() -> None
     ids=["lead", "chosen", "nack"],
 )
 def test_a_node_that_has_forgotten_one_of_its_ballots_stops(message: StartCampaign | Chosen | Nack) -> None:
-    """Its log store is an old copy, and its acceptor's store may be one as well."""
+    """Its log store is stale, and its acceptor's store may be stale too."""
     with pytest.raises(StaleStoreError, match=r"this node used 2\.p1 and does not remember it"):
         campaigning().handle("a1", message)
 

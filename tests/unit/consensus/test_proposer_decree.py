@@ -59,7 +59,7 @@ def refused(proposer: DecreeProposer, by: Ballot = HIGH) -> Effects:
     return proposer.handle("a1", Nack(proposer.phase.ballot, by))
 
 
-def test_work_begins_a_campaign_at_once() -> None:
+def test_work_begins_a_campaign_immediately() -> None:
     assert new_proposer().handle("p1", Propose((BLUE,))) == Effects(
         persist=(RoundUsed(GROUP, 1),), send=(Send(ACCEPTORS, Prepare(FIRST, 0)),), timers=(RETRYING,)
     )
@@ -95,21 +95,21 @@ def test_the_decision_ends_all_work() -> None:
 # ---- refusals --------------------------------------------------------------------------------------------------------
 
 
-def test_a_refused_proposer_waits_with_full_jitter_and_tells_that_it_stopped() -> None:
+def test_a_rejected_proposer_backs_off_with_full_jitter_and_reports_that_it_stopped() -> None:
     assert refused(proposing()) == Effects(
         timers=(CancelTimer(RETRY), StartTimer(BACK_OFF, 0.0, SETTINGS.backoff_base_seconds * 2)),
         send_local=(Withdrawn(()), Deposed(HIGH)),
     )
 
 
-def test_after_its_back_off_it_goes_straight_above_the_ballot_that_it_lost_to() -> None:
+def test_after_its_backoff_it_goes_straight_above_the_ballot_that_it_lost_to() -> None:
     proposer = proposing()
     refused(proposer)
     effects = proposer.handle("p1", Expired(BACK_OFF))
     assert (effects.persist, effects.send) == ((RoundUsed(GROUP, 8),), (Send(ACCEPTORS, Prepare(Ballot(8, "p1"), 0)),))
 
 
-def test_the_back_off_doubles_up_to_a_cap() -> None:
+def test_the_backoff_doubles_up_to_a_cap() -> None:
     proposer = proposing()
     ceilings = []
     for round_ in range(10, 50):
@@ -129,14 +129,14 @@ def test_resends_become_rarer_unless_the_cluster_waits_for_its_id_or_members(gro
     assert pauses == [factor * SETTINGS.retry_seconds for factor in factors]
 
 
-def test_more_work_does_not_cut_a_back_off_short() -> None:
+def test_more_work_does_not_cut_a_backoff_short() -> None:
     proposer = proposing()
     refused(proposer)
     assert proposer.handle("p1", Propose((RED,))) == NOTHING
     assert proposer.handle("p1", FindDecision()) == NOTHING
 
 
-def test_a_value_refused_in_phase_two_is_proposed_again_after_the_back_off() -> None:
+def test_a_value_refused_in_phase_two_is_proposed_again_after_the_backoff() -> None:
     proposer = proposing(BLUE)
     promised(proposer)
     proposer.flush()
@@ -148,7 +148,7 @@ def test_a_value_refused_in_phase_two_is_proposed_again_after_the_back_off() -> 
     )
 
 
-def test_after_a_back_off_without_work_nothing_happens_and_refusals_are_forgotten() -> None:
+def test_after_a_backoff_without_work_nothing_happens_and_refusals_are_forgotten() -> None:
     proposer = proposing()
     refused(proposer)
     proposer.handle("p1", Withdraw((BLUE,)))
@@ -169,7 +169,7 @@ def test_a_proposer_that_was_refused_once_and_then_ran_out_of_work_takes_work_ag
 # ---- withdrawing -----------------------------------------------------------------------------------------------------
 
 
-def test_not_done_is_only_said_of_what_was_never_proposed() -> None:
+def test_not_done_is_reported_only_for_commands_that_were_never_proposed() -> None:
     proposer = proposing(BLUE)
     assert proposer.handle("p1", Withdraw((BLUE,))) == sending_local(Withdrawn((BLUE,))) + Effects(
         timers=(CancelTimer(RETRY),)
@@ -191,16 +191,16 @@ def test_a_proposed_command_is_not_withdrawn_although_it_was_asked_for_twice() -
     assert proposer.handle("p1", Withdraw((BLUE,))) == sending_local(Withdrawn(()))
 
 
-def test_withdrawing_some_work_goes_on_with_the_rest() -> None:
+def test_withdrawing_some_commands_continues_with_the_rest() -> None:
     proposer = proposing(BLUE, RED)
     assert proposer.handle("p1", Withdraw((BLUE,))) == sending_local(Withdrawn((BLUE,)))
     assert isinstance(proposer.phase, Preparing)
 
 
-# ---- questions -------------------------------------------------------------------------------------------------------
+# ---- queries ---------------------------------------------------------------------------------------------------------
 
 
-def test_a_question_is_answered_with_undecided_when_a_quorum_has_voted_for_nothing() -> None:
+def test_a_query_is_answered_with_undecided_when_a_quorum_has_not_voted() -> None:
     proposer = new_proposer()
     assert proposer.handle("p1", FindDecision()).send == (Send(ACCEPTORS, Prepare(FIRST, 0)),)
     assert promised(proposer).send_local == (Elected(FIRST, 0), Undecided())
@@ -208,14 +208,14 @@ def test_a_question_is_answered_with_undecided_when_a_quorum_has_voted_for_nothi
     assert proposer.handle("p1", Expired(RETRY)) == NOTHING
 
 
-def test_a_question_that_was_answered_is_not_asked_again() -> None:
+def test_a_query_that_was_answered_is_not_asked_again() -> None:
     proposer = new_proposer()
     proposer.handle("p1", FindDecision())
     promised(proposer)
     assert proposer.handle("p1", Expired(BACK_OFF)) == NOTHING
 
 
-def test_a_question_is_never_answered_by_promises_older_than_itself() -> None:
+def test_a_query_is_never_answered_by_promises_older_than_itself() -> None:
     proposer = proposing(BLUE)
     assert proposer.handle("p1", FindDecision()).send == (Send(ACCEPTORS, Prepare(Ballot(2, "p1"), 0)),)
     proposer = proposing(BLUE)
@@ -225,7 +225,7 @@ def test_a_question_is_never_answered_by_promises_older_than_itself() -> None:
     assert proposer.handle("a3", Promise(FIRST, 0, END_SLOT, ())) == NOTHING
 
 
-def test_a_question_waits_for_the_decision_if_a_value_is_in_flight() -> None:
+def test_a_query_waits_for_the_decision_if_a_value_is_in_flight() -> None:
     proposer = proposing(BLUE)
     promised(proposer)
     proposer.flush()
@@ -233,7 +233,7 @@ def test_a_question_waits_for_the_decision_if_a_value_is_in_flight() -> None:
     assert isinstance(proposer.phase, Leading)
 
 
-def test_a_question_proposes_a_value_that_it_finds() -> None:
+def test_a_query_proposes_a_value_that_it_finds() -> None:
     proposer = new_proposer()
     proposer.handle("p1", FindDecision())
     effects = promised(proposer, Vote(0, Ballot(1, "p0"), batch(RED)))
@@ -241,7 +241,7 @@ def test_a_question_proposes_a_value_that_it_finds() -> None:
     assert Undecided() not in effects.send_local
 
 
-def test_a_question_waits_for_the_decision_if_there_is_work() -> None:
+def test_a_query_waits_for_the_decision_if_there_is_work() -> None:
     proposer = new_proposer()
     proposer.handle("p1", FindDecision())
     proposer.handle("p1", Propose((BLUE,)))
@@ -249,14 +249,14 @@ def test_a_question_waits_for_the_decision_if_there_is_work() -> None:
     assert proposer.flush().send == (Send(ACCEPTORS, Accept(FIRST, 0, batch(BLUE), 0)),)
 
 
-def test_a_question_that_was_refused_is_asked_again_after_the_back_off() -> None:
+def test_a_query_that_was_refused_is_asked_again_after_the_backoff() -> None:
     proposer = new_proposer()
     proposer.handle("p1", FindDecision())
     refused(proposer)
     assert proposer.handle("p1", Expired(BACK_OFF)).send == (Send(ACCEPTORS, Prepare(Ballot(8, "p1"), 0)),)
 
 
-def test_after_a_refused_question_was_answered_undecided_a_proposal_begins_at_once() -> None:
+def test_after_a_refused_query_was_answered_undecided_a_proposal_begins_immediately() -> None:
     proposer = new_proposer()
     proposer.handle("p1", FindDecision())
     refused(proposer)
@@ -265,7 +265,7 @@ def test_after_a_refused_question_was_answered_undecided_a_proposal_begins_at_on
     assert proposer.handle("p1", Propose((BLUE,))).send == (Send(ACCEPTORS, Prepare(Ballot(9, "p1"), 0)),)
 
 
-def test_a_question_begins_a_new_campaign_after_all_work_was_withdrawn() -> None:
+def test_a_query_begins_a_new_campaign_after_all_work_was_withdrawn() -> None:
     proposer = proposing(BLUE)
     promised(proposer)
     proposer.handle("p1", Withdraw((BLUE,)))

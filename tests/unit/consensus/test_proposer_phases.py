@@ -16,7 +16,7 @@ def ignoring(votes_by_acceptor: dict[str, tuple[Vote, ...]]) -> Preparing:
     return phase
 
 
-def test_of_two_values_at_one_ballot_the_one_with_more_votes_is_believed() -> None:
+def test_of_two_values_at_one_ballot_the_one_with_more_votes_is_trusted() -> None:
     red, blue = Vote(0, TWICE, b"red"), Vote(0, TWICE, b"blue")
     phase = ignoring({"a1": (red,), "a2": (blue,), "a3": (blue,), "a4": ()})
     assert phase.ignored == {"a1"}

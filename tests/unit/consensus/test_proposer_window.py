@@ -186,7 +186,7 @@ def test_a_new_leader_late_in_the_log_sends_all_lost_values_again() -> None:
     assert resent(proposer, *range(5, 21)) == [21, 22, 23, 24]
 
 
-def test_if_only_resent_slots_are_learned_the_rest_is_sent_again_at_once() -> None:
+def test_if_only_resent_slots_are_learned_the_rest_is_sent_again_immediately() -> None:
     proposer = leading(*(Vote(slot, Ballot(1, "p0"), batch(BLUE)) for slot in range(60)))
     resent(proposer, 0, 1)
     proposer.handle("p1", Expired(RETRY))
@@ -227,7 +227,7 @@ def test_a_paused_leader_proposes_nothing_and_reports_when_all_is_chosen() -> No
     assert proposer.flush() == NOTHING
 
 
-def test_a_paused_leader_goes_on_after_a_failed_transfer() -> None:
+def test_a_paused_leader_continues_after_a_failed_transfer() -> None:
     proposer = leading()
     proposer.handle("p1", Propose((BLUE,)))
     assert proposer.handle("p1", PauseProposing("p2")) == sending_local(NothingInFlight())
@@ -240,7 +240,7 @@ def test_an_idle_proposer_ignores_a_pause() -> None:
     assert proposer.handle("p1", PauseProposing("p2")) + proposer.handle("p1", ResumeProposing()) == NOTHING
 
 
-def test_the_queue_knows_how_many_bytes_wait() -> None:
+def test_the_queue_tracks_its_size_in_bytes() -> None:
     proposer = leading(batch_bytes=1, window_slots=2)
     sizes = []
     for command in (BLUE, RED, GREEN):

@@ -1,4 +1,4 @@
-"""A node whose log store is an old copy: it has forgotten which ballots it led with.
+"""A node whose log store is stale: it has forgotten which ballots it led with.
 
 PMS 2.2: a proposal number is used once.
 """
@@ -18,13 +18,13 @@ from redpaxos.paxos.role_group import RoleGroup
 from tests.unit.node_context import context, empty_store
 
 ANSWERING = ("a1", "a2")
-"""The acceptors that answer. A third one is frozen, and a proposal is still on its way to it."""
+"""The acceptors that respond. A third one is frozen, and a proposal to it is still in flight."""
 
 
 class Cluster:
-    """Acceptors, and one incarnation of p1 after the other.
+    """Acceptors, and successive incarnations of p1.
 
-    Each has an empty log store, the oldest copy that there can be.
+    Each incarnation has an empty log store, which is the stalest possible copy.
     """
 
     def __init__(self) -> None:
@@ -54,7 +54,7 @@ class Cluster:
 def test_a_candidate_does_not_lead_with_a_ballot_that_its_store_has_forgotten() -> None:
     cluster = Cluster()
     assert cluster.campaign(cluster.proposer(1)) == Ballot(1, "p1")
-    # The acceptors have heard no heartbeat at this ballot, and the frozen one may still vote at it.
+    # The acceptors have received no heartbeat at this ballot, and the frozen one may still vote at it.
     with pytest.raises(StaleStoreError, match=r"this node used 1\.p1 and does not remember it"):
         cluster.campaign(cluster.proposer(2))
 

@@ -13,7 +13,7 @@ from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, contex
 
 
 def acceptor_after_report(source: str, release: int = 7, *, has_replica: bool = False):
-    """Return an acceptor that has voted in three slots and heard of a truncation of two, and its slots with votes."""
+    """Return an acceptor that voted in three slots and was notified that two are truncated, and its voted slots."""
     node, store = context("a1"), empty_store("a1")
     node.releases.turn_to(release)
     roles = assemble_acceptor(node, LOG, store, has_replica=has_replica)
@@ -28,7 +28,7 @@ def test_it_drops_the_votes_that_the_leader_has_truncated():
 
 
 @pytest.mark.parametrize(("source", "release", "has_replica"), [("l1", 7, False), ("p1", 6, False), ("p1", 7, True)])
-def test_votes_stay_on_a_learners_word_before_the_upgrade_and_beside_a_replica(source, release, has_replica):
+def test_votes_are_kept_after_a_learners_report_before_the_upgrade_and_next_to_a_replica(source, release, has_replica):
     assert acceptor_after_report(source, release, has_replica=has_replica)[1] == [0, 1, 2]
 
 
@@ -41,6 +41,6 @@ def test_a_proposer_that_is_refused_for_dropped_votes_asks_all_learners():
     assert Send(LEARNERS, AskChosen(0)) in asked
 
 
-def test_it_tells_members_that_it_will_have_no_snapshot():
+def test_it_notifies_members_that_it_will_have_no_snapshot():
     roles, _ = acceptor_after_report("p1")
     assert roles.handle("a2", SnapshotSaved(3, 0)).send == (Send("a2", NoReplica()),)

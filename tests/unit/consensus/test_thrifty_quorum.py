@@ -1,4 +1,4 @@
-"""A lone proposal goes to the quorum that voted first, and to all as soon as that may not be enough."""
+"""A single proposal goes to the quorum that voted first, and to all acceptors as soon as that may not be enough."""
 
 import pytest
 
@@ -17,7 +17,7 @@ CANCELLED = Effects(timers=(CancelTimer(THRIFTY_TIMEOUT),))
 
 
 class Leader:
-    """Has sent slot 1 to all acceptors, and these have voted in this order."""
+    """A leader that has sent slot 1 to all acceptors, which voted in the given order."""
 
     def __init__(self, *voters, node="a1", members=MEMBERS, settings=SETTINGS, release=5):
         self.context = context(node, members, settings)
@@ -51,7 +51,7 @@ class Leader:
         (FIVE, ("a2", "a5", "a3"), ("a2", "a5", "a3", "a1")),
     ],
 )
-def test_the_first_quorum_and_the_own_acceptor_become_the_partners(members, voters, partners):
+def test_the_first_voters_and_the_local_acceptor_become_the_thrifty_quorum(members, voters, partners):
     assert Leader(*voters, members=members).propose() == [f"{partner}/others" for partner in partners]
 
 
@@ -91,7 +91,7 @@ def test_the_timer_is_short_and_runs_until_a_quorum_has_voted():
     assert leader.lose_patience() is NOTHING
 
 
-def test_after_a_silent_partner_32_proposals_go_to_all_before_new_partners_are_chosen():
+def test_after_a_timeout_32_proposals_go_to_all_before_a_new_thrifty_quorum_is_selected():
     leader = Leader("a1", "a2")
     leader.propose()
     assert leader.lose_patience() == sending(ACCEPTORS, leader.accept)
@@ -123,7 +123,7 @@ def test_a_large_value_goes_to_all():
     assert Leader("a1", "a2").propose(bytes(4097)) == TO_ALL
 
 
-def test_a_deposed_leader_repeats_nothing_and_has_no_partners():
+def test_a_deposed_leader_resends_nothing_and_has_no_thrifty_quorum():
     leader = Leader("a1", "a2")
     leader.propose()
     leader.partners.handle("a1", Deposed(Ballot(2, "a2")))
@@ -131,7 +131,7 @@ def test_a_deposed_leader_repeats_nothing_and_has_no_partners():
     assert leader.propose() == TO_ALL
 
 
-def test_the_vote_of_a_doubted_partner_counts_only_when_it_comes_again():
+def test_the_vote_of_a_suspected_acceptor_counts_only_when_it_is_sent_again():
     leader = Leader("a1", "a2")
     leader.propose()
     leader.vote("a2")

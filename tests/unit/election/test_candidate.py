@@ -1,4 +1,4 @@
-"""The candidate: a node leads that a quorum hears.
+"""The candidate: only a node that can reach a quorum leads.
 
 Elections matter for liveness only. The cases: "Omni-Paxos" (2023), section 2.
 """
@@ -54,12 +54,12 @@ def new_candidate(next_slot: int = 0) -> Candidate:
 
 
 def leaderless(number: int = 1, highest: Ballot = ZERO, chosen_through: int = 0) -> ProbeReply:
-    """Return the answer of an acceptor that hears no leader, to the pre-vote of this number."""
+    """Return the reply of an acceptor that sees no leader, to the pre-vote with this number."""
     return ProbeReply(FIRST_NUMBER + number, False, highest, chosen_through)
 
 
 def pre_voting(next_slot: int = 0) -> Candidate:
-    """Return a candidate that asks the acceptors whether they hear a leader."""
+    """Return a candidate that asks the acceptors whether they see a leader."""
     candidate = new_candidate(next_slot)
     candidate.handle("p1", Expired(ELECTION))
     return candidate
@@ -81,7 +81,7 @@ def leading() -> Candidate:
 
 
 def following() -> Candidate:
-    """Return a follower of LEADER. A quorum has told this incarnation what it has promised."""
+    """Return a follower of LEADER. A quorum has reported its promises to this incarnation."""
     candidate = new_candidate()
     candidate.handle("p2", Heartbeat(LEADER, 0))
     for acceptor in ("a1", "a2"):
@@ -97,13 +97,13 @@ def heartbeats(ballot: Ballot, chosen_through: int = 0) -> tuple[Send, ...]:
 # ---- following -------------------------------------------------------------------------------------------------------
 
 
-def test_the_first_election_comes_after_a_drawn_time() -> None:
+def test_the_first_election_starts_after_a_random_delay() -> None:
     assert new_candidate().handle("p1", Begin()) == Effects(
         timers=(StartTimer(ELECTION, 0.0, SETTINGS.election_jitter_seconds),)
     )
 
 
-def test_a_node_that_hears_a_leader_follows_it() -> None:
+def test_a_node_that_sees_a_leader_follows_it() -> None:
     candidate = new_candidate()
     assert candidate.handle("p2", Heartbeat(LEADER, 0)) == Effects(
         timers=(ELECTION_TIMER,), send_local=(Following("p2"),)
@@ -118,7 +118,7 @@ def test_a_leader_of_a_higher_ballot_is_followed_instead_and_one_of_a_lower_ball
     assert candidate.handle("p2", Heartbeat(LEADER, 0)) == NOTHING
 
 
-def test_a_heartbeat_that_the_owner_of_its_ballot_did_not_send_is_not_believed() -> None:
+def test_a_heartbeat_that_the_owner_of_its_ballot_did_not_send_is_ignored() -> None:
     assert new_candidate().handle("p3", Heartbeat(LEADER, 0)) == NOTHING
 
 
@@ -128,14 +128,14 @@ def test_a_leader_does_not_follow_its_own_heartbeat() -> None:
     assert isinstance(candidate.phase, InOffice)
 
 
-def test_hearing_a_leader_ends_a_pre_vote() -> None:
+def test_seeing_a_leader_ends_a_pre_vote() -> None:
     candidate = pre_voting()
     assert candidate.handle("p2", Heartbeat(LEADER, 0)).send_local == (Following("p2"),)
     assert candidate.handle("a1", leaderless()) + candidate.handle("a2", leaderless()) == NOTHING
 
 
 @pytest.mark.parametrize("make", [campaigning, leading])
-def test_a_candidate_or_leader_that_hears_another_leader_steps_down(make: Callable[[], Candidate]) -> None:
+def test_a_candidate_or_leader_that_sees_another_leader_steps_down(make: Callable[[], Candidate]) -> None:
     candidate = make()
     assert candidate.handle("p2", Heartbeat(LEADER, 0)) == sending_local(StepDown())
     assert candidate.handle("p1", Deposed(FIRST)).send_local == (Following("p2"),)
@@ -178,7 +178,7 @@ def test_a_follower_without_its_leader_asks_the_acceptors_before_it_campaigns() 
     )
 
 
-def test_a_campaign_needs_a_quorum_that_hears_no_leader() -> None:
+def test_a_campaign_needs_a_quorum_that_sees_no_leader() -> None:
     candidate = pre_voting()
     assert candidate.handle("a1", leaderless()) == NOTHING
     assert candidate.handle("a1", leaderless()) == NOTHING
@@ -197,7 +197,7 @@ def test_chained_a_node_that_is_only_cut_off_from_the_leader_does_not_campaign()
     assert isinstance(candidate.phase, PreVoting)
 
 
-def test_a_campaign_goes_above_every_ballot_heard_of() -> None:
+def test_a_campaign_exceeds_every_ballot_seen() -> None:
     candidate = pre_voting()
     candidate.handle("a1", leaderless(highest=Ballot(8, "p3")))
     assert candidate.handle("a2", leaderless(highest=LEADER)) == sending_local(StartCampaign(Ballot(8, "p3")))
@@ -213,9 +213,7 @@ def test_an_unanswered_campaign_is_given_up_for_another_pre_vote() -> None:
 
 
 def leads_by(probe: int, timeout_count: int) -> bool:
-    """Return whether a candidate campaigns after a quorum's answers to this pre-vote, if they come after so many
-    time-outs.
-    """
+    """Return whether a candidate campaigns if a quorum replies to this pre-vote after `timeout_count` timeouts."""
     candidate = pre_voting()
     for number in range(2, timeout_count + 2):
         assert candidate.handle("p1", Expired(ELECTION)).send == (Send(ACCEPTORS, Probe(FIRST_NUMBER + number)),)
@@ -230,7 +228,7 @@ def test_each_failed_attempt_doubles_the_wait_for_answers() -> None:
     assert [leads_by(4, timeout_count) for timeout_count in (3, 6, 7)] == [True, True, False]
 
 
-def test_no_attempt_waits_for_ever() -> None:
+def test_no_attempt_waits_forever() -> None:
     assert [leads_by(probe, 1000) for probe in (1000 - 41, 1000 - 40)] == [False, True]
 
 
@@ -279,7 +277,7 @@ def test_the_longer_wait_for_answers_outlasts_a_leader() -> None:
     assert isinstance(candidate.phase, Campaigning)
 
 
-def test_an_acceptor_that_hears_a_leader_again_does_not_count() -> None:
+def test_an_acceptor_that_sees_a_leader_again_does_not_count() -> None:
     candidate = pre_voting()
     candidate.handle("a1", leaderless())
     candidate.handle("a1", ProbeReply(FIRST_NUMBER + 1, True, LEADER, 0))
@@ -323,7 +321,7 @@ def test_a_leader_with_late_echoes_waits_longer_the_next_time() -> None:
     assert candidate.handle("p1", Expired(HEARTBEAT)) == RESIGNING
 
 
-def test_a_campaign_goes_on_while_it_makes_progress() -> None:
+def test_a_campaign_continues_while_it_makes_progress() -> None:
     candidate = campaigning()
     candidate.handle("p1", Chosen(0, FIRST, b""))
     assert candidate.handle("p1", Expired(ELECTION)) == Effects(timers=(ELECTION_TIMER,))
@@ -374,7 +372,7 @@ def test_a_candidate_that_has_caught_up_skips_no_election() -> None:
 # ---- leading ---------------------------------------------------------------------------------------------------------
 
 
-def test_an_elected_leader_sends_a_heartbeat_at_once() -> None:
+def test_an_elected_leader_sends_a_heartbeat_immediately() -> None:
     candidate = campaigning()
     assert candidate.handle("p1", Elected(FIRST, 0)) == Effects(
         send=heartbeats(FIRST),
@@ -505,7 +503,7 @@ def test_a_node_that_is_told_to_take_leadership_campaigns_without_a_pre_vote() -
     ],
 )
 def test_a_transferee_campaigns_only_after_a_quorum_has_answered_this_incarnation(source: str, number: int) -> None:
-    """PMS 2.2: a proposal number is used once, even by a node that forgot that it used it."""
+    """PMS 2.2: a proposal number is used once, even by a node that has forgotten using it."""
     candidate = new_candidate()
     candidate.handle("p2", Heartbeat(LEADER, 0))
     candidate.handle("a1", ProbeReply(TRANSFEREES_PROBE, True, LEADER, 0))
@@ -530,7 +528,7 @@ def test_heartbeats_of_the_old_leader_do_not_end_its_transferees_campaign() -> N
     candidate.handle("p1", TakeLeadership(LEADER))
     assert candidate.handle("p2", Heartbeat(LEADER, 7)) == NOTHING
     assert isinstance(candidate.phase, Campaigning)
-    # The campaign does end by time-out, because the old leader may have gone on.
+    # The campaign does time out, because the old leader may have resumed.
     assert StepDown() in candidate.handle("p1", Expired(ELECTION)).send_local
     assert candidate.handle("p2", Heartbeat(LEADER, 7)).send_local == (Following("p2"),)
 

@@ -1,4 +1,7 @@
-"""A leader wants fewer echoes only while every member answers promptly, and notices a lost quorum as soon as ever."""
+"""A leader requests fewer heartbeat responses only while all members respond promptly.
+
+It still detects a lost quorum just as quickly.
+"""
 
 from collections import defaultdict
 from random import Random
@@ -41,7 +44,7 @@ def test_only_the_first_heartbeat_after_a_check_wants_an_echo_while_all_answer_p
     assert wanted_echoes(lambda member, number: 0) == [True, False, False] * 4
 
 
-def test_every_heartbeat_wants_an_echo_before_the_turn():
+def test_every_heartbeat_wants_an_echo_before_finalization():
     assert wanted_echoes(lambda member, number: 0, release=4) == [True] * 12
 
 
@@ -55,15 +58,15 @@ def test_lost_echoes_are_asked_for_again_before_the_next_check():
 
 
 @pytest.mark.parametrize("delay", range(1, 10))
-def test_a_late_echo_never_passes_for_a_prompt_one(delay):
+def test_a_late_echo_is_never_mistaken_for_a_prompt_one(delay):
     chance = Random(delay)
-    # The network slows down step by step, and then its delay wavers.
+    # The network slows down step by step, and then its delay fluctuates.
     wanted = wanted_echoes(lambda member, number: min(number // 6, delay + chance.randrange(2)), count=200)
     assert wanted[6:] == [True] * 194
 
 
 @pytest.mark.parametrize("cut_at", range(3, 9))
-def test_a_leader_without_a_quorum_resigns_at_the_same_heartbeat_as_before_the_turn(cut_at):
+def test_a_leader_without_a_quorum_resigns_at_the_same_heartbeat_as_before_finalization(cut_at):
     def delay_of(member, number):
         return 0 if number < cut_at else None
 

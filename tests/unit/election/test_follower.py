@@ -26,14 +26,14 @@ def test_a_new_leader_is_reported_once() -> None:
     assert follower.handle("p2", Heartbeat(LEADER, 4)) == Effects(timers=(TIMEOUT,))
 
 
-def test_after_the_time_out_a_leader_of_any_ballot_is_followed() -> None:
+def test_after_the_timeout_a_leader_of_any_ballot_is_followed() -> None:
     follower = following()
     assert follower.handle("n9", Expired(ELECTION)) == NOTHING
     assert follower.handle("n9", Expired(LEADER_TIMEOUT)).send_local == (Following(""),)
     assert follower.handle("p1", Heartbeat(FIRST, 0)).send_local == (Following("p1"),)
 
 
-def test_without_a_leader_the_acceptors_are_asked_again_and_again() -> None:
+def test_without_a_leader_the_acceptors_are_polled() -> None:
     follower = Follower(context("l1"))
     assert follower.handle("l1", Begin()) == Effects(timers=(TIMEOUT,))
     asked = Effects(send=(Send(ACCEPTORS, Probe(0)),), timers=(TIMEOUT,))

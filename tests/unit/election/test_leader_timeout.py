@@ -1,10 +1,10 @@
-"""The leader time-out: an expired timer is extended to one time-out after the leader's last message."""
+"""The leader timeout: an expired timer is extended to one timeout after the leader's last message."""
 
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.election.leader_timeout import LeaderTimeout
 
 
-def test_a_timer_is_extended_to_one_time_out_after_the_last_message() -> None:
+def test_a_timer_is_extended_to_one_timeout_after_the_last_message() -> None:
     leader_timeout = LeaderTimeout(1.0, time := CycleTime())
     time.milliseconds = 1000
     leader_timeout.restart()
@@ -56,7 +56,7 @@ def test_time_that_passes_without_a_message_does_not_extend_a_timer() -> None:
     assert leader_timeout.extend() == 0.1
 
 
-def test_a_clock_that_jumped_extends_a_timer_by_one_time_out_at_most() -> None:
+def test_a_clock_that_jumped_extends_a_timer_by_one_timeout_at_most() -> None:
     leader_timeout = LeaderTimeout(1.0, time := CycleTime())
     time.milliseconds = 1000
     leader_timeout.restart()

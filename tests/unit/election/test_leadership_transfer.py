@@ -1,4 +1,4 @@
-"""Leadership transfer: the leader stops proposing once the transferee is ready, and goes on if that fails.
+"""Leadership transfer: the leader stops proposing once the transferee is ready, and resumes if that fails.
 
 See docs/internals/protocol.md#leadership-transfer.
 """
@@ -113,7 +113,7 @@ def answered(effects: Effects, attempt: int = 7) -> OutcomeKind:
 
 
 def let_time_pass(transfer: LeadershipTransfer, ticks: int) -> Effects:
-    """Let the timer expire so many times. Return the effects of the last time."""
+    """Let the timer expire `ticks` times, and return the effects of the last expiry."""
     for _ in range(ticks - 1):
         assert not any(
             isinstance(send.message, LeadershipTransferred)
@@ -146,7 +146,7 @@ def test_messages_that_may_be_lost_are_sent_again() -> None:
     assert proposing_paused().handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(timers=(TICK,))
 
 
-def test_if_the_transferee_is_not_ready_the_leader_goes_on() -> None:
+def test_if_the_transferee_is_not_ready_the_leader_continues() -> None:
     transfer = awaiting_ready()
     effects = let_time_pass(transfer, READY_TICKS)
     assert answered(effects) is OutcomeKind.NOT_DONE
@@ -181,7 +181,7 @@ def test_an_open_request_fails_when_the_leader_stops() -> None:
     )
 
 
-def test_the_leader_goes_on_if_its_proposals_are_not_chosen_in_time() -> None:
+def test_the_leader_continues_if_its_proposals_are_not_chosen_in_time() -> None:
     effects = let_time_pass(proposing_paused(), TAKE_OVER_TICKS)
     assert transferred(effects) == LeadershipTransferred(
         7, OutcomeKind.NOT_DONE, "the leader's in-flight proposals were not chosen in time", "p1"
@@ -189,7 +189,7 @@ def test_the_leader_goes_on_if_its_proposals_are_not_chosen_in_time() -> None:
     assert effects.send_local == (ResumeProposing(),)
 
 
-def test_if_the_transferee_is_not_heard_as_leader_the_outcome_is_unknown() -> None:
+def test_if_the_transferee_does_not_appear_as_leader_the_outcome_is_unknown() -> None:
     effects = let_time_pass(awaiting_takeover(), TAKE_OVER_TICKS)
     assert transferred(effects) == LeadershipTransferred(
         7, OutcomeKind.UNKNOWN, "p2 was told to take over, but did not announce its leadership in time", "p1"
@@ -248,7 +248,7 @@ def test_a_request_for_another_incarnation_is_ignored() -> None:
     assert leading().handle("client", TransferLeadership("p2", 7, 2)) == NOTHING
 
 
-def test_a_repeated_request_is_carried_out_once() -> None:
+def test_a_duplicate_request_is_executed_once() -> None:
     transfer = awaiting_ready()
     assert transfer.handle("client", REQUEST) == NOTHING
     let_time_pass(transfer, READY_TICKS)
@@ -303,7 +303,7 @@ def test_the_number_of_open_requests_is_bounded() -> None:
 # ---- stale messages --------------------------------------------------------------------------------------------------
 
 
-def test_only_the_transferee_that_was_asked_at_this_ballot_is_believed() -> None:
+def test_only_the_transferee_that_was_asked_at_this_ballot_is_accepted() -> None:
     transfer = awaiting_ready()
     assert transfer.handle("p3", Ready(FIRST)) == NOTHING
     assert transfer.handle("p2", Ready(COMPETING_BALLOT)) == NOTHING
@@ -324,7 +324,7 @@ def test_unexpected_messages_change_nothing() -> None:
 # ---- before a node stops ---------------------------------------------------------------------------------------------
 
 
-def test_a_follower_may_stop_at_once() -> None:
+def test_a_follower_may_stop_immediately() -> None:
     assert following().handle("p1", PrepareToStop()) == sending_local(ReadyToStop())
 
 
@@ -353,7 +353,7 @@ def test_a_stopping_leader_without_a_transferee_resigns() -> None:
     )
 
 
-def test_a_stopping_leader_completes_a_transfer_that_is_under_way() -> None:
+def test_a_stopping_leader_completes_a_transfer_that_is_in_progress() -> None:
     transfer = awaiting_takeover()
     assert transfer.handle("p1", PrepareToStop()) == NOTHING
     transfer.handle("p1", Deposed(COMPETING_BALLOT))
@@ -372,7 +372,7 @@ def test_a_request_for_another_node_than_the_new_leader_is_not_done() -> None:
     assert answered(transfer.handle("p1", Following("p3"))) is OutcomeKind.NOT_DONE
 
 
-def test_a_stopping_node_that_is_elected_resigns_at_once() -> None:
+def test_a_stopping_node_that_is_elected_resigns_immediately() -> None:
     transfer = following("")
     transfer.handle("p1", PrepareToStop())
     effects = transfer.handle("p1", Elected(FIRST, 0))
@@ -389,7 +389,7 @@ def test_a_node_that_offers_to_lead_may_do_so_if_its_priority_is_higher() -> Non
     assert transfer.handle("p2", Ready(FIRST, 2)) == TELL + Effects(timers=(TICK,), send_local=(PauseProposing("p2"),))
 
 
-def test_a_node_with_priority_0_is_no_transferee() -> None:
+def test_a_node_with_priority_0_is_not_a_transferee() -> None:
     rejected = transferred(awaiting_ready().handle("p2", Ready(FIRST, 0)))
     assert rejected == LeadershipTransferred(7, OutcomeKind.REJECTED, "p2 has priority 0, so it never leads", "p1")
     assert awaiting_ready().handle("p3", Ready(FIRST, 0)) == NOTHING

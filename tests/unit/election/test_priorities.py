@@ -27,7 +27,7 @@ def test_a_candidate_that_is_outranked_skips_one_election_only() -> None:
         assert messages == ((StartCampaign(ZERO),) if campaigns else ())
 
 
-def test_nodes_of_the_same_or_a_lower_priority_are_no_reason_to_wait() -> None:
+def test_a_candidate_does_not_wait_for_nodes_of_the_same_or_a_lower_priority() -> None:
     candidate = pre_voting()
     candidate.handle("a1", ProbeReply(FIRST_NUMBER + 1, False, ZERO, 0, priority=1))
     assert candidate.handle("a2", ProbeReply(FIRST_NUMBER + 1, False, ZERO, 0, priority=0)).send_local == (

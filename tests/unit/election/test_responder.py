@@ -1,6 +1,4 @@
-"""The election responder, the acceptor's side of an election: it echoes the leader, and tells candidates whether there
-is one.
-"""
+"""The election responder, the acceptor's side of an election: it responds to heartbeats and pre-votes."""
 
 import pytest
 
@@ -21,19 +19,19 @@ LEADER = Ballot(3, "p2")
 
 
 def new_responder(acceptor: Acceptor | None = None, priority: int = 0, time=None) -> ElectionResponder:
-    """Return a responder that has heard no leader."""
+    """Return a responder that has seen no leader."""
     return ElectionResponder(context("a1", priority=priority, time=time), acceptor or Acceptor(LOG, empty_store("a1")))
 
 
 @pytest.fixture
 def responder() -> ElectionResponder:
-    """Return a responder that has heard LEADER."""
+    """Return a responder that has received a heartbeat from LEADER."""
     responder = new_responder()
     responder.handle("p2", Heartbeat(LEADER, 5))
     return responder
 
 
-def test_a_responder_that_has_heard_no_leader_says_so() -> None:
+def test_a_responder_that_has_seen_no_leader_says_so() -> None:
     assert new_responder().handle("p1", Probe(4)) == sending("p1", ProbeReply(4, False, ZERO, 0))
 
 
@@ -56,7 +54,7 @@ def test_an_echo_returns_the_bit_of_its_heartbeat() -> None:
     assert new_responder().handle("p2", Heartbeat(LEADER, 5, bit=True)).send == (Send("p2", Echo(LEADER, True)),)
 
 
-def test_a_heartbeat_that_wants_no_echo_gets_none_and_counts_all_the_same() -> None:
+def test_a_heartbeat_that_requests_no_echo_gets_none_but_still_counts() -> None:
     responder = new_responder()
     effects = responder.handle("p2", Heartbeat(LEADER, 5, wants_echo=False))
     assert effects.send == ()
@@ -64,7 +62,7 @@ def test_a_heartbeat_that_wants_no_echo_gets_none_and_counts_all_the_same() -> N
     assert responder.handle("p1", Probe(4)) == sending("p1", ProbeReply(4, True, LEADER, 5))
 
 
-def test_a_candidate_is_told_of_the_leader(responder: ElectionResponder) -> None:
+def test_a_pre_vote_reply_reports_a_live_leader(responder: ElectionResponder) -> None:
     assert responder.handle("p1", Probe(4)) == sending("p1", ProbeReply(4, True, LEADER, 5))
 
 
@@ -131,11 +129,11 @@ def test_proposals_before_the_first_heartbeat_do_not_count() -> None:
     assert responder.handle("p1", Probe(1)) == sending("p1", ProbeReply(1, False, LEADER, 5))
 
 
-def test_a_candidate_is_told_the_priority_of_the_node() -> None:
+def test_a_pre_vote_reply_reports_the_priority_of_the_node() -> None:
     assert new_responder(priority=7).handle("p1", Probe(1)) == sending("p1", ProbeReply(1, False, ZERO, 0, 7))
 
 
-def test_a_leader_is_considered_dead_one_time_out_after_its_last_proposal() -> None:
+def test_a_leader_is_considered_dead_one_timeout_after_its_last_proposal() -> None:
     responder = new_responder(time=(time := CycleTime()))
     time.milliseconds = 1000
     responder.handle("p2", Heartbeat(LEADER, 0))
@@ -145,7 +143,7 @@ def test_a_leader_is_considered_dead_one_time_out_after_its_last_proposal() -> N
     assert responder.handle("a1", Expired(LEADER_TIMEOUT)) == NOTHING
 
 
-def test_a_candidate_is_told_the_promised_ballot_whichever_leader_is_heard() -> None:
+def test_a_pre_vote_reply_reports_the_promised_ballot_regardless_of_the_leader() -> None:
     """PMS 2.2: a proposal number is used once. So a node that forgot that it led with one must go above it."""
     acceptor = Acceptor(LOG, empty_store("a1"))
     responder = new_responder(acceptor)

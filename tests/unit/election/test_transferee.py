@@ -27,7 +27,7 @@ def probe_of(effects: Effects) -> int:
 
 
 def reply(number: int) -> ProbeReply:
-    """Return the answer of an acceptor that hears the leader."""
+    """Return the reply of an acceptor that sees a live leader."""
     return ProbeReply(number, True, LEADER, 0)
 
 
@@ -50,7 +50,7 @@ def test_it_is_not_ready_before_it_has_learned_what_the_leader_had() -> None:
     assert transferee.handle("p1", Chosen(2, LEADER, b"")) == READY
 
 
-def test_asked_again_it_answers_again() -> None:
+def test_it_replies_again_to_a_repeated_request() -> None:
     transferee = Transferee(context(), 0)
     number = probe_of(transferee.handle("p2", AskReady(LEADER, 0)))
     assert probe_of(transferee.handle("p2", AskReady(LEADER, 0))) == number
@@ -61,7 +61,7 @@ def test_asked_again_it_answers_again() -> None:
     assert transferee.handle("a1", reply(again)) == READY
 
 
-def test_told_to_take_over_it_campaigns_at_once() -> None:
+def test_it_campaigns_immediately_when_told_to_take_over() -> None:
     assert Transferee(context(), 0).handle("p2", TakeOver(LEADER)) == sending_local(TakeLeadership(LEADER))
 
 

@@ -41,7 +41,7 @@ STORE = "store-1"
 
 
 def new_admission(node: str = "a1", members: tuple[str, ...] = ("a1", "a2", "a3")) -> Admission:
-    """Return the admission of a store that was just made, and has heard no founded cluster."""
+    """Return the admission of a new store that has not seen a bootstrapped cluster."""
     return listened(Admission(context(node, members), MemoryStorage("demo", node, STORE), STORE))
 
 
@@ -153,7 +153,7 @@ def test_registrations_of_a_lost_store_do_not_admit_another() -> None:
 # ---- registering others ----------------------------------------------------------------------------------------------
 
 
-def test_a_store_is_registered_on_disk_before_it_is_told_so() -> None:
+def test_a_registration_is_persisted_before_it_is_confirmed() -> None:
     effects = new_admission().handle("a2", RegisterStore("store-2"))
     assert effects.persist == (PeerStore("a2/introduced", "store-2"),)
     assert effects.send == (Send("a2", StoreRegistered("store-2")), Send("a2", RegisterStore(STORE)))

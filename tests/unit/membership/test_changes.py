@@ -1,4 +1,4 @@
-"""Changes of the members: a node proposes only the next one, and follows those that it has learned."""
+"""Membership changes: a node proposes only the next one, and follows those that it has learned."""
 
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.groups import members_group, members_number
@@ -34,7 +34,7 @@ def objection_to(wanted, *decided, counted=FOUNDERS, release=3):
 
 
 def test_a_node_proposes_only_the_members_that_come_next():
-    """A client of release 2 takes a removal for a number that was used up, and builds on the members before it."""
+    """A release 2 client mistakes a removal for a used-up number, and builds on the previous membership."""
     skipping = FOUNDERS.joined("a4", "store", 2)
     assert (
         objection_to(TWO)
@@ -46,7 +46,7 @@ def test_a_node_proposes_only_the_members_that_come_next():
         assert "does not follow the one that a1 has" in refused
 
 
-def test_a_value_that_is_no_membership_may_use_up_a_number():
+def test_a_value_that_is_not_a_membership_may_use_up_a_number():
     assert objection(members_group(1), BLUE, context("a1", membership=FOUNDERS), store_with()) == ""
 
 
@@ -54,7 +54,7 @@ def test_a_proposal_for_a_number_that_is_decided_only_finds_the_decision():
     assert objection_to(FOUNDERS.joined("a4", "store", 1), counted=TWO) == ""
 
 
-def test_what_older_nodes_could_not_follow_waits_for_the_turn():
+def test_a_change_that_older_nodes_cannot_handle_waits_for_finalization():
     assert objection_to(TWO, release=2) == "this change needs 0.3, and a1 runs as 0.2"
     assert objection_to(FOUNDERS.joined("a4", "store", 1, lost="a3"), release=1) == ""
 
@@ -66,7 +66,7 @@ def test_a_refused_change_is_not_done_and_a_learned_one_is_reported():
     assert MembersDecided() in roles.handle("p1", Decided(FIRST, 0, batch(command(TWO)))).send_local
 
 
-def test_a_node_follows_the_decrees_that_it_has_learned_unless_they_take_its_seat():
+def test_a_node_follows_the_decrees_that_it_has_learned_unless_they_remove_its_member_id():
     returned = TWO.joined("a2", "store", 3, lost="a2")
     store = store_with(command(TWO), BLUE, command(returned))
     assert [learned_members(node, FOUNDERS, store) for node in ("a1", "a2", "a3", "learner")] == [
@@ -77,5 +77,5 @@ def test_a_node_follows_the_decrees_that_it_has_learned_unless_they_take_its_sea
     ]
 
 
-def test_only_a_group_of_the_members_has_their_number():
+def test_only_a_membership_group_has_a_membership_number():
     assert [*map(members_number, (members_group(12), "members:x", "12", "log"))] == [12, 0, 0, 0]

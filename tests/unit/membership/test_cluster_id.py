@@ -1,4 +1,4 @@
-"""The cluster's id: how it is drawn and decided, how actors get it, and what it keeps apart."""
+"""The cluster id: how it is generated and decided, how actors adopt it, and how it isolates clusters."""
 
 import pytest
 
@@ -51,17 +51,17 @@ def look(leader, milliseconds):
     return leader.role.handle("p1", Expired(FOUND))
 
 
-# ---- drawing and deciding --------------------------------------------------------------------------------------------
+# ---- generating and deciding -----------------------------------------------------------------------------------------
 
 
-def test_the_first_leader_of_a_new_cluster_draws_the_id_at_once_and_only_once():
+def test_the_first_leader_of_a_new_cluster_generates_the_id_immediately_and_only_once():
     leader = Leader(next_slot=0, boot_count=1, offers=NEW)
     assert len(draws(leader.at_election)) == 1
     assert leader.beats(50, NEW) == NOTHING
 
 
 @pytest.mark.parametrize(("first_release", "count"), [(4, 1), (3, 0)])
-def test_a_founder_that_has_restarted_draws_the_id_at_once_unless_its_store_is_of_an_older_release(
+def test_a_restarted_bootstrap_leader_generates_the_id_immediately_unless_its_store_is_from_an_older_release(
     first_release, count
 ):
     first = Leader(next_slot=0, boot_count=1, max_cluster_version=first_release)
@@ -72,14 +72,14 @@ def test_a_founder_that_has_restarted_draws_the_id_at_once_unless_its_store_is_o
 @pytest.mark.parametrize(
     "offers", [{"a1": 4, "a2": 4}, NEW | {"a3": 3}, NEW | {"learner": 3}], ids=["silent", "old", "old learner"]
 )
-def test_no_id_is_drawn_while_a_node_may_be_older(offers):
+def test_no_id_is_generated_while_a_node_may_be_older(offers):
     leader = Leader(next_slot=0, boot_count=1, offers=offers)
     assert not draws(leader.at_election + leader.beats(50, offers) + look(leader, 1000))
     assert not leader.context.cluster_id.is_awaited
 
 
 @pytest.mark.parametrize(("late_offers", "count"), [({}, 1), ({"a5": 3}, 0), ({"learner": 3}, 0)])
-def test_four_of_five_members_draw_the_id_unless_an_older_node_answers_in_time(late_offers, count):
+def test_four_of_five_members_generate_the_id_unless_an_older_node_answers_in_time(late_offers, count):
     five = ("a1", "a2", "a3", "a4", "a5")
     leader = Leader(next_slot=0, boot_count=1, offers=dict.fromkeys(five[:4], 4), members=five)
     assert leader.at_election.send == ASKS.send
@@ -88,7 +88,7 @@ def test_four_of_five_members_draw_the_id_unless_an_older_node_answers_in_time(l
     assert len(draws(look(leader, 1) + look(leader, 10))) == leader.context.cluster_id.is_awaited == count
 
 
-def test_a_founder_awaits_the_id_until_it_is_decided_or_another_node_leads():
+def test_a_bootstrap_leader_awaits_the_id_until_it_is_decided_or_another_node_leads():
     decided, deposed = (Leader(next_slot=0, boot_count=1, offers=NEW) for _ in range(2))
     assert look(decided, 10_000).timers
     decided.context.cluster_id.adopt(OURS)
@@ -97,13 +97,13 @@ def test_a_founder_awaits_the_id_until_it_is_decided_or_another_node_leads():
         assert (look(leader, 10), leader.context.cluster_id.is_awaited) == (NOTHING, False)
 
 
-def test_an_older_cluster_with_an_empty_log_asks_all_nodes_and_turns_without_a_slot():
+def test_an_older_cluster_with_an_empty_log_asks_all_nodes_and_finalizes_without_a_slot():
     leader = Leader(next_slot=0, offers=NEW)
     assert leader.at_election + leader.beats(3, NEW) == ASKS
     assert [type(message) for message in leader.beats(50, NEW).send_local] == [IdDrawn]
 
 
-def test_an_older_cluster_draws_its_id_after_the_turn_unless_it_has_or_was_given_one():
+def test_an_older_cluster_generates_its_id_after_finalization_unless_it_has_or_was_given_one():
     leader, known, given = Leader(), Leader(), Leader()
     known.context.cluster_id.adopt(OURS)
     given.context.cluster_id.given = OURS
@@ -122,13 +122,13 @@ def test_the_id_of_a_cluster_with_an_empty_log_names_the_lowest_offer(boot_count
     assert [drawn.release for drawn in draws(leader.at_election + leader.beats(50, offers))] == [release]
 
 
-def test_an_id_that_is_drawn_after_the_turn_turns_the_cluster_no_further():
+def test_an_id_generated_after_finalization_does_not_raise_the_cluster_version():
     leader = Leader(offers=LATEST)
     leader.role.handle("p1", Upgraded(4, 5))
     assert [drawn.release for drawn in draws(leader.beats(50, LATEST))] == [4]
 
 
-def test_the_leader_that_founded_a_cluster_turns_it_later_but_leaves_slot_0_to_clients():
+def test_the_bootstrap_leader_finalizes_a_later_upgrade_but_leaves_slot_0_to_clients():
     leader = Leader(next_slot=0, boot_count=1, offers=NEW)
     leader.context.cluster_id.adopt(OURS)
     leader.context.releases.turn_to(4)
@@ -147,17 +147,17 @@ def test_the_leader_that_founded_a_cluster_turns_it_later_but_leaves_slot_0_to_c
     ],
     ids=["new cluster", "beside release 4", "older cluster", "new node that is no member"],
 )
-def test_a_new_cluster_that_was_written_to_before_its_founding_gets_the_quota(boot_count, members, offers, upgrade):
+def test_a_new_cluster_that_was_written_to_before_its_bootstrap_gets_the_quota(boot_count, members, offers, upgrade):
     leader = Leader(next_slot=1, boot_count=boot_count, members=members)
     assert leader.beats(4, offers | {"p1": RELEASE}) == ASKS + sending_local(Propose((upgrade,)))
 
 
-def test_each_opening_of_each_store_draws_another_id():
+def test_each_opening_of_each_store_generates_a_different_id():
     assert len({checked_cluster_id(draw_cluster_id(store, opening)) for store in "ab" for opening in (1, 2)}) == 4
 
 
 @pytest.mark.parametrize(("value", "release"), [(b"null", 4), (founding_value(4), 4), (founding_value(5), 5)])
-def test_a_learner_keeps_the_decided_id_and_turns_to_the_release_that_it_names(value, release):
+def test_a_learner_adopts_the_decided_id_and_its_cluster_version(value, release):
     node, store = context(), empty_store()
     decided = Decided(FIRST, 0, batch(Command(OURS, value)))
     keep(store, assemble_learner(node, FOUNDING, store).handle("p1", decided))
@@ -178,7 +178,7 @@ def test_no_client_proposes_an_id():
     assert objection(FOUNDING, Command(OURS, b"null"), context(), empty_store())
 
 
-def test_the_log_of_a_cluster_that_has_turned_by_its_id_turns_before_its_first_command():
+def test_the_log_of_a_cluster_upgraded_by_its_id_is_upgraded_before_its_first_command():
     node = context()
     roles = assemble_proposer(node, LOG, empty_store())
     roles.handle("p1", StartCampaign(ZERO))
@@ -201,7 +201,7 @@ def test_the_log_of_a_cluster_that_has_turned_by_its_id_turns_before_its_first_c
 
 
 @pytest.mark.parametrize("given", ["abc", OURS + "0", "g" * 16, 7, None])
-def test_a_given_id_has_to_have_the_form_of_one(given):
+def test_a_given_id_must_be_well_formed(given):
     assert (checked_cluster_id(f" {OURS.upper()}\r\n"), checked_cluster_id("")) == (OURS, "")
     with pytest.raises(ConfigurationError, match="16 hexadecimal digits"):
         checked_cluster_id(given)
@@ -235,7 +235,7 @@ LEADS = Heartbeat(FIRST, 0, 0)
         (StoreRegistered("store-of-a1"), "acceptor"),
     ],
 )
-def test_a_founder_takes_neither_the_id_nor_the_stores_of_a_former_cluster(records, message, store):
+def test_a_bootstrapping_node_adopts_neither_the_id_nor_the_stores_of_a_former_cluster(records, message, store):
     peers, node = peers_with(records=records)
     assert answer(peers, "a2", message, store=store, cluster_id=THEIRS, release=4) == Send(
         ACCEPTORS, RegisterStore("store-of-a1")
@@ -258,7 +258,7 @@ def test_an_id_that_comes_before_its_proof_is_not_counted_as_another_history(kno
     assert raised.value.kind == kind
 
 
-def test_a_founder_takes_no_id_from_a_proposer_that_it_remembers():
+def test_a_bootstrapping_node_adopts_no_id_from_a_proposer_that_it_remembers():
     peers, _ = peers_with(records=(ADMISSION,))
     assert check(peers, "p1", LEADS, store="log")
     assert answer(peers, "p1", LEADS, store="log", cluster_id=THEIRS, release=4)
@@ -275,7 +275,7 @@ def test_a_founder_takes_no_id_from_a_proposer_that_it_remembers():
     ],
     ids=["voted for it", "invited", "remembered acceptor", "no founder", "no acceptor"],
 )
-def test_an_actor_takes_a_proven_id_for_good(setting, message, store):
+def test_an_actor_adopts_a_proven_id_permanently(setting, message, store):
     peers, node = peers_with(**setting)
     records = check(peers, "a2", message, store=store, cluster_id=OURS, release=4, quorum=node.quorum.fingerprint)
     assert recorded_cluster_id({record.store: record.store_id for record in records}) == OURS
@@ -283,7 +283,7 @@ def test_an_actor_takes_a_proven_id_for_good(setting, message, store):
     assert f"a2/{store}" in peers.known
 
 
-def test_a_log_store_takes_the_id_from_a_leader_that_it_remembers_when_that_announces_the_decision():
+def test_a_log_store_adopts_the_id_when_a_known_leader_announces_the_decision():
     peers, node = peers_with(store="log", beside="beside")
     decision = {
         "store": "log",
@@ -296,7 +296,7 @@ def test_a_log_store_takes_the_id_from_a_leader_that_it_remembers_when_that_anno
     assert node.cluster_id.known == OURS
 
 
-def test_a_log_store_takes_the_id_from_the_acceptor_beside_it():
+def test_a_log_store_adopts_the_id_from_the_local_acceptor():
     peers, node = peers_with(store="log", beside="beside")
     assert answer(peers, "a2", LEADS, store="log", cluster_id=THEIRS, release=4) == Send("a1", AskReport())
     answer(peers, "a1", AskReport(), store_id="former", cluster_id=THEIRS, release=4)
@@ -311,7 +311,7 @@ def test_a_node_of_another_cluster_is_ignored_and_one_without_an_id_is_not():
     assert check(peers, "a3", VOTE)
 
 
-def test_an_actor_that_was_given_an_id_hears_only_that_cluster_and_its_own_node():
+def test_an_actor_that_was_given_an_id_accepts_only_that_cluster_and_its_own_node():
     peers, node = peers_with(given=OURS)
     for other in ("", THEIRS):
         assert answer(peers, "a2", Members(LATER), cluster_id=other, quorum="other") is None
@@ -350,20 +350,20 @@ def test_a_request_for_another_cluster_is_refused_and_the_client_is_told(known):
         assert check(peers, "client-1", message, cluster_id=named, **client) == ()
 
 
-def test_the_leader_of_an_earlier_release_shows_a_founded_cluster():
+def test_the_leader_of_an_earlier_release_reveals_a_bootstrapped_cluster():
     peers, node = peers_with()
     answer(peers, "m1", Heartbeat(FIRST, 0, 0), quorum="other")
     assert node.foreign_nodes == {"m1": ""}
 
 
-def test_the_number_of_rivals_is_bounded():
+def test_the_number_of_foreign_nodes_is_bounded():
     cluster_id = ClusterId()
     for number in range(1000):
         cluster_id.note_foreign_cluster(f"m{number}", THEIRS, 0)
     assert 0 < len(cluster_id.foreign_nodes(0)) <= 100
 
 
-# ---- founders --------------------------------------------------------------------------------------------------------
+# ---- bootstrapping ---------------------------------------------------------------------------------------------------
 
 
 def registered(node, store=None):
@@ -374,14 +374,14 @@ def registered(node, store=None):
     return admission
 
 
-def test_founders_listen_first():
+def test_a_store_listens_before_it_bootstraps():
     admission = registered(context("a1"))
     assert not admission.is_admitted
     admission.handle("a1", Expired(LISTEN))
     assert admission.is_admitted
 
 
-def test_a_store_that_has_heard_a_founded_cluster_founds_none_however_long_that_is_silent():
+def test_a_store_that_has_seen_a_cluster_never_bootstraps_however_long_that_cluster_is_silent():
     time = CycleTime()
     node = context("a1", time=time)
     admission = registered(node)
@@ -403,7 +403,7 @@ def store_that_has_heard(cluster_id):
 
 
 @pytest.mark.parametrize("cluster_id", [THEIRS, ""])
-def test_after_a_restart_such_a_store_neither_founds_nor_helps_others_to_but_follows_an_invitation(cluster_id):
+def test_after_a_restart_such_a_store_neither_bootstraps_nor_helps_others_to_but_accepts_an_invitation(cluster_id):
     node = context("a1")
     admission = registered(node, store_that_has_heard(cluster_id))
     admission.handle("a1", Expired(LISTEN))
@@ -423,7 +423,7 @@ def test_corrected_members_let_a_store_forget_only_a_cluster_that_could_not_invi
     assert admission.is_admitted == is_admitted
 
 
-def test_a_store_forgets_the_namesake_that_it_waited_for_once_it_is_admitted():
+def test_a_store_forgets_the_duplicate_node_that_it_waited_for_once_it_is_admitted():
     store = MemoryStorage("demo", "a1", "store-of-a1")
     store.write([StoreFacts(store).note_duplicate_name()], sync=True)
     assert StoreFacts(store).has_seen_duplicate_name
@@ -432,7 +432,7 @@ def test_a_store_forgets_the_namesake_that_it_waited_for_once_it_is_admitted():
 
 
 @pytest.mark.parametrize("how", ["known", "given"])
-def test_a_store_with_an_id_founds_no_cluster_and_joins_a_founded_one(how):
+def test_a_store_with_an_id_joins_an_existing_cluster_and_never_bootstraps(how):
     node = context("a1")
     setattr(node.cluster_id, how, OURS)
     admission = registered(node)

@@ -75,7 +75,7 @@ def test_the_releases_of_recent_clients_are_remembered(monkeypatch):
     assert peers.client_releases == {"client-3": 3}
 
 
-def test_a_store_is_remembered_once_it_takes_part_and_then_no_other_is_heard():
+def test_a_store_is_remembered_once_it_participates_and_then_no_other_is_accepted():
     peers = peers_of_a1()
     assert check(peers, "a2", AskReport()) == ()
     assert check(peers, "a2", VOTE) == (PeerStore("a2/acceptor", "store-of-a2"),)
@@ -83,7 +83,7 @@ def test_a_store_is_remembered_once_it_takes_part_and_then_no_other_is_heard():
     assert answer(peers, "a2", VOTE, store_id="empty") == Send("a2", StoreMismatch("acceptor", "store-of-a2", "empty"))
 
 
-def test_the_other_store_of_the_own_node_is_remembered_at_once_and_a_former_one_is_not_answered():
+def test_the_other_local_store_is_remembered_immediately_and_a_former_one_is_not_answered():
     peers = peers_of_a1()
     assert check(peers, "a1", store="log") == (PeerStore("a1/log", "store-of-a1"),)
     assert answer(peers, "a1", store="log", store_id="former") is None
@@ -113,22 +113,22 @@ def test_stores_that_reject_each_other_do_not_answer_and_the_minority_stops():
     ("message", "fields"),
     [(VOTE, {"incarnation": 2 << 32}), (VOTE, {"sequence": 6}), (REJECTS_A1, {"incarnation": 1 << 32})],
 )
-def test_an_envelope_of_the_own_store_that_this_process_never_sent_shows_a_copy(message, fields):
+def test_an_envelope_from_this_store_that_this_process_never_sent_reveals_a_clone(message, fields):
     with pytest.raises(StoreBehindError):
         check(peers_of_a1(), "a1", message, **fields)
 
 
-def test_from_release_4_on_another_incarnation_of_the_own_store_is_left_to_the_lineage():
+def test_from_release_4_on_another_incarnation_of_this_store_is_left_to_rollback_detection():
     assert check(peers_of_a1(), "a1", VOTE, incarnation=3 << 32, release=4) == (
         PeerStore("a1/acceptor", "store-of-a1"),
     )
 
 
-def test_an_empty_disk_is_not_remembered_for_what_it_says_of_marks():
+def test_an_empty_disk_is_not_remembered_for_its_rollback_detection_messages():
     assert check(peers_of_a1(), "a2", Marks(())) == ()
 
 
-def test_an_earlier_incarnation_is_no_copy_but_is_answered_in_case_it_is_one():
+def test_an_earlier_incarnation_is_not_treated_as_a_clone_but_is_answered_in_case_it_is_one():
     assert answer(peers_of_a1(), "a1", AskReport(), incarnation=(2 << 32) - 1) == Send("a1", AskReport())
     assert check(peers_of_a1(), "a1", AskReport()) == (PeerStore("a1/acceptor", "store-of-a1"),)
 
@@ -145,7 +145,7 @@ def test_a_node_that_names_its_members_is_answered_only_if_they_are_earlier_ones
     assert answer(peers_of_a1(membership=LATER), "a2", Members(first_members(("a2", "x9")))) is None
 
 
-def test_refusals_of_members_are_reported_until_they_are_heard_again():
+def test_rejected_members_are_reported_until_a_frame_from_them_is_accepted():
     peers = peers_of_a1()
     for source in ("a2", "x9"):
         peers.note_refused(f"demo:a1:from:{source}", "no tag")
@@ -164,7 +164,7 @@ def test_a_refused_leader_is_reported_for_three_election_timeouts():
 
 
 def acquainted():
-    """Return peers that have let some frames of a2 pass, and a function that sends another with changes."""
+    """Return peers that have accepted some frames from a2, and a function that sends a modified frame."""
     peers, fields = peers_of_a1(), {"cluster_id": "0123456789abcdef", "store": "log"}
     check(peers, "a2", StoreRegistered("store-of-a1", is_founded=True), cluster_id=fields["cluster_id"])
     for _ in range(3):
@@ -183,7 +183,7 @@ def test_a_sender_whose_frames_have_passed_is_checked_again_when_its_header_chan
         send(**change)
 
 
-def test_a_frame_like_those_that_have_passed_corrects_what_was_noted_of_its_sender():
+def test_a_frame_like_earlier_accepted_ones_corrects_the_recorded_state_of_its_sender():
     peers, send = acquainted()
     peers.note_refused("demo:everyone:from:a2", "a wrong signature")
     send()
@@ -206,7 +206,7 @@ def test_a_frame_like_those_that_have_passed_corrects_what_was_noted_of_its_send
         pytest.param("a2", {"cluster_id": ""}, False, id="a node without the id"),
     ],
 )
-def test_only_a_header_whose_checks_cannot_end_otherwise_passes_again(source, fields, passes):
+def test_only_a_header_whose_check_result_cannot_change_skips_later_checks(source, fields, passes):
     cluster_id = ClusterId()
     store = MemoryStorage("demo", "a1", "store-of-a1", 2)
     peers = Peers(replace(context("a1"), cluster_id=cluster_id), store, "acceptor", lambda channel: 5, KnownSenders())
@@ -217,7 +217,7 @@ def test_only_a_header_whose_checks_cannot_end_otherwise_passes_again(source, fi
     assert peers.passes_again(envelope) == passes
 
 
-def test_known_senders_are_checked_again_when_a_client_speaks_a_lower_release():
+def test_known_senders_are_checked_again_when_a_client_uses_a_lower_release():
     known = KnownSenders()
     peers = Peers(context("a1"), MemoryStorage("demo", "a1", "store-of-a1", 2), "acceptor", lambda channel: 5, known)
     known["a channel"] = None

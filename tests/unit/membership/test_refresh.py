@@ -80,7 +80,7 @@ def test_votes_that_others_have_truncated_go_only_when_this_node_has_a_snapshot_
     assert member.store.truncated(LOG) == 7
 
 
-def test_a_forgotten_decree_gets_no_vote_back_and_a_doubtful_one_is_left_alone():
+def test_a_forgotten_decree_regains_no_vote_and_a_conflicting_one_is_abstained_from():
     member = Member(Promised("decree:gone", FORGOTTEN), Truncated("decree:gone", 1))
     member.copy(
         "a2", (GroupState("decree:doubt", BALLOT, 0, abstains=True),), (GroupVote("decree:gone", 0, BALLOT, b"v"),)

@@ -92,6 +92,6 @@ def test_first_members_may_be_corrected_until_the_node_has_taken_part():
         (RETURNED, (IS_ADMITTED, PeerStore("/seat/a1+1", "own")), ""),
     ],
 )
-def test_an_acceptor_starts_only_in_its_own_seat(members, records, words):
+def test_an_acceptor_starts_only_under_its_own_member_id(members, records, words):
     objection = objection_to_voting("a1", StoreFacts(store_with(*records)), members)
     assert words in objection if words else not objection

@@ -72,7 +72,7 @@ def transfer_all(store_reader: MemoryStorage, sources: dict[str, MemoryStorage])
     raise AssertionError("the transfer does not end")
 
 
-def test_founders_need_an_admission_and_later_members_a_state_transfer() -> None:
+def test_first_members_need_an_admission_and_later_members_a_state_transfer() -> None:
     assert isinstance(admission_of(context("a1"), empty_store(), "store-1"), Admission)
     admitted = store_of("a4", PeerStore(ADMITTED, "store-1"))
     assert isinstance(admission_of(context("a4", membership=MEMBERS), admitted, "store-1"), Admission)
@@ -193,7 +193,7 @@ def test_it_takes_no_part_while_members_remember_different_stores_of_one_of_them
         transfer_all(empty_store("a4"), {"a1": one, "a2": other})
 
 
-def test_members_that_agree_about_their_stores_are_believed() -> None:
+def test_members_that_agree_about_their_stores_are_trusted() -> None:
     newcomer = transfer(empty_store())
     newcomer.handle("a4", Begin())
     newcomer.handle("a1", replace(LAST_PAGE, stores=(("a1", "one"), ("a2", "two"))))
@@ -226,7 +226,10 @@ def test_it_abstains_from_a_decree_with_two_values_at_one_ballot() -> None:
 
 
 def test_it_abstains_if_a_member_that_it_asks_abstains() -> None:
-    """The first new member kept one of the two values. The second must not take that for all that may be chosen."""
+    """The first new member kept one of the two values.
+
+    The second must not assume that only this value may be chosen.
+    """
     first, second, group = empty_store("a4"), empty_store("a5"), "decree:colour"
     blue = store_of("a1", *vote(0, LOW, b"x", group))
     transfer_all(first, {"a1": blue, "a2": store_of("a2", *vote(0, LOW, b"y", group))})
@@ -262,7 +265,7 @@ def test_it_takes_no_part_before_its_next_incarnation() -> None:
 # ---- inherited votes -------------------------------------------------------------------------------------------------
 
 
-def test_an_inherited_vote_is_told_to_proposers_and_never_to_learners() -> None:
+def test_an_inherited_vote_is_reported_to_proposers_and_never_to_learners() -> None:
     store_reader = store_of("a4", Promised(LOG, LOW), Voted(LOG, 0, LOW, b"v", inherited=True))
     acceptor = Acceptor(LOG, store_reader)
     assert acceptor.handle("l1", AskVotes(0, 5)).send == (Send("l1", VotesPage(())),)
@@ -352,7 +355,7 @@ def test_a_new_member_without_a_replica_waits_for_none() -> None:
     assert newcomer.handle("a2", LAST_PAGE).send_local == (StateTransferred(("a1", "a2")),)
 
 
-def test_a_new_member_has_no_refresh_and_remembers_no_rival() -> None:
+def test_a_new_member_has_no_refresh_and_remembers_no_foreign_cluster() -> None:
     store = empty_store()
     gate = admission_of(context("a4", membership=MEMBERS), store, "store-1")
     gate.reload(store)

@@ -75,7 +75,7 @@ def test_a_frame_whose_envelope_does_not_decode_is_refused(body: bytes) -> None:
     assert kind_of(Codec("demo"), HEADER + body) == "undecodable"
 
 
-def test_a_frame_that_claims_billions_of_letters_is_refused_at_once() -> None:
+def test_a_frame_that_claims_billions_of_messages_is_refused_immediately() -> None:
     body = b"\x97\xa4demo\xa2p1\xa0\xa0\x01\x01\xdd\xff\xff\xff\xff"
     assert kind_of(Codec("demo"), HEADER + body) == "undecodable"
 
@@ -128,7 +128,7 @@ def test_a_second_secret_is_accepted_but_signs_nothing() -> None:
 
 
 def test_without_a_second_secret_the_empty_key_is_not_accepted() -> None:
-    # HMAC fills a key up with zeros, so this one signs as the empty key does.
+    # HMAC pads a key with zeros, so this key signs like the empty key.
     assert kind_of(Codec("demo", SECRET), Codec("demo", b"\0").encode(ENVELOPE)) == "signature"
 
 

@@ -155,7 +155,7 @@ def test_an_invalid_proposal_is_refused(payload: bytes, kind: str) -> None:
     ],
     ids=lambda given: ascii(given[:30]),
 )
-def test_a_reason_names_the_mistake_and_its_place_in_a_short_line(payload: bytes, reason: str) -> None:
+def test_a_reason_names_the_error_and_its_position_in_a_short_line(payload: bytes, reason: str) -> None:
     with pytest.raises(MalformedError) as refused:
         parse_proposal(payload)
     assert reason in str(refused.value)
@@ -202,7 +202,7 @@ def test_malformed_bytes_are_quoted_in_part_as_text() -> None:
     assert json.loads(announcement.payload) == {"reason": "not JSON", "proposal": "\ufffd" + "x" * 199}
 
 
-def test_proposals_without_room_are_each_answered_and_the_rest_is_counted():
+def test_proposals_that_overflow_the_queue_are_each_answered_and_the_rest_is_counted():
     """Their outcome is unknown, because another node may have taken them."""
     addresses = (Address(id="a"), Address(decree="d"))
     *answered, rest = [json.loads(announcement.payload) for announcement in overload(addresses, more_count=7)]
@@ -213,7 +213,7 @@ def test_proposals_without_room_are_each_answered_and_the_rest_is_counted():
 
 
 def mixed(depth: int) -> bytes:
-    """Return arrays and objects that are nested by turns."""
+    """Return arrays and objects that are nested alternately."""
     return b'[{"a":' * (depth // 2) + (b"[]" if depth % 2 else b"0") + b"}]" * (depth // 2)
 
 
@@ -226,7 +226,7 @@ def test_arrays_and_objects_count_together_against_the_depth(depth: int) -> None
         parse_proposal(b'{"value":%b}' % mixed(depth))
 
 
-def test_what_release_4_took_is_taken_beside_its_nodes_and_from_its_backups() -> None:
+def test_what_release_4_accepted_is_accepted_alongside_its_nodes_and_from_its_backups() -> None:
     proposal = b'{"value":%b}' % mixed(200)
     assert parse_proposal(proposal, release=4) == (LOG, Command("", check_stored_json(mixed(200))))
     assert b"unknown: " in overload([address_of(proposal)])[0].payload
@@ -264,5 +264,5 @@ def test_a_long_proposal_gets_its_reason_without_the_parser_that_builds_objects(
     ("payload", "expected"),
     [(b'{"read": 1}', True), (b'{"value": {"read": 1}}', False), (b'{"read": null}', False), (b'{"read"', False)],
 )
-def test_a_read_is_told_from_a_proposal_that_contains_the_word(payload, expected):
+def test_a_read_is_distinguished_from_a_proposal_that_contains_the_word(payload, expected):
     assert is_read(payload) == expected

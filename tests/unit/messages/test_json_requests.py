@@ -1,4 +1,4 @@
-"""Reply names, reads and null fields of published requests, and what a refusal can say of an invalid request."""
+"""Reply names, reads and null fields of published requests, and what a rejection reports about an invalid request."""
 
 import json
 

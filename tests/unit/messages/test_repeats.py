@@ -1,4 +1,4 @@
-"""Repeats: a few bytes stand for a periodic frame, and the receiver gets the very envelope that was meant."""
+"""Repeats: a few bytes replace a periodic frame, and the receiver reconstructs exactly the intended envelope."""
 
 import pytest
 from msgspec.structs import replace
@@ -27,14 +27,14 @@ class Link:
         self.reader = FrameReader(self.codec)
 
     def send(self, number, channel=CHANNEL, **changes):
-        """Return a frame, which the receiver has read as what was sent."""
+        """Return a frame, after checking that the receiver decodes it to the envelope that was sent."""
         envelope = replace(ENVELOPE, sequence=number, **changes)
         frame = self.sender.encode(envelope, channel, EVERYONE)
         assert self.reader.read(frame, channel) == envelope
         return frame
 
     def question_about(self, repeat):
-        """Return what a receiver asks that has just started."""
+        """Return the request that a newly started receiver sends for this repeat."""
         return AskOriginal(FrameReader(self.codec).read(repeat, CHANNEL).digest)
 
 
@@ -54,7 +54,7 @@ def test_a_frame_is_repeated_as_far_as_its_distance_fits_in_a_byte():
         {"channel": "n2:from:n1"},
     ],
 )
-def test_a_frame_with_any_news_is_sent_whole_and_both_may_be_repeated(change):
+def test_a_changed_frame_is_sent_in_full_and_both_may_be_repeated(change):
     link = Link()
     link.send(1)
     assert len(link.send(2, **change)) > REPEAT_BYTES
@@ -82,7 +82,7 @@ def test_a_repeat_means_nothing_on_another_senders_channel():
     assert type(link.reader.read(link.send(2), "everyone:from:n2")) is Repeat
 
 
-def test_a_question_makes_the_sender_forget_that_channel_and_is_answered_once():
+def test_a_request_for_an_original_makes_the_sender_forget_that_channel_and_is_answered_once():
     link = Link()
     link.send(1)
     link.send(1, "n2:from:n1")

@@ -1,6 +1,6 @@
-"""Old copies and twins are found, and healthy stores never stop.
+"""Stale stores and clones are detected, and healthy stores never stop.
 
-The actors here have a lineage, a store in memory, and no roles.
+The actors here have a rollback detector, an in-memory store, and no roles.
 """
 
 import copy
@@ -112,7 +112,7 @@ class Network:
         return self.start(actor.node, actor.store, disk or actor.disk, **how)
 
     def save_memory(self, actor):
-        """Return a function that takes the actor back to this moment."""
+        """Return a function that reverts the actor to its current state."""
         shared = self, self.time, actor.context
         saved = copy.deepcopy(actor, {id(each): each for each in shared})
         return lambda: (actor.stop(), self.actors.append(saved), saved)[-1]
@@ -161,7 +161,7 @@ def mark(count, trail, incarnation=1):
     return Mark(incarnation, count, b"".join(bytes((0, stamp)) for stamp in trail))
 
 
-# ---- marks -----------------------------------------------------------------------------------------------------------
+# ---- write positions -------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -175,11 +175,11 @@ def mark(count, trail, incarnation=1):
         (mark(6, [6]), None),
     ],
 )
-def test_a_mark_contains_the_earlier_ones_of_its_life_as_far_as_its_trail_shows(earlier, verdict):
+def test_a_position_contains_the_earlier_ones_of_its_incarnation_as_far_as_its_trail_shows(earlier, verdict):
     assert contains(mark(9, [7, 8, 9]), earlier) is verdict
 
 
-def test_a_later_mark_extends_a_known_one_only_if_their_trails_overlap_and_agree():
+def test_a_later_position_extends_a_known_one_only_if_their_trails_overlap_and_agree():
     known = mark(3, [1, 2, 3])
     assert extended(known, mark(5, [3, 4, 5])) == mark(5, [1, 2, 3, 4, 5])
     assert [
@@ -187,11 +187,11 @@ def test_a_later_mark_extends_a_known_one_only_if_their_trails_overlap_and_agree
     ] == [None] * 3
 
 
-def test_a_store_with_marks_has_the_format_of_release_4():
+def test_a_store_with_write_positions_has_the_format_of_release_4():
     assert release_of_record(Marked(OWN, ())) == 4
 
 
-def test_a_mark_is_announced_only_when_it_is_synced(three):
+def test_a_position_is_announced_only_when_it_is_synced(three):
     own = three[0].lineage.own
     before, record = own.mark, own.next_record(5)
     assert own.mark == before
@@ -243,7 +243,7 @@ def test_late_and_repeated_frames_stop_no_node(network, three):
     assert network.vote(a2, a1)
 
 
-def test_a_late_answer_does_not_set_back_what_is_known(network, three):
+def test_a_late_response_does_not_roll_back_the_known_position(network, three):
     a1, a2, _ = three
     late = a2.envelope(VOTE)
     a2.write()
@@ -259,7 +259,7 @@ def test_a_late_answer_does_not_set_back_what_is_known(network, three):
     assert a1.sent == []
 
 
-def test_a_store_that_is_opened_with_the_same_incarnation_goes_on_counting(network, three):
+def test_a_store_that_is_opened_with_the_same_incarnation_continues_counting(network, three):
     a1, a2, _ = three
     a2.stop()
     network.actors.append(a2 := Actor(network, "a2", "acceptor", a2.disk, has_searched=True))
@@ -279,7 +279,7 @@ def test_a_lost_check_is_repeated_only_when_more_frames_come(network, three):
     assert len(a1.got) == 3
 
 
-def test_frames_without_a_mark_pass_until_a_life_of_their_store_is_known(network):
+def test_frames_without_a_position_pass_until_an_incarnation_of_their_store_is_known(network):
     a1, a2 = network.start("a1"), network.start("a2", turns=False)
     early = copy.deepcopy(a2.disk)
     assert network.vote(a2, a1)
@@ -306,7 +306,7 @@ def test_only_the_present_stores_of_members_are_recorded(network, three):
     assert a1.disk.marks().keys() == {OWN, "a2/acceptor/a2-acceptor", "a3/acceptor/a3-acceptor"}
 
 
-# ---- old copies ------------------------------------------------------------------------------------------------------
+# ---- stale stores ----------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("start_count", [0, 10])
@@ -336,7 +336,7 @@ def test_a_copy_that_lacks_a_start_stops_before_any_member_records_it(network, t
     assert network.vote(network.start("a2", disk=a2.disk), a1)
 
 
-def test_members_pass_on_what_they_have_recorded(network, three):
+def test_members_relay_the_positions_that_they_have_recorded(network, three):
     a1, a2, a3 = three
     a1.stop()
     old = copy.deepcopy(a2.disk)
@@ -362,7 +362,7 @@ def test_a_machine_that_is_reverted_with_its_memory_is_behind_even_if_it_overtak
     assert is_behind(a2)
 
 
-def test_a_vote_is_taken_back_before_that_of_a_member_that_knows_better_counts(network, three):
+def test_a_vote_is_discarded_before_the_vote_of_a_member_that_knows_a_later_position_counts(network, three):
     a1, a2, a3 = three
     a1.stop()
     old = copy.deepcopy(a2.disk)
@@ -381,7 +381,7 @@ def test_a_vote_is_taken_back_before_that_of_a_member_that_knows_better_counts(n
     assert not network.vote(a2, a1)
 
 
-def test_an_answer_vouches_for_no_frame_while_a_newer_doubt_is_open(network, three):
+def test_a_response_releases_no_frame_while_a_newer_suspicion_is_open(network, three):
     a1, a2, a3 = three
     a2.write(20)
     a1.take(a2.envelope(VOTE))
@@ -391,7 +391,7 @@ def test_an_answer_vouches_for_no_frame_while_a_newer_doubt_is_open(network, thr
     assert is_behind(a2)
 
 
-def test_a_doubt_that_the_next_frame_removes_needs_no_check(network, three):
+def test_a_suspicion_that_the_next_frame_clears_needs_no_check(network, three):
     a1, a2, a3 = three
     a2.write()
     a1.doubted.clear(), a1.sent.clear()
@@ -400,7 +400,7 @@ def test_a_doubt_that_the_next_frame_removes_needs_no_check(network, three):
     assert (a1.doubted, a1.sent) == ([Suspected("a2")], [])
 
 
-def test_a_log_store_confirms_nothing_before_the_acceptor_beside_it_has(network, three):
+def test_a_log_store_confirms_nothing_before_the_local_acceptor_has(network, three):
     a1, a2, _ = three
     log = network.start("a2", "log")
     network.pass_time()
@@ -421,7 +421,7 @@ def test_a_log_store_that_runs_without_its_acceptor_does_not_wait_for_it(network
     assert network.vote(network.start("a2", "log", log.disk, has_acceptor=False), a1)
 
 
-def test_a_log_store_answers_once_the_acceptor_beside_it_has_confirmed(network, three):
+def test_a_log_store_answers_once_the_local_acceptor_has_confirmed(network, three):
     a1, a2, _ = three
     log = network.start("a2", "log")
     network.pass_time()
@@ -432,7 +432,7 @@ def test_a_log_store_answers_once_the_acceptor_beside_it_has_confirmed(network, 
 
 
 @pytest.mark.parametrize("members", [MEMBERS, ("a1",)])
-def test_an_old_log_store_alone_is_found_by_the_acceptor_beside_it(members):
+def test_a_stale_log_store_is_detected_by_the_local_acceptor(members):
     network = Network(members)
     acceptor, log = network.start("a1"), network.start("a1", "log")
     network.pass_time()
@@ -445,7 +445,7 @@ def test_an_old_log_store_alone_is_found_by_the_acceptor_beside_it(members):
     assert acceptor.error is None
 
 
-def test_others_know_why_a_node_has_stopped_until_its_store_goes_on(network, three):
+def test_others_know_why_a_node_has_stopped_until_its_store_continues(network, three):
     a1, a2, _ = three
     a1.take(a2.envelope(StoreBehind()))
     assert a1.lineage.behind == {"a2": "acceptor"}
@@ -454,7 +454,7 @@ def test_others_know_why_a_node_has_stopped_until_its_store_goes_on(network, thr
     assert a1.lineage.behind == {}
 
 
-def test_what_another_store_tells_its_twin_changes_nothing(network, three):
+def test_what_another_store_sends_to_its_clone_changes_nothing(network, three):
     a1, a2, _ = three
     frame = a2.envelope(TwinFound(a1.envelope(VOTE).incarnation))
     assert a1.lineage.receive("channel", frame).send == ()
@@ -462,7 +462,7 @@ def test_what_another_store_tells_its_twin_changes_nothing(network, three):
     assert network.vote(a1, a2)
 
 
-def test_a_sender_whose_numbers_have_gone_back_is_told_now_and_then(network, three):
+def test_a_sender_whose_sequence_numbers_went_back_is_notified_periodically(network, three):
     a1, a2, a3 = three
     frame = a2.envelope(VOTE)
     heard = FramesHeard("a2-acceptor", frame.incarnation, "channel", 9)
@@ -476,10 +476,10 @@ def test_a_sender_whose_numbers_have_gone_back_is_told_now_and_then(network, thr
     assert (a2.lineage.heard, a3.lineage.heard) == ([heard], [])
 
 
-# ---- twins -----------------------------------------------------------------------------------------------------------
+# ---- clones ----------------------------------------------------------------------------------------------------------
 
 
-def test_a_start_takes_part_only_after_it_has_heard_its_own_questions(network, three):
+def test_a_starting_actor_participates_only_after_it_has_received_its_own_queries(network, three):
     a1, a2, _ = three
     a2 = network.restart(a2, has_searched=False)
     for _ in range(10):
@@ -493,7 +493,7 @@ def test_a_start_takes_part_only_after_it_has_heard_its_own_questions(network, t
     assert a2.has_vote_of(a1)
 
 
-def test_a_clone_stops_alone_and_is_behind_for_good(network, three):
+def test_only_the_clone_stops_and_it_stays_behind_permanently(network, three):
     a1, a2, _ = three
     clone = network.start("a2", disk=a2.disk, has_searched=False)
     network.pass_time(6)
@@ -504,7 +504,7 @@ def test_a_clone_stops_alone_and_is_behind_for_good(network, three):
     assert is_behind(again)
 
 
-def test_a_clone_that_is_behind_says_that_its_twin_runs(network, three):
+def test_a_clone_that_is_behind_reports_that_its_original_is_running(network, three):
     a1, a2, _ = three
     old = copy.deepcopy(a2.disk)
     a2.write()
@@ -515,7 +515,7 @@ def test_a_clone_that_is_behind_says_that_its_twin_runs(network, three):
     assert isinstance(clone.error, CloneRunsError)
 
 
-def test_of_two_that_start_together_one_goes_on(network, three):
+def test_of_two_clones_that_start_together_one_continues(network, three):
     a1, a2, _ = three
     a2.stop()
     lower, higher = (network.start("a2", disk=a2.disk, has_searched=False) for _ in range(2))
@@ -524,7 +524,7 @@ def test_of_two_that_start_together_one_goes_on(network, three):
     assert network.vote(higher, a1)
 
 
-def test_a_clone_that_has_missed_its_twin_does_not_make_it_look_old(network, three):
+def test_a_clone_that_has_missed_its_original_does_not_make_it_look_stale(network, three):
     a1, a2, _ = three
     logs = network.start("a2", "log"), network.start("a1", "log")
     network.pass_time()
@@ -543,7 +543,7 @@ def test_a_clone_that_has_missed_its_twin_does_not_make_it_look_old(network, thr
     assert "that its twin knew of" in str(clones[0].error)
 
 
-def test_twins_of_the_only_member_that_both_run_stop():
+def test_two_running_clones_of_the_only_member_stop():
     network = Network(("a1",))
     first = network.start("a1")
     first.stop()
@@ -552,7 +552,7 @@ def test_twins_of_the_only_member_that_both_run_stop():
     assert all(map(is_behind, twins))
 
 
-def test_a_node_that_has_run_for_a_while_does_not_search_at_the_turn(network):
+def test_a_node_that_has_run_for_a_while_does_not_search_at_finalization(network):
     a1 = network.start("a1", has_searched=False, turns=False)
     assert network.vote(a1, a1)
     network.time.milliseconds += 1000

@@ -1,6 +1,4 @@
-"""Each role that counts a quorum takes back the answer of an acceptor that may be behind, and counts it again when it
-is repeated.
-"""
+"""Each role that counts a quorum discards the reply of a suspected acceptor, and counts it when it is sent again."""
 
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
@@ -23,7 +21,7 @@ SUSPECTED = Suspected("a2")
 PROMISE = Promise(FIRST, 0, END_SLOT, ())
 
 
-def test_a_learner_takes_back_a_vote():
+def test_a_learner_discards_a_vote():
     learner, vote = CatchingUpLearner(LOG, context(), empty_store()), Accepted(FIRST, 0, 0)
     for source, message in (("p1", Proposed(0, FIRST, batch(BLUE))), ("a2", vote), ("p1", SUSPECTED), ("a3", vote)):
         learner.handle(source, message)
@@ -32,7 +30,7 @@ def test_a_learner_takes_back_a_vote():
     assert learner.next_slot == 1
 
 
-def test_a_proposer_takes_back_a_promise_and_asks_again():
+def test_a_proposer_discards_a_promise_and_asks_again():
     proposer = LogProposer(LOG, context(), empty_store())
     assert proposer.handle("p1", SUSPECTED) == NOTHING
     proposer.handle("p1", StartCampaign(ZERO))
@@ -44,7 +42,7 @@ def test_a_proposer_takes_back_a_promise_and_asks_again():
     assert isinstance(proposer.phase, Leading)
 
 
-def test_a_leader_asks_at_once_for_the_vote_that_its_oldest_proposal_has_lost():
+def test_a_leader_asks_immediately_for_the_vote_that_its_oldest_proposal_has_lost():
     roles = assemble_proposer(context(), LOG, empty_store())
     for source, message in (("p1", StartCampaign(ZERO)), ("a1", PROMISE), ("a2", PROMISE), ("p1", Propose((BLUE,)))):
         roles.handle(source, message)
@@ -52,7 +50,7 @@ def test_a_leader_asks_at_once_for_the_vote_that_its_oldest_proposal_has_lost():
     assert roles.handle("p1", SUSPECTED).send == (Send("a2", accept),)
 
 
-def test_a_leader_takes_back_the_confirmation_of_a_read():
+def test_a_leader_discards_the_confirmation_of_a_read():
     roles = assemble_proposer(context(), LOG, empty_store())
     for source, message in (("p1", StartCampaign(ZERO)), ("a1", PROMISE), ("a2", PROMISE), ("p1", SUSPECTED)):
         roles.handle(source, message)
@@ -69,7 +67,7 @@ def test_a_leader_takes_back_the_confirmation_of_a_read():
     assert [is_answered(*step) for step in steps] == [False, False, False, True]
 
 
-def test_the_fast_path_of_a_decree_takes_back_a_vote():
+def test_the_fast_path_of_a_decree_discards_a_vote():
     first_ballots = FirstBallots(owner := context("a1"))
     first_ballots.won_phase_1()
     roles = assemble_proposer(owner, decree_group("who"), empty_store("a1"), first_ballots)
@@ -80,7 +78,7 @@ def test_the_fast_path_of_a_decree_takes_back_a_vote():
     assert [bool(roles.handle(*step).persist) for step in steps] == [False, False, False, True]
 
 
-def test_a_new_member_asks_again_for_the_last_page_of_a_doubted_store_and_ends_though_doubts_go_on():
+def test_a_new_member_refetches_the_last_page_of_a_suspected_store_and_finishes_despite_further_suspicions():
     members = first_members(("a1", "a2", "a3")).joined("a4", "store-1", 1, lost="a1")
     transfer = StateTransfer(context("a4", membership=members), empty_store("a4"), "store-1")
     page, pause = StatePage(AskState("", 0), AskState("", 0), (), ()), ("a4", Expired(NEXT_STATE))

@@ -1,4 +1,4 @@
-"""A request that meets a damaged row gets no answer, and the row is reported."""
+"""A request that reads a damaged row gets no response, and the row is reported."""
 
 import pytest
 
@@ -94,6 +94,6 @@ def test_local_messages_and_postponed_work_are_abandoned_too():
     assert roles.work().send_local == (DamageFound(LEARNED),)
 
 
-def test_a_damaged_row_stops_a_role_that_is_no_reader():
+def test_a_damaged_row_stops_a_role_that_is_not_a_reader():
     with pytest.raises(DamagedValueError):
         RoleGroup("a1", [MeetsDamage()]).handle("a1", Expired("sweep"))

@@ -103,7 +103,7 @@ def test_an_answer_without_this_row_changes_nothing(damage, copy):
     assert repair.take("a2", copy) is NOTHING
 
 
-def test_a_learned_row_is_replaced_and_the_next_one_follows_at_once():
+def test_a_learned_row_is_replaced_and_the_next_one_follows_immediately():
     repair, store = asking(LEARNED)
     store.flip_bit(VOTE)
     assert repair.add(VOTE) is NOTHING

@@ -20,7 +20,7 @@ def scrubber_of(step_count, scrub_seconds):
 
 
 @pytest.mark.parametrize(("step_count", "scrub_seconds"), [(0, 3600), (3, 3600), (100, 10), (100, 1)])
-def test_damage_is_found_within_the_setting_in_every_pass(step_count, scrub_seconds):
+def test_damage_is_found_within_scrub_seconds_in_every_pass(step_count, scrub_seconds):
     scrubber, store, time = scrubber_of(step_count + 1, scrub_seconds)
     damage = Damage("learned", LOG, 0)
     assert store.flip_bit(damage)
@@ -39,7 +39,7 @@ def test_damage_is_found_within_the_setting_in_every_pass(step_count, scrub_seco
         assert scrubber.age_seconds == 0
 
 
-def test_a_pass_is_spread_over_half_of_the_setting():
+def test_a_pass_is_spread_over_half_of_scrub_seconds():
     scrubber, _, _ = scrubber_of(100, 10)
     assert started(scrubber.step())[SCRUB].after_seconds == pytest.approx(0.05, rel=0.05)
     assert not scrubber.is_between_passes
