@@ -49,7 +49,7 @@ class LeaderFastPath:
         # A replica without state has no watches.
         self._watchers = next((role.watchers for role in roles.roles if isinstance(role, WatchTrigger)), None)
         self._proposer = roles.role(LogProposer)
-        self._partners = roles.role(ThriftyQuorum)
+        self._thrifty_quorum = roles.role(ThriftyQuorum)
         self._learner = roles.role(CatchingUpLearner)
         self._replica = roles.role(Replica)
         self._broadcaster = roles.role(DecisionBroadcaster)
@@ -108,7 +108,7 @@ class LeaderFastPath:
         self._accept = Accept(ballot, slot, value, slot)
         self._awaited = Accepted(ballot, slot, slot)
         self._voters = []
-        return self._partners.propose(self._accept)
+        return self._thrifty_quorum.propose(self._accept)
 
     def count(self, acceptor: str, vote: Accepted) -> Effects | None:
         """Count a vote. On reaching a quorum, execute the slot and return the replica's effects for settle()."""
@@ -149,7 +149,7 @@ class LeaderFastPath:
         self._proposer.settle(chosen.slot, self._replica.executor.sessions.clock)
         self._broadcaster.note_chosen(chosen)
         self._roles.missed[Chosen] = chosen
-        timers = self._partners.note_quorum(self._voters)
+        timers = self._thrifty_quorum.note_quorum(self._voters)
         if not is_answered:
             return Effects(timers=timers) + self._roles.with_local_messages(executed)
         self._roles.missed[Executed] = executed.send_local[0]

@@ -89,10 +89,10 @@ class Membership(Struct, frozen=True, gc=False):
         # A node records its own stores under its plain name, regardless of its member id.
         for name in self.returned - {node}:
             present = {store: store_id for store, store_id in present.items() if not store.startswith(f"{name}/")}
-            seat = self.member_id_of(name)
+            member_id = self.member_id_of(name)
             for store, store_id in recorded.items():
-                if store.startswith(f"{seat}/"):
-                    present[name + store.removeprefix(seat)] = store_id
+                if store.startswith(f"{member_id}/"):
+                    present[name + store.removeprefix(member_id)] = store_id
             # The decision that gave the name its new member id also named its acceptor store.
             present[f"{name}/acceptor"] = self.store_of(name)
         return present

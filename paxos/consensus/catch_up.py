@@ -85,9 +85,9 @@ class CatchingUpLearner(Learner):
             return self._handle_voting(source, message)
         match message:
             case VotesPage():
-                return self._take_votes(source, message)
+                return self._handle_votes_page(source, message)
             case ChosenPage():
-                return self._take_page(source, message)
+                return self._handle_chosen_page(source, message)
             case AskChosen():
                 return self._answer(source, message)
             case Heartbeat() | ProbeReply():
@@ -152,9 +152,9 @@ class CatchingUpLearner(Learner):
         if is_timer_running or self.next_slot >= self.known_end:
             return NOTHING
         self._waiting_at = self.next_slot
-        patience_seconds = self._settings.retry_seconds if self._is_fetching else self._settings.fetch_backoff_seconds
+        wait_seconds = self._settings.retry_seconds if self._is_fetching else self._settings.fetch_backoff_seconds
         return Effects(
-            timers=(StartTimer(CATCH_UP, patience_seconds, jitter_seconds=self._settings.fetch_backoff_seconds),)
+            timers=(StartTimer(CATCH_UP, wait_seconds, jitter_seconds=self._settings.fetch_backoff_seconds),)
         )
 
     # ---- requests ----------------------------------------------------------------------------------------------------
@@ -170,8 +170,8 @@ class CatchingUpLearner(Learner):
             return NOTHING
         is_stuck = is_behind and self.next_slot == self._waiting_at
         self._waiting_at = -1
-        question = self._ask_next() if is_stuck else NOTHING
-        return question + self._wait_if_behind()
+        request = self._ask_next() if is_stuck else NOTHING
+        return request + self._wait_if_behind()
 
     def _ask_next(self) -> Effects:
         """Ask the next of the nodes that are ahead. After the last of them, ask the acceptors.
@@ -179,10 +179,10 @@ class CatchingUpLearner(Learner):
         If an acceptor has dropped the votes, all learners are asked too.
         """
         self._is_fetching = False
-        place = self._asked_count % (len(self._nodes_ahead) + 1)
+        index = self._asked_count % (len(self._nodes_ahead) + 1)
         self._asked_count += 1
-        if place < len(self._nodes_ahead):
-            return self._ask_for_page(self._nodes_ahead[place])
+        if index < len(self._nodes_ahead):
+            return self._ask_for_page(self._nodes_ahead[index])
         everyone = self._ask_for_page(LEARNERS) if self.next_slot < self._dropped_end else NOTHING
         return self._ask_acceptors() + everyone
 
@@ -211,7 +211,7 @@ class CatchingUpLearner(Learner):
 
     # ---- responses ---------------------------------------------------------------------------------------------------
 
-    def _take_votes(self, acceptor: str, page: VotesPage) -> Effects:
+    def _handle_votes_page(self, acceptor: str, page: VotesPage) -> Effects:
         """Count the votes in an acceptor's page. Request more if the learner has advanced but is still behind."""
         # Only the votes of members count towards a quorum.
         if acceptor not in self._quorum.members:
@@ -231,7 +231,7 @@ class CatchingUpLearner(Learner):
         """Return whether no other value is known at the vote's ballot. A value that did not fit is refetched later."""
         return self._tallies[vote.slot].values.get(vote.ballot, vote.value) == vote.value
 
-    def _take_page(self, source: str, page: ChosenPage) -> Effects:
+    def _handle_chosen_page(self, source: str, page: ChosenPage) -> Effects:
         """Learn the slots in another learner's page, and continue fetching if that learner has more."""
         former_next_slot = self.next_slot
         if page.horizon is None and self.next_slot < self._numbered_end:
@@ -250,7 +250,7 @@ class CatchingUpLearner(Learner):
         # The page contained no new slot, so the next request is left to the catch-up timer.
         if self.next_slot == former_next_slot:
             return effects + self._note_chosen_end(source, page.end)
-        return effects + self._go_on_fetching(source, page.end)
+        return effects + self._continue_fetching(source, page.end)
 
     def _learn_from(self, page: ChosenPage) -> Effects:
         """Learn from a page that begins at or before the next slot. Report each gap of truncated slots."""
@@ -286,7 +286,7 @@ class CatchingUpLearner(Learner):
             self._drop_tally(slot)
         self.next_slot = end_slot
 
-    def _go_on_fetching(self, source: str, source_end: int) -> Effects:
+    def _continue_fetching(self, source: str, source_end: int) -> Effects:
         """Request the next page after making progress. The sender has learned every slot below `source_end`."""
         is_first_page = not self._is_fetching
         self._is_fetching = self.next_slot < source_end

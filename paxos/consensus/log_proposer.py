@@ -56,7 +56,7 @@ class LogProposer(Proposer):
         self._context = context
         self._time = context.time
         # The role group must include the thrifty quorum as a role, because it counts votes.
-        self.partners = ThriftyQuorum(context)
+        self.thrifty_quorum = ThriftyQuorum(context)
         # The log's clock in milliseconds, for the next batch.
         self.clock = clock
         # The log's clock after the last executed slot.
@@ -173,9 +173,9 @@ class LogProposer(Proposer):
         """Send the proposals to all acceptors. If only one is in flight, the thrifty quorum selects its acceptors."""
         if len(phase.in_flight) > 1:
             return super()._send_proposals(phase, proposed)
-        (lone,) = proposed
-        accept = Accept(lone.ballot, lone.slot, lone.value, self.next_slot)
-        return self.partners.propose(accept) + Effects(timers=self._keep_retrying(phase), send_local=(lone,))
+        (single,) = proposed
+        accept = Accept(single.ballot, single.slot, single.value, self.next_slot)
+        return self.thrifty_quorum.propose(accept) + Effects(timers=self._keep_retrying(phase), send_local=(single,))
 
     def _retry_timer(self) -> StartTimer:
         return StartTimer(RETRY, self._settings.retry_seconds)

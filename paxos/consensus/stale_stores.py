@@ -76,15 +76,15 @@ def ignore_conflicting_minority(phase: Preparing) -> None:
 
     An ignored promise is treated as lost. That is safe, because any quorum that agrees has seen every chosen value.
     """
-    believed: set[str] = set()
+    trusted: set[str] = set()
     for voters_by_value in _voters_by_ballot(phase).values():
-        believed |= max(voters_by_value.values(), key=len)
+        trusted |= max(voters_by_value.values(), key=len)
     have_voted = {acceptor for acceptor, votes in phase.votes_by_acceptor.items() if votes}
-    phase.ignored = frozenset(have_voted - believed)
+    phase.ignored = frozenset(have_voted - trusted)
     # Recompute the highest vote from the trusted acceptors only.
     phase.votes = {}
     phase.vote_bytes = 0
-    for acceptor in sorted(believed):
+    for acceptor in sorted(trusted):
         phase.keep(phase.votes_by_acceptor[acceptor])
 
 

@@ -34,17 +34,17 @@ ThriftyQuorumMessage = Accepted | Suspected | Expired | Deposed
 THRIFTY_TIMEOUT = "silent partner"
 """The timer that runs while a proposal waits for the votes of the thrifty quorum."""
 
-ALL_EVERY_SLOTS = 32
+BROADCAST_INTERVAL_SLOTS = 32
 """Every Nth slot is sent to all acceptors, and at least one slot per `heartbeat_seconds`.
 
 So a stale copy of any member's store soon lacks a vote, and each member soon syncs its records of the others.
 """
 
-_PATIENCE_SECONDS = 0.01
+_TIMEOUT_SECONDS = 0.01
 # A larger value may take longer than the timeout to arrive, and would then be sent twice.
 _VALUE_BYTES = 4096
 
-_START_TIMER = (StartTimer(THRIFTY_TIMEOUT, _PATIENCE_SECONDS),)
+_START_TIMER = (StartTimer(THRIFTY_TIMEOUT, _TIMEOUT_SECONDS),)
 _CANCEL_TIMER = (CancelTimer(THRIFTY_TIMEOUT),)
 
 
@@ -66,15 +66,15 @@ class ThriftyQuorum:
         # When the thrifty quorum must be selected again, in milliseconds.
         self._chosen_until = 0
         # After a timeout, the number of single proposals to send to all acceptors before a quorum is selected again.
-        self._to_all_count = 0
+        self._broadcasts_left = 0
 
     def propose(self, accept: Accept) -> Effects:
         """Send a single proposal to the thrifty quorum, or to all acceptors in order to select a new quorum."""
         self._accept = accept
         self._voters = []
-        has_partners = bool(self._targets) and self._time.milliseconds < self._chosen_until
-        # Even with a thrifty quorum, large values and one slot in ALL_EVERY_SLOTS go to all acceptors.
-        if has_partners and accept.slot % ALL_EVERY_SLOTS and len(accept.value) <= _VALUE_BYTES:
+        has_quorum = bool(self._targets) and self._time.milliseconds < self._chosen_until
+        # Even with a thrifty quorum, large values and one slot in BROADCAST_INTERVAL_SLOTS go to all acceptors.
+        if has_quorum and accept.slot % BROADCAST_INTERVAL_SLOTS and len(accept.value) <= _VALUE_BYTES:
             return Effects(send=tuple(map(Send, self._targets, repeat(accept))), timers=_START_TIMER)
         self._targets = ()
         self._chosen_until = self._time.milliseconds + round(1000 * self._context.settings.heartbeat_seconds)
@@ -109,8 +109,8 @@ class ThriftyQuorum:
         # the next thrifty quorum.
         if self._targets:
             return _CANCEL_TIMER
-        if self._to_all_count:
-            self._to_all_count -= 1
+        if self._broadcasts_left:
+            self._broadcasts_left -= 1
         else:
             self._targets = self._targets_of(voters)
         return ()
@@ -137,11 +137,11 @@ class ThriftyQuorum:
         # The local acceptor gets every proposal: if the leader's machine is reverted to a snapshot, only the loss of
         # that synced vote shows it (paxos/rollback_detection/detector.py). It comes last, so that the others sync while
         # it does.
-        partners = [*(voter for voter in voters if voter != context.node), context.node]
+        members = [*(voter for voter in voters if voter != context.node), context.node]
         # If the quorum included every member, no acceptor would be spared a sync.
-        if len(partners) == len(self._quorum.members):
+        if len(members) == len(self._quorum.members):
             return ()
-        return tuple(partner + THRIFTY_SUFFIX for partner in partners)
+        return tuple(member + THRIFTY_SUFFIX for member in members)
 
     def _ask_all(self) -> Effects:
         """Send the proposal to all acceptors, because the thrifty quorum did not vote in time."""
@@ -153,5 +153,5 @@ class ThriftyQuorum:
         self._targets = ()
         # The fallback lasts for a number of proposals rather than for a time. So if every vote is slow, only one
         # proposal in that many is sent twice, and after a short disk stall the thrifty quorum is soon used again.
-        self._to_all_count = ALL_EVERY_SLOTS
+        self._broadcasts_left = BROADCAST_INTERVAL_SLOTS
         return sending(ACCEPTORS, accept)

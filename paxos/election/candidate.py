@@ -102,11 +102,11 @@ class InOffice(Struct):
     # Heartbeats sent since the last check.
     heartbeat_count: int
     # Acceptors that had responded at the last quorum check.
-    heard: set[str] = set()
+    previously_echoed: set[str] = set()
     # How many timeouts the leader waits for a quorum, based on how long the last quorum took.
     allowed_timeouts: int = 1
     # The number of heartbeats since the last check after which a quorum had responded; 0 until then.
-    heard_at: int = 0
+    quorum_at: int = 0
 
 
 class Candidate(Observing):
@@ -146,12 +146,12 @@ class Candidate(Observing):
         self._priorities: dict[str, int] = {}
         # Acceptors that have reported their promise to this incarnation. A campaign must exceed every ballot that an
         # earlier incarnation led with.
-        self._acceptors_heard: set[str] = set()
+        self._acceptors_replied: set[str] = set()
         # Tracks whether the leader is alive, based on its heartbeats and decisions.
         self._leader_timeout = LeaderTimeout(context.settings.election_timeout_seconds, context.time)
         # Elections in a row that this node skipped because it was behind or outranked.
         self._skipped_elections = 0
-        self._patience = Backoff(context.settings)
+        self._backoff = Backoff(context.settings)
         # Which heartbeats of this node's latest term request a response.
         self._echo_requests = EchoRequests(self._quorum.members)
 
@@ -161,7 +161,7 @@ class Candidate(Observing):
             case Accepted() | Echo():
                 return self._echo(source, message)
             case Decided():
-                return self._hear_decision(source, message)
+                return self._handle_decision(source, message)
             case Begin():
                 jitter = self._settings.election_jitter_seconds
                 return Effects(timers=(StartTimer(ELECTION, after_seconds=0.0, jitter_seconds=jitter),))
@@ -197,8 +197,8 @@ class Candidate(Observing):
         """
         if not isinstance(self.phase, InOffice):
             return ""
-        recently_heard = (self.phase.heard | self.phase.echoed) - {self._node}
-        priority, transferee = max(((self._priorities.get(name, 0), name) for name in recently_heard), default=(0, ""))
+        recently_active = (self.phase.previously_echoed | self.phase.echoed) - {self._node}
+        priority, transferee = max(((self._priorities.get(name, 0), name) for name in recently_active), default=(0, ""))
         return transferee if priority > 0 else ""
 
     def _heartbeat(self, source: str, message: Heartbeat) -> Effects:
@@ -220,14 +220,14 @@ class Candidate(Observing):
         # Finding a leader resets the backoff. A leader below this node's last campaign does not, because that campaign
         # may still depose it, and the next campaign then needs the long wait.
         if message.ballot >= self._last_campaign:
-            self._patience.reset()
+            self._backoff.reset()
         self._leader_timeout.restart()
         self.phase = Waiting(message.ballot)
         # A follower competes with no candidate, so the plain jitter is enough.
         timer = StartTimer(ELECTION, self._settings.election_timeout_seconds, self._settings.election_jitter_seconds)
         return Effects(timers=(timer,), send_local=() if is_followed else (Following(source),))
 
-    def _hear_decision(self, source: str, message: Decided) -> Effects:
+    def _handle_decision(self, source: str, message: Decided) -> Effects:
         """Record that the leader is alive. Under load there are too many decisions to restart a timer for each."""
         is_followed = isinstance(self.phase, Waiting) and self.phase.leader == message.ballot
         if is_followed and message.ballot.node == source:
@@ -251,7 +251,7 @@ class Candidate(Observing):
         if self._leader_timeout.is_leader_alive:
             return Effects(timers=(StartTimer(ELECTION, self._leader_timeout.extend()),))
         # The network may have changed since the last election. The replies to this pre-vote show how slow it is now.
-        self._patience.probe_timeouts = 0
+        self._backoff.probe_timeouts = 0
         return self._begin_pre_vote() + sending_local(Following(""))
 
     def _attempt_expired(self, phase: PreVoting | Campaigning) -> Effects:
@@ -260,9 +260,9 @@ class Candidate(Observing):
             # The proposer was far behind, and is proposing again what others had chosen, page by page.
             phase.next_slot = self._next_slot
             return Effects(timers=(self._election_timer(),))
-        if self._patience.timeouts_left > 1:
+        if self._backoff.timeouts_left > 1:
             return self._keep_waiting()
-        self._patience.double()
+        self._backoff.double()
         step_down = sending_local(StepDown()) if isinstance(phase, Campaigning) else NOTHING
         return self._begin_pre_vote() + step_down
 
@@ -270,14 +270,14 @@ class Candidate(Observing):
         """Ask the acceptors whether they see a live leader."""
         self._probe_number += 1
         self._first_probe = self._probe_number
-        self._patience.begin_attempt()
+        self._backoff.begin_attempt()
         # A node that never campaigns asks as well, because the replies report which slots are chosen.
         self.phase = Waiting(ZERO) if self._never_campaigns else PreVoting(leaderless=set())
         return Effects(send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),))
 
     def _keep_waiting(self) -> Effects:
         """Wait for another timeout, since replies may be slow. Resend a pre-vote, which may have been lost."""
-        self._patience.timeouts_left -= 1
+        self._backoff.timeouts_left -= 1
         if not isinstance(self.phase, PreVoting):
             return Effects(timers=(self._election_timer(),))
         self._probe_number += 1
@@ -294,7 +294,7 @@ class Candidate(Observing):
             return NOTHING
         # Only a reply to this incarnation is known to be recent.
         if self._context.asked(message.number):
-            self._acceptors_heard.add(source)
+            self._acceptors_replied.add(source)
             self._priorities[source] = message.priority
         if self._never_campaigns or not isinstance(phase, PreVoting):
             return NOTHING
@@ -310,7 +310,7 @@ class Candidate(Observing):
         if not self._quorum.prepared(phase.leaderless):
             return NOTHING
         # Each timeout resent the pre-vote with the next number, so this is how many timeouts the reply took.
-        self._patience.probe_timeouts = self._probe_number - message.number
+        self._backoff.probe_timeouts = self._probe_number - message.number
         if self._skips_election(outranked=phase.outranked):
             # Later replies to this pre-vote must not start another election before the timer does.
             self.phase = Waiting(ZERO)
@@ -333,7 +333,7 @@ class Candidate(Observing):
         self.highest = max(self.highest, message.ballot)
         self._highest_leader = message.ballot
         self.phase = InOffice(
-            message.ballot, echoed=set(), heartbeat_count=0, allowed_timeouts=self._patience.after_election()
+            message.ballot, echoed=set(), heartbeat_count=0, allowed_timeouts=self._backoff.after_election()
         )
         self._echo_requests = EchoRequests(self._quorum.members)
         in_office = Effects(timers=(CancelTimer(ELECTION),), send_local=(Following(self._node),))
@@ -381,7 +381,7 @@ class Candidate(Observing):
         # The request is late: another node has led since.
         if message.ballot < self._highest_leader:
             return NOTHING
-        if not self._quorum.prepared(self._acceptors_heard):
+        if not self._quorum.prepared(self._acceptors_replied):
             return NOTHING
         return Effects(timers=(self._election_timer(),), send_local=(self._campaign(),))
 
@@ -389,21 +389,21 @@ class Candidate(Observing):
         """Begin a campaign above every ballot seen."""
         self._last_campaign = self.highest.above(self._node)
         self.phase = Campaigning(self._last_campaign, self._next_slot)
-        self._patience.begin_attempt()
+        self._backoff.begin_attempt()
         return StartCampaign(self.highest)
 
     def _send_heartbeat(self, phase: InOffice) -> Effects:
         """Send a heartbeat. Every few heartbeats, resign unless a quorum has responded."""
-        is_check_due = phase.heartbeat_count >= self._patience.heartbeats_per_timeout * phase.allowed_timeouts
+        is_check_due = phase.heartbeat_count >= self._backoff.heartbeats_per_timeout * phase.allowed_timeouts
         if is_check_due and not self._may_await_echoes(phase):
             # Without a quorum for phase 2, this leader can get nothing chosen.
             if not self._quorum.accepted(phase.echoed):
                 return Effects(send=(Send(EVERYONE, Resigned(phase.ballot)),), send_local=(StepDown(),))
-            phase.allowed_timeouts = self._patience.after_quorum(phase.heard_at)
-            phase.heard = phase.echoed
+            phase.allowed_timeouts = self._backoff.after_quorum(phase.quorum_at)
+            phase.previously_echoed = phase.echoed
             phase.echoed = set()
             phase.heartbeat_count = 0
-            phase.heard_at = 0
+            phase.quorum_at = 0
         phase.heartbeat_count += 1
         heartbeat = Heartbeat(phase.ballot, self._next_slot, self._context.priority)
         if self._context.releases.cluster >= REPEAT_RELEASE:
@@ -417,7 +417,7 @@ class Candidate(Observing):
         time = self._context.time
         if time.milliseconds >= time.burst_until or self._quorum.accepted(phase.echoed):
             return False
-        return phase.heartbeat_count < self._patience.heartbeats_per_timeout * _BURST_TIMEOUT_COUNT
+        return phase.heartbeat_count < self._backoff.heartbeats_per_timeout * _BURST_TIMEOUT_COUNT
 
     def _echo(self, source: str, message: Echo | Accepted) -> Effects:
         """Record that an acceptor can reach this leader. A vote proves that as well as a heartbeat response does."""
@@ -430,13 +430,13 @@ class Candidate(Observing):
         phase.echoed.add(source)
         if type(message) is Echo:
             self._echo_requests.note_echo(source, message)
-        if not phase.heard_at and self._quorum.accepted(phase.echoed):
-            phase.heard_at = phase.heartbeat_count
+        if not phase.quorum_at and self._quorum.accepted(phase.echoed):
+            phase.quorum_at = phase.heartbeat_count
             # The wait was estimated from the election or the last check. A faster quorum shortens it immediately.
-            phase.allowed_timeouts = min(phase.allowed_timeouts, self._patience.after_quorum(phase.heard_at))
+            phase.allowed_timeouts = min(phase.allowed_timeouts, self._backoff.after_quorum(phase.quorum_at))
         return NOTHING
 
     def _election_timer(self) -> StartTimer:
         # Candidates that start within one round trip depose each other, so slow networks need more jitter.
-        jitter = self._settings.election_jitter_seconds * (1 + self._patience.probe_timeouts)
+        jitter = self._settings.election_jitter_seconds * (1 + self._backoff.probe_timeouts)
         return StartTimer(ELECTION, self._settings.election_timeout_seconds, jitter)

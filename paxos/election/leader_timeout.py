@@ -28,7 +28,7 @@ class LeaderTimeout:
         # The time from which the timer counts.
         self._started_at = 0
         # The time of the leader's last message that did not restart the timer.
-        self._heard_at = 0
+        self._last_message_at = 0
         self._time = time
         # Whether the leader has sent a message since the heartbeat that started the timer.
         self.is_leader_alive = False
@@ -40,7 +40,7 @@ class LeaderTimeout:
 
     def note_leader_message(self) -> None:
         """Record a message from the leader that does not restart the timer."""
-        self._heard_at = self._time.milliseconds
+        self._last_message_at = self._time.milliseconds
         self.is_leader_alive = True
 
     def extend(self) -> float:
@@ -49,8 +49,8 @@ class LeaderTimeout:
         The timer then expires one timeout after the leader's last message.
         """
         # The timer has already run for one timeout, so what remains is the time from its start to the last message.
-        seconds = min(max(0, self._heard_at - self._started_at) / 1000, self._timeout_seconds)
-        self._started_at = self._heard_at
+        seconds = min(max(0, self._last_message_at - self._started_at) / 1000, self._timeout_seconds)
+        self._started_at = self._last_message_at
         self.is_leader_alive = False
         return seconds
 

@@ -84,7 +84,7 @@ class ProposingPaused(Struct):
     transferee: str
     ticks_left: int
     # Whether `TakeOver` was sent. From then on the transferee may lead, even if this node never finds out.
-    is_told: bool = False
+    is_take_over_sent: bool = False
 
 
 class LeadershipTransfer:
@@ -198,8 +198,8 @@ class LeadershipTransfer:
         is_due = self._broken_heartbeats < _SEARCH_HEARTBEATS or self._broken_heartbeats % _SEARCH_HEARTBEATS == 0
         if not (broken and is_due and isinstance(self.phase, NotTransferring)):
             return NOTHING
-        question = AskReady(self._ballot, self._proposer.next_slot, tuple(sorted(broken)))
-        return sending(PROPOSERS, question) + sending_local(SlotsAwaited(self._proposer.next_slot))
+        request = AskReady(self._ballot, self._proposer.next_slot, tuple(sorted(broken)))
+        return sending(PROPOSERS, request) + sending_local(SlotsAwaited(self._proposer.next_slot))
 
     def _ask_ready(self, transferee: str, ticks: int) -> Effects:
         self.phase = AwaitingReady(transferee, ticks)
@@ -207,8 +207,8 @@ class LeadershipTransfer:
 
     def _ask_again(self, phase: AwaitingReady) -> Effects:
         """Ask the transferee, or all proposers, whether it is ready. Also broadcast the decisions that it needs."""
-        question = Send(phase.transferee or PROPOSERS, AskReady(self._ballot, self._proposer.next_slot))
-        return Effects(send=(question,), timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot),))
+        request = Send(phase.transferee or PROPOSERS, AskReady(self._ballot, self._proposer.next_slot))
+        return Effects(send=(request,), timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot),))
 
     # ---- the transferee ----------------------------------------------------------------------------------------------
 
@@ -251,9 +251,9 @@ class LeadershipTransfer:
     def _nothing_in_flight(self) -> Effects:
         """Send the first `TakeOver` to the transferee, now that all of the paused leader's proposals are chosen."""
         phase = self.phase
-        if not isinstance(phase, ProposingPaused) or phase.is_told:
+        if not isinstance(phase, ProposingPaused) or phase.is_take_over_sent:
             return NOTHING
-        phase.is_told = True
+        phase.is_take_over_sent = True
         phase.ticks_left = self._take_over_ticks
         return self._send_take_over(phase)
 
@@ -277,7 +277,7 @@ class LeadershipTransfer:
         phase.ticks_left -= 1
         if phase.ticks_left <= 0:
             return self._end(self._failure_kind(), self._failure_reason(phase))
-        awaits_votes = isinstance(phase, ProposingPaused) and not phase.is_told
+        awaits_votes = isinstance(phase, ProposingPaused) and not phase.is_take_over_sent
         # There is nothing to resend if this node no longer leads, or has not sent `TakeOver` yet.
         if self._ballot == ZERO or awaits_votes:
             return Effects(timers=(self._timer,))
@@ -295,7 +295,7 @@ class LeadershipTransfer:
                     else f"{phase.transferee} is not a member, and"
                 )
                 return f"{who} was not ready in time: it must run a proposer, keep up with the log and reach a quorum"
-            case ProposingPaused(is_told=False):
+            case ProposingPaused(is_take_over_sent=False):
                 return "the leader's in-flight proposals were not chosen in time"
             case ProposingPaused():
                 return f"{phase.transferee} was told to take over, but did not announce its leadership in time"
@@ -307,8 +307,8 @@ class LeadershipTransfer:
 
         It is unknown if the transferee was instructed to take over, because it may still become leader.
         """
-        is_told = isinstance(self.phase, ProposingPaused) and self.phase.is_told
-        return OutcomeKind.UNKNOWN if is_told else OutcomeKind.NOT_DONE
+        is_take_over_sent = isinstance(self.phase, ProposingPaused) and self.phase.is_take_over_sent
+        return OutcomeKind.UNKNOWN if is_take_over_sent else OutcomeKind.NOT_DONE
 
     def _end(self, failure_kind: OutcomeKind, reason: str) -> Effects:
         """End the transfer: reply to all clients, and resume proposing if this node still leads.
@@ -328,8 +328,8 @@ class LeadershipTransfer:
             effects += Effects(timers=(CancelTimer(LEADERSHIP_TRANSFER),))
         if self._is_stopping:
             return effects + self._resign()
-        goes_on = isinstance(phase, ProposingPaused) and self._ballot != ZERO
-        return effects + sending_local(ResumeProposing()) if goes_on else effects
+        should_resume = isinstance(phase, ProposingPaused) and self._ballot != ZERO
+        return effects + sending_local(ResumeProposing()) if should_resume else effects
 
     def _resign(self) -> Effects:
         """Let this node stop. If it still leads, notify all nodes first, so that they need not wait for a timeout."""

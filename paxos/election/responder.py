@@ -33,7 +33,7 @@ class ElectionResponder:
         self._priority = context.priority
         # The highest ballot seen in a heartbeat. Lower ballots get no response.
         self.highest = ZERO
-        self._hears_leader = False
+        self._has_leader = False
         # Tracks whether the leader is alive, based on its heartbeats and proposals.
         self._leader_timeout = LeaderTimeout(context.settings.election_timeout_seconds, context.time)
         # Every slot below is chosen, according to heartbeats.
@@ -71,7 +71,7 @@ class ElectionResponder:
         if is_outdated or message.ballot.node != source:
             return NOTHING
         self.highest = message.ballot
-        self._hears_leader = True
+        self._has_leader = True
         self._leader_timeout.restart()
         timeout = StartTimer(LEADER_TIMEOUT, self._settings.election_timeout_seconds * _TIMEOUT_SHARE)
         if not message.wants_echo:
@@ -80,9 +80,9 @@ class ElectionResponder:
 
     def _expired(self) -> Effects:
         """Consider the leader dead, unless it has proposed something since its last heartbeat."""
-        if self._hears_leader and self._leader_timeout.is_leader_alive:
+        if self._has_leader and self._leader_timeout.is_leader_alive:
             return Effects(timers=(StartTimer(LEADER_TIMEOUT, self._leader_timeout.extend()),))
-        self._hears_leader = False
+        self._has_leader = False
         return NOTHING
 
     def _resign(self, source: str, message: Resigned) -> Effects:
@@ -91,7 +91,7 @@ class ElectionResponder:
         if message.ballot.node != source:
             return NOTHING
         self._resigned = max(self._resigned, message.ballot)
-        self._hears_leader = self._hears_leader and self.highest > message.ballot
+        self._has_leader = self._has_leader and self.highest > message.ballot
         return NOTHING
 
     def _reply(self, probe: Probe) -> ProbeReply:
@@ -102,4 +102,4 @@ class ElectionResponder:
         # The acceptor may know about chosen slots from proposals, without any heartbeat. A new member needs that figure
         # while no node leads, because it may have to learn the log before any node can.
         chosen_through = max(self._chosen_through, self._acceptor.votes.chosen_through)
-        return ProbeReply(probe.number, self._hears_leader, highest, chosen_through, self._priority)
+        return ProbeReply(probe.number, self._has_leader, highest, chosen_through, self._priority)

@@ -123,7 +123,7 @@ class Admission:
         # Whether this store has listened long enough to detect a foreign cluster.
         self._has_listened = False
         # Whether the store has recorded on disk that it has seen a foreign cluster.
-        self._remembers_rival = self._facts.has_seen_cluster
+        self._has_recorded_foreign_cluster = self._facts.has_seen_cluster
         self.needed_count = context.quorum.admit_count
         # The pause before the store asks again. It doubles each time.
         self._pause_seconds = context.settings.fetch_backoff_seconds
@@ -158,16 +158,16 @@ class Admission:
         A store that `is_refused` stops, and may not have seen the id of the cluster that refused it.
         """
         foreign_nodes = self._context.foreign_nodes
-        if self.is_admitted or self._remembers_rival or not (foreign_nodes or is_refused):
+        if self.is_admitted or self._has_recorded_foreign_cluster or not (foreign_nodes or is_refused):
             return ()
-        self._remembers_rival = True
+        self._has_recorded_foreign_cluster = True
         return (self._facts.record_seen_cluster(max(foreign_nodes.values(), default="")),)
 
     @property
     def awaits_foreign_cluster(self) -> bool:
         """Return whether the store has ever seen a foreign cluster, and has not joined any cluster."""
         has_cluster = self.is_admitted or bool(self._context.cluster_id.known)
-        return not has_cluster and (self._remembers_rival or bool(self._context.foreign_nodes))
+        return not has_cluster and (self._has_recorded_foreign_cluster or bool(self._context.foreign_nodes))
 
     def handle(self, source: str, message: AdmissionMessage) -> Effects:
         """Ask to be registered, or register another store."""

@@ -56,8 +56,8 @@ def learned_members(node: str, members: Membership, store_reader: StoreReader) -
     to learn the decision.
     """
     latest, _ = _follow(members, store_reader)
-    keeps_seat = node in latest.members and latest.member_id_of(node) == members.member_id_of(node)
-    is_leaving = node in members.members and not keeps_seat
+    keeps_member_id = node in latest.members and latest.member_id_of(node) == members.member_id_of(node)
+    is_leaving = node in members.members and not keeps_member_id
     return members if is_leaving else latest
 
 

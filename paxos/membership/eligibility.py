@@ -72,7 +72,7 @@ def objection_to_voting(node: str, acceptor: StoreFacts, latest: Membership) -> 
     if latest.number > 0 and not is_members_store:
         return f"node {node} has acceptor store {store_id}, which never belonged to a member: {LOST_STORE_ADVICE}"
     # A store that voted under a former member id has missed what was chosen since, even if the members name it.
-    has_former_seat = node in latest.returned and not acceptor.has_member_id(latest.member_id_of(node))
-    if is_admitted and has_former_seat:
+    has_former_member_id = node in latest.returned and not acceptor.has_member_id(latest.member_id_of(node))
+    if is_admitted and has_former_member_id:
         return f"node {node} has rejoined with a new disk, and this is the old one: do not reuse store {store_id}"
     return ""

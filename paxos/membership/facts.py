@@ -30,9 +30,9 @@ ABSTAINS = "/abstains/"
 CORRECTED = "/members-corrected/"
 _REGISTERED_BY = "/acquainted/"
 _REFRESHED = "/refreshed/"
-_SEAT = "/seat/"
+_MEMBER_ID = "/seat/"
 _COPIED = "/copied"
-_HEARD = "/heard"
+_SEEN_CLUSTER = "/heard"
 _DUPLICATE_NAME = "/namesake/"
 _INCARNATION = "/life/"
 _FIRST = "/members"
@@ -61,9 +61,9 @@ class StoreFacts:
         self.abstentions = frozenset(self._under(ABSTAINS))
         # A cluster without an id cannot invite a store. So a store that saw it because of a typo in --members must
         # forget it after the correction, or it could never join.
-        self._heard_without_id = f"{_HEARD}/{self._correction_count}"
+        self._seen_without_id = f"{_SEEN_CLUSTER}/{self._correction_count}"
         # Whether the store has seen an existing cluster before its admission.
-        self.has_seen_cluster = _HEARD in self._known or self._heard_without_id in self._known
+        self.has_seen_cluster = _SEEN_CLUSTER in self._known or self._seen_without_id in self._known
         # A duplicate node that the store saw while it waited is gone once the store is admitted.
         self._duplicate_name = _DUPLICATE_NAME + ("admitted" if self.is_admitted else "waiting")
         # Whether another node has replied under this node's name.
@@ -79,8 +79,8 @@ class StoreFacts:
     def is_refreshed(self, members: Membership) -> bool:
         return f"{_REFRESHED}{members.number}" in self._known
 
-    def has_member_id(self, seat: str) -> bool:
-        return _SEAT + seat in self._known
+    def has_member_id(self, member_id: str) -> bool:
+        return _MEMBER_ID + member_id in self._known
 
     @property
     def first_members(self) -> str:
@@ -118,15 +118,15 @@ class StoreFacts:
     def note_refreshed(self, members: Membership) -> PeerStore:
         return PeerStore(f"{_REFRESHED}{members.number}", self.store_id)
 
-    def record_member_id(self, seat: str) -> PeerStore:
-        return PeerStore(_SEAT + seat, self.store_id)
+    def record_member_id(self, member_id: str) -> PeerStore:
+        return PeerStore(_MEMBER_ID + member_id, self.store_id)
 
     def note_copied(self) -> PeerStore:
         return PeerStore(_COPIED, self.store_id)
 
     def record_seen_cluster(self, cluster_id: str) -> PeerStore:
         """Return the record of an existing cluster. A cluster at release 3 or earlier has an empty id."""
-        return PeerStore(_HEARD if cluster_id else self._heard_without_id, self.store_id)
+        return PeerStore(_SEEN_CLUSTER if cluster_id else self._seen_without_id, self.store_id)
 
     def note_duplicate_name(self) -> PeerStore:
         return PeerStore(self._duplicate_name, self.store_id)

@@ -127,7 +127,7 @@ class StateTransfer:
         # Members whose complete state has been received.
         self.answered_by: set[str] = set()
         # Members that were suspected since they were last asked.
-        self._doubted: set[str] = set()
+        self._suspected: set[str] = set()
         # Members that have ever sent their last page, even if they have to be asked again.
         self._has_ended: set[str] = set()
         # The members to ask, the current one first.
@@ -166,7 +166,7 @@ class StateTransfer:
                 return self._take(source, message)
             case Suspected():
                 # This node is never asked for a page, so suspecting it changes nothing.
-                self._doubted |= {message.member} - {self._node}
+                self._suspected |= {message.member} - {self._node}
                 return NOTHING
             case Expired():
                 return self._expired(message)
@@ -181,7 +181,7 @@ class StateTransfer:
         source = self._sources[0]
         self._is_asking = True
         # The reply to this request is newer than every suspicion so far.
-        self._doubted.discard(source)
+        self._suspected.discard(source)
         timeout = StartTimer(STATE_LOST, self._settings.retry_seconds * _TIMEOUT_FACTOR)
         return Effects(
             send=(Send(EVERYONE, Members(self._membership)), Send(source, self._next_requests[source])),
@@ -221,17 +221,17 @@ class StateTransfer:
             self._page_count = 0
             if source not in self._has_ended:
                 self._has_ended.add(source)
-                self._take_back_doubted()
+                self._refetch_suspected()
         return effects + self._advance()
 
-    def _take_back_doubted(self) -> None:
+    def _refetch_suspected(self) -> None:
         """Request the last page again from the suspected members.
 
         The member that has just sent its last page may know that their stores are stale. This happens only once per
         finished member, because under load there are always suspicions, and the transfer must terminate.
         """
-        self._sources += sorted(self.answered_by & self._doubted)
-        self.answered_by -= self._doubted
+        self._sources += sorted(self.answered_by & self._suspected)
+        self.answered_by -= self._suspected
 
     def _advance(self) -> Effects:
         """Wait for the replica's snapshot, ask for the next page after a pause, or finish.

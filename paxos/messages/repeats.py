@@ -95,13 +95,13 @@ class SentOriginals:
         self._originals[key] = _Original(channel, _digest(frame, channel), envelope.sequence)
         return frame
 
-    def forget(self, question: AskOriginal) -> LastRepeat | None:
+    def forget(self, request: AskOriginal) -> LastRepeat | None:
         """Forget all originals of the channel on which a receiver lacks one, and return that channel's last repeat.
 
         Return None if the original is not this actor's or is already forgotten, so that repeated requests get one
         reply.
         """
-        channels = [each.channel for each in self._originals.values() if each.digest == question.digest]
+        channels = [each.channel for each in self._originals.values() if each.digest == request.digest]
         if not channels:
             return None
         channel = channels[0]

@@ -41,7 +41,7 @@ class CloneSearch:
             send=(Send(EVERYONE, LookForTwin(self._number)),), timers=(StartTimer(LOOK, self._pause_seconds),)
         )
 
-    def hear(self, incarnation: int, message: LookForTwin) -> None:
+    def receive_query(self, incarnation: int, message: LookForTwin) -> None:
         """Count the actor's own query, or extend the search on a query from a clone with a higher incarnation.
 
         A query from a lower incarnation is ignored, because it may be a late frame from this store's previous start.

@@ -191,9 +191,9 @@ class RollbackDetector:
         witness = self._others.witness(f"{envelope.source}/{envelope.store}/{envelope.store_id}")
         now = self._context.time.milliseconds
         # A copy of the latest frame is an ordinary duplicate, and does not indicate a revert.
-        if highest <= envelope.sequence or now < witness.tells_at:
+        if highest <= envelope.sequence or now < witness.notify_at:
             return NOTHING
-        witness.tells_at = now + round(1000 * self._context.settings.retry_seconds)
+        witness.notify_at = now + round(1000 * self._context.settings.retry_seconds)
         return sending(witness.node, FramesHeard(envelope.store_id, envelope.incarnation, channel, highest))
 
     # ---- this actor's store ------------------------------------------------------------------------------------------
@@ -201,7 +201,7 @@ class RollbackDetector:
     def _begin_incarnation(self) -> Effects:
         """End the clone search, request a sync of this incarnation's first position, and process the held frames."""
         # If the search has shown this store to be stale, the deferred error is raised now.
-        self._own_store.stop_if_accused()
+        self._own_store.stop_if_stale()
         self.search = None
         self.is_alive = True
         self.needs_sync = True
@@ -225,7 +225,7 @@ class RollbackDetector:
             if message == TwinFound(self._own_store.incarnation):
                 raise CloneRunsError(self._node)
             if isinstance(message, LookForTwin):
-                self.search.hear(sender, message)
+                self.search.receive_query(sender, message)
             return self._begin_incarnation() if self.search.is_over else NOTHING
         if envelope.mark is not None:
             self._own_store.stop_if_clone_is_ahead(sender, envelope.mark)
@@ -239,7 +239,7 @@ class RollbackDetector:
         # A sender without a position has not begun its incarnation, so that sender is the one to stop.
         return sending(self._node, TwinFound(sender)) if envelope.mark is None else NOTHING
 
-    def _judge_own_store(self, reporter: Witness, envelope: Envelope, recorded: Iterable[Marked]) -> bool:
+    def _check_own_store(self, reporter: Witness, envelope: Envelope, recorded: Iterable[Marked]) -> bool:
         """Return whether this store has reached all its positions in `recorded`.
 
         Raise StoreBehindError if it must stop.
@@ -250,7 +250,7 @@ class RollbackDetector:
         """
         has_reached = self._own_store.has_reached(reporter, envelope.incarnation, recorded)
         if not has_reached and self.search is None:
-            self._own_store.stop_if_accused()
+            self._own_store.stop_if_stale()
         return has_reached
 
     # ---- the other stores --------------------------------------------------------------------------------------------
@@ -262,11 +262,11 @@ class RollbackDetector:
                 # The sender has just started. These positions show it immediately whether it is stale.
                 return sending(sender.node, Marks(self._others.latest_marks())) if self.is_alive else NOTHING
             case Marks():
-                return self._take_passed_on(sender, envelope, message)
+                return self._handle_relayed(sender, envelope, message)
             case CheckMarks():
                 return self._answer_check(sender, channel, envelope, message)
             case MarksChecked():
-                return self._take_answer(sender, envelope, message)
+                return self._handle_check_response(sender, envelope, message)
             case StoreBehind():
                 sender.is_behind = True
                 return NOTHING
@@ -283,12 +283,12 @@ class RollbackDetector:
             case _:
                 assert_never(message)
 
-    def _take_passed_on(self, sender: Witness, envelope: Envelope, message: Marks) -> Effects:
+    def _handle_relayed(self, sender: Witness, envelope: Envelope, message: Marks) -> Effects:
         """Accept the positions that another store has recorded, if the sender's own position continues the known one.
 
         Otherwise check the sender first, because it may be a clone that has recorded other clones.
         """
-        self._judge_own_store(sender, envelope, message.recorded)
+        self._check_own_store(sender, envelope, message.recorded)
         # During the search the actor sends no check. Without a position, the sender cannot show that it is not stale.
         if self.search is not None or envelope.mark is None:
             return NOTHING
@@ -316,7 +316,7 @@ class RollbackDetector:
 
         Raise StoreBehindError if the positions show that this store is stale.
         """
-        has_reached = self._judge_own_store(caller, envelope, check.recorded)
+        has_reached = self._check_own_store(caller, envelope, check.recorded)
         if self.own.mark is None:
             # The response needs a position from this incarnation.
             return self._keep_for_later(channel, envelope)
@@ -326,26 +326,26 @@ class RollbackDetector:
             return NOTHING
         return self._answers.answer(caller, check)
 
-    def _take_answer(self, sender: Witness, envelope: Envelope, answer: MarksChecked) -> Effects:
+    def _handle_check_response(self, sender: Witness, envelope: Envelope, answer: MarksChecked) -> Effects:
         """Handle the response to a check: release the frames that preceded the check, and process the later ones again.
 
         A new incarnation of the sender's store is recorded immediately, with a sync.
         """
-        question = sender.question
+        pending_check = sender.pending_check
         # The response is late or a duplicate.
-        if question is None or question.number != answer.number:
+        if pending_check is None or pending_check.number != answer.number:
             return NOTHING
         is_new_incarnation = not sender.is_in_incarnation(envelope.incarnation)
         # The response covers only the frames that arrived before the check was sent.
-        covered_frames = sender.confirm(question, answer.mark, envelope.record_count)
-        self._judge_own_store(sender, envelope, answer.recorded)
+        covered_frames = sender.confirm(pending_check, answer.mark, envelope.record_count)
+        self._check_own_store(sender, envelope, answer.recorded)
         effects = self._others.take_marks(sender.node, answer.recorded)
         if is_new_incarnation and self.is_alive:
             self.needs_sync = True
             effects += self._record()
         later_frames = list(sender.held)
         sender.held.clear()
-        if sender.doubts:
+        if sender.suspicions:
             # The response has not cleared every suspicion, so the covered frames must wait for another check.
             effects += self._receive_again(covered_frames + later_frames)
         else:

@@ -31,7 +31,7 @@ class OtherStores:
         self.witnesses: dict[str, Witness] = {}
         # The positions of other stores that are on this actor's disk, by the store's full name.
         self._recorded = {name: marks for name, marks in store_reader.marks().items() if name != OWN}
-        self._question_number = context.first_number
+        self._check_number = context.first_number
         # After a start, each store must reconfirm what the actor had recorded for it. The reporter's name is empty,
         # because these positions come from the local disk.
         self.take_marks("", (Marked(name, marks) for name, marks in self._recorded.items()))
@@ -52,14 +52,14 @@ class OtherStores:
 
         An acceptor with a new suspicion may be stale, so the roles are instructed to discard its replies.
         """
-        doubted = []
+        suspected = []
         for row in recorded:
             if row.store != self._own_name and self._is_present(row.store):
                 witness = self.witness(row.store)
-                new_doubts = witness.doubt(reporter, row.marks)
-                if new_doubts and witness.store == ACCEPTOR_STORE:
-                    doubted.append(Suspected(witness.node))
-        return sending_local(*doubted) if doubted else NOTHING
+                new_suspicions = witness.suspect(reporter, row.marks)
+                if new_suspicions and witness.store == ACCEPTOR_STORE:
+                    suspected.append(Suspected(witness.node))
+        return sending_local(*suspected) if suspected else NOTHING
 
     def latest_marks(self) -> tuple[Marked, ...]:
         """Return the latest write positions of the members' stores."""
@@ -78,19 +78,19 @@ class OtherStores:
         Only another call resends the check, never a timer. So a dead node is not polled forever.
         """
         now = self._context.time.milliseconds
-        question = witness.question
-        if question is None:
-            self._question_number += 1
-            question = witness.ask(self._question_number)
-        elif now < question.sent_at + 1000 * self._context.settings.fetch_backoff_seconds:
+        pending_check = witness.pending_check
+        if pending_check is None:
+            self._check_number += 1
+            pending_check = witness.ask(self._check_number)
+        elif now < pending_check.sent_at + 1000 * self._context.settings.fetch_backoff_seconds:
             return NOTHING
-        question.sent_at = now
+        pending_check.sent_at = now
         # A log store also responds for its node's acceptor, so the check includes the positions of the node's other
         # store.
         of_node = (row for row in self.latest_marks() if row.store.startswith(f"{witness.node}/"))
         of_other_store = (row for row in of_node if row.store != witness.name)
-        rows = (Marked(witness.name, question.marks), *of_other_store)
-        return sending(witness.node, CheckMarks(witness.store, question.number, rows))
+        rows = (Marked(witness.name, pending_check.marks), *of_other_store)
+        return sending(witness.node, CheckMarks(witness.store, pending_check.number, rows))
 
     def _is_present(self, name: str) -> bool:
         """Return whether the store's node is a member, and the actor has not recorded a different store for it."""
@@ -132,15 +132,15 @@ class CheckAnswers:
         if acceptor is None or caller.node == self._node:
             return self._confirm(caller.node, check.number)
         # The caller's positions for the acceptor become suspicions, and the check is answered once they are cleared.
-        doubted = self._others.take_marks(caller.node, (row for row in check.recorded if row.store == acceptor.name))
-        self._deferred[caller.name] = _DeferredCheck(caller.node, check.number, frozenset(acceptor.doubts.values()))
-        return doubted + self.answer_deferred(acceptor)
+        suspected = self._others.take_marks(caller.node, (row for row in check.recorded if row.store == acceptor.name))
+        self._deferred[caller.name] = _DeferredCheck(caller.node, check.number, frozenset(acceptor.suspicions.values()))
+        return suspected + self.answer_deferred(acceptor)
 
     def answer_deferred(self, acceptor: Witness) -> Effects:
         """Answer the checks whose positions the local acceptor has confirmed, and ask it about the rest."""
         answers = []
         for caller, check in list(self._deferred.items()):
-            if check.marks.isdisjoint(acceptor.doubts.values()):
+            if check.marks.isdisjoint(acceptor.suspicions.values()):
                 del self._deferred[caller]
                 answers.append(self._confirm(check.asking_node, check.number))
         if self._deferred:

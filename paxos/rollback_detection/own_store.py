@@ -29,14 +29,14 @@ class OwnStore:
         self.name = f"{context.node}/{store}/{self.store_id}"
         self.write_counter = WriteCounter(StoreFacts(store_reader), store_reader.marks(), self.incarnation)
         # The node or store that knows a position this store has not reached, for the error message; empty if none.
-        self._accuser = ""
+        self._reporter = ""
         # The incarnation of the most recently seen clone.
         self._last_clone = 0
 
     def has_reached(self, reporter: Witness, reporter_incarnation: int, recorded: Iterable[Marked]) -> bool:
         """Return whether this store has reached every position that the store `reporter` has recorded for it.
 
-        If not, the reporter is saved, and stop_if_accused() raises. But a reporter with this node's name may belong to
+        If not, the reporter is saved, and stop_if_stale() raises. But a reporter with this node's name may belong to
         a clone's process. So it is trusted only in an incarnation in which it has responded to this actor's check of
         its own positions, or if there is no other member.
         """
@@ -44,15 +44,15 @@ class OwnStore:
         if not any(map(self.write_counter.lacks, own_marks)):
             return True
         if reporter.node != self._node:
-            self._accuser = reporter.node
+            self._reporter = reporter.node
         elif reporter.is_in_incarnation(reporter_incarnation) or self._is_only_member:
-            self._accuser = f"its {reporter.store} store"
+            self._reporter = f"its {reporter.store} store"
         return False
 
-    def stop_if_accused(self) -> None:
+    def stop_if_stale(self) -> None:
         """Raise StoreBehindError if has_reached() has found that this store is stale."""
-        if self._accuser:
-            raise StoreBehindError(self._node, self.store, self._accuser)
+        if self._reporter:
+            raise StoreBehindError(self._node, self.store, self._reporter)
 
     def stop_if_clone_is_ahead(self, incarnation: int, mark: Mark) -> None:
         """Raise StoreBehindError if this position, from a frame with this store's own id, proves that it is stale.

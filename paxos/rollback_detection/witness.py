@@ -18,7 +18,7 @@ _LOWER_COUNT = 3
 _CHECKED_COUNT = 64
 
 
-class Question(Struct):
+class PendingCheck(Struct):
     """A pending check: the positions that the store must confirm, and the frames that are waiting for it."""
 
     number: int
@@ -55,18 +55,18 @@ class Witness:
         self._trail: Trail | None = None
         # Relayed positions that the store has not confirmed yet. The key is the relaying node, and an index among that
         # node's positions.
-        self.doubts: dict[tuple[str, int], Mark] = {}
+        self.suspicions: dict[tuple[str, int], Mark] = {}
         # The store's `record_count` when it last relayed the positions of others; -1 before that.
         self.record_count = -1
         # The check that the store has yet to answer.
-        self.question: Question | None = None
+        self.pending_check: PendingCheck | None = None
         # The latest frames that wait for the next check. Older ones are lost, as on a network.
         self.held: deque[Frame] = deque(maxlen=_HELD_COUNT)
         # Whether the store has announced that it is stopping because it is stale. A later position or response clears
         # this, since another copy is then running.
         self.is_behind = False
         # The earliest time at which the store is notified again of duplicate frames, in milliseconds.
-        self.tells_at = 0
+        self.notify_at = 0
         # Positions that the store has confirmed. They raise no new suspicion when other nodes relay them again.
         self._checked: deque[Mark] = deque(maxlen=_CHECKED_COUNT)
 
@@ -89,25 +89,25 @@ class Witness:
             overlap = mark.trail[:-STAMP_BYTES]
             trails_agree = overlap and overlap == last.trail[STAMP_BYTES:]
             # With suspicions the position goes through follow(), which clears those that it contains.
-            if is_next_write and trails_agree and not self.doubts:
+            if is_next_write and trails_agree and not self.suspicions:
                 self._trail.add(mark)
                 self.is_behind = False
             elif not self.follow(mark):
                 return False
         # If the count differs, the sender has recorded positions that this actor has not received yet.
-        return not self.doubts and envelope.record_count == self.record_count
+        return not self.suspicions and envelope.record_count == self.record_count
 
     @property
     def marks(self) -> tuple[Mark, ...]:
         """Return every position that the store must have reached."""
-        doubts = tuple(self.doubts.values())
+        suspicions = tuple(self.suspicions.values())
         known = self.mark
-        return doubts if known is None else (*doubts, shortened(known))
+        return suspicions if known is None else (*suspicions, shortened(known))
 
     @property
     def latest(self) -> tuple[Mark, ...]:
         """Return the positions that the store must have reached, except those known to be contained in a later one."""
-        return _ends(self.marks) if self.doubts else self.marks
+        return _ends(self.marks) if self.suspicions else self.marks
 
     def is_in_incarnation(self, incarnation: int) -> bool:
         """Return whether this is the incarnation in which the store has last confirmed a check."""
@@ -130,58 +130,64 @@ class Witness:
             return False
         self._trail = Trail(later)
         self.is_behind = False
-        if self.doubts:
-            self.doubts = {key: doubt for key, doubt in self.doubts.items() if not contains(later, doubt)}
+        if self.suspicions:
+            self.suspicions = {key: suspect for key, suspect in self.suspicions.items() if not contains(later, suspect)}
         return True
 
-    def doubt(self, reporter: str, marks: Iterable[Mark]) -> list[Mark]:
+    def suspect(self, reporter: str, marks: Iterable[Mark]) -> list[Mark]:
         """Record as suspicions the positions from `reporter` that the store is not known to have reached.
 
         Return the new suspicions.
         """
         unproven = [mark for mark in marks if not self._has_reached(mark)]
-        new_doubts = [mark for mark in unproven if mark not in self._checked and mark not in self.doubts.values()]
-        if new_doubts:
+        new_suspicions = [
+            mark for mark in unproven if mark not in self._checked and mark not in self.suspicions.values()
+        ]
+        if new_suspicions:
             # The reporter's old and new suspicions are pruned together, so that their number stays small.
-            former_doubts = [self.doubts.pop(key) for key in list(self.doubts) if key[0] == reporter]
-            for index, mark in enumerate(_ends(former_doubts + new_doubts)):
-                self.doubts[reporter, index] = mark
-        return new_doubts
+            former_suspicions = [self.suspicions.pop(key) for key in list(self.suspicions) if key[0] == reporter]
+            for index, mark in enumerate(_ends(former_suspicions + new_suspicions)):
+                self.suspicions[reporter, index] = mark
+        return new_suspicions
 
     def _has_reached(self, mark: Mark) -> bool:
         """Return whether the store's latest position is known to contain this one."""
         known = self.mark
         return known is not None and bool(contains(known, mark))
 
-    def ask(self, number: int) -> Question:
+    def ask(self, number: int) -> PendingCheck:
         """Begin a check that covers all known positions and all held frames."""
-        self.question = Question(number, self.marks, list(self.held))
+        self.pending_check = PendingCheck(number, self.marks, list(self.held))
         self.held.clear()
-        return self.question
+        return self.pending_check
 
-    def confirm(self, question: Question, mark: Mark, record_count: int) -> list[Frame]:
+    def confirm(self, pending_check: PendingCheck, mark: Mark, record_count: int) -> list[Frame]:
         """Handle the store's response, which confirms the positions in the check and reports its current one, `mark`.
 
         Return the frames that were waiting for the response, except those from a different incarnation: the responding
         process cannot vouch for another one.
         """
-        self.question = None
+        self.pending_check = None
         self.record_count = record_count
         self.is_behind = False
-        self._checked += question.marks
-        self.doubts = {key: doubt for key, doubt in self.doubts.items() if doubt not in question.marks}
+        self._checked += pending_check.marks
+        self.suspicions = {
+            key: suspect for key, suspect in self.suspicions.items() if suspect not in pending_check.marks
+        }
         # The reported position neither continues nor precedes the known one, so a new trail begins.
         if not self.follow(mark) and not self._has_reached(mark):
             self._begin_trail(mark)
         return [
-            (channel, envelope) for channel, envelope in question.frames if envelope.incarnation == mark.incarnation
+            (channel, envelope)
+            for channel, envelope in pending_check.frames
+            if envelope.incarnation == mark.incarnation
         ]
 
     def _begin_trail(self, mark: Mark) -> None:
         """Continue from a position that cannot be joined to the known one, such as that of a new incarnation."""
         former = self.mark
         self._trail = Trail(mark)
-        self.doubts = {key: doubt for key, doubt in self.doubts.items() if not contains(mark, doubt)}
+        self.suspicions = {key: suspect for key, suspect in self.suspicions.items() if not contains(mark, suspect)}
         if former is not None:
             # The former position becomes a suspicion unless the store has confirmed it.
-            self.doubt("", (shortened(former),))
+            self.suspect("", (shortened(former),))

@@ -21,7 +21,7 @@ A log store has it if a node with ID_RELEASE created the store, which therefore 
 
 _NAME = "/cluster-id"
 _FORM = re.compile("[0-9a-f]{16}")
-_RIVAL_COUNT = 100
+_FOREIGN_NODE_COUNT = 100
 
 UNREAD_ID = "unread"
 """A placeholder for the id of a foreign cluster from which only a repeat has arrived (paxos/messages/repeats.py)."""
@@ -71,7 +71,7 @@ class ClusterId:
     The actor updates it from the frames that it receives, and the roles read it.
     """
 
-    __slots__ = ("_rivals", "acceptor_store_id", "given", "is_awaited", "known")
+    __slots__ = ("_foreign_nodes", "acceptor_store_id", "given", "is_awaited", "known")
 
     def __init__(self, given: str = "", acceptor_store_id: str = "") -> None:
         # The id in the actor's store; empty until it has adopted one. Frames carry only this, because a given one may
@@ -87,7 +87,7 @@ class ClusterId:
         self.is_awaited = False
         # The nodes of bootstrapped clusters that are not known to be this one, each with its cluster id, if it has one,
         # and the time when it was last seen.
-        self._rivals: dict[str, tuple[str, int]] = {}
+        self._foreign_nodes: dict[str, tuple[str, int]] = {}
 
     @property
     def expected(self) -> str:
@@ -103,16 +103,18 @@ class ClusterId:
             return ()
         self.known = cluster_id
         # Nodes that were seen with this id are not foreign after all. An unread id will be read again soon.
-        self._rivals = {node: heard for node, heard in self._rivals.items() if heard[0] not in (cluster_id, UNREAD_ID)}
+        self._foreign_nodes = {
+            node: seen for node, seen in self._foreign_nodes.items() if seen[0] not in (cluster_id, UNREAD_ID)
+        }
         return (PeerStore(_NAME, cluster_id),)
 
     def note_foreign_cluster(self, node: str, cluster_id: str, now: int) -> None:
         """Record a frame from a bootstrapped cluster that is not known to be this one."""
         # This bounds memory. A foreign cluster that is still running will be seen again.
-        if len(self._rivals) >= _RIVAL_COUNT:
-            self._rivals.clear()
-        self._rivals[node] = cluster_id, now
+        if len(self._foreign_nodes) >= _FOREIGN_NODE_COUNT:
+            self._foreign_nodes.clear()
+        self._foreign_nodes[node] = cluster_id, now
 
     def foreign_nodes(self, since: int) -> dict[str, str]:
         """Return the foreign nodes seen since this time in milliseconds, each with its cluster id."""
-        return {node: cluster_id for node, (cluster_id, heard_at) in self._rivals.items() if heard_at >= since}
+        return {node: cluster_id for node, (cluster_id, seen_at) in self._foreign_nodes.items() if seen_at >= since}

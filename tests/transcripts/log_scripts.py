@@ -12,7 +12,7 @@ def elect(cluster: ScriptedCluster, leader: str, *acceptors: str, ballot: str) -
     cluster.deliver(f"{voters} -> {leader}: Promise {ballot}")
 
 
-def tell(cluster: ScriptedCluster, leader: str, ballot: str, *slots: int) -> None:
+def send_decisions(cluster: ScriptedCluster, leader: str, ballot: str, *slots: int) -> None:
     """The leader sends the first slot's decision immediately, and the following ones shortly afterwards."""
     if len(slots) > 1:
         cluster.expire(leader, "tell")
@@ -31,7 +31,7 @@ def a_leader_needs_one_phase_a_slot() -> ScriptedCluster:
     cluster.deliver("p1 -> a1 a2: Accept 1.p1 slot 1 green")
     cluster.deliver("a1 a2 -> p1: Accepted 1.p1 slot 1")
     cluster.remark("who was just told something is told the rest a moment later")
-    tell(cluster, "p1", "1.p1", 0, 1)
+    send_decisions(cluster, "p1", "1.p1", 0, 1)
     cluster.expect_learned("l1", "red", "green")
     cluster.expect_executed("l1", "red", "green")
     return cluster
@@ -53,7 +53,7 @@ def a_gap_is_filled() -> ScriptedCluster:
     cluster.deliver("p2 -> a2 a3: Accept 1.p2 slot 1 green")
     cluster.deliver("a2 a3 -> p2: Accepted 1.p2 slot 0")
     cluster.deliver("a2 a3 -> p2: Accepted 1.p2 slot 1")
-    tell(cluster, "p2", "1.p2", 0, 1)
+    send_decisions(cluster, "p2", "1.p2", 0, 1)
     cluster.expect_learned("l1", "NOOP", "green")
     cluster.expect_executed("l1", "green")
     return cluster
@@ -75,7 +75,7 @@ def a_value_known_to_a_dead_leader_only() -> ScriptedCluster:
     cluster.deliver("p2 -> a2 a3: Accept 1.p2 slot 1 blue")
     cluster.deliver("a2 a3 -> p2: Accepted 1.p2 slot 0")
     cluster.deliver("a2 a3 -> p2: Accepted 1.p2 slot 1")
-    tell(cluster, "p2", "1.p2", 0, 1)
+    send_decisions(cluster, "p2", "1.p2", 0, 1)
     cluster.expect_learned("l1", "red", "blue")
     return cluster
 
@@ -92,7 +92,7 @@ def two_leaders_at_once() -> ScriptedCluster:
     cluster.deliver("p1 -> a1 a2: Accept 1.p1 slot 0 red")
     cluster.deliver("a2 -> p1: Nack 1.p1")
     cluster.deliver("a2 a3 -> p2: Accepted 1.p2 slot 0")
-    tell(cluster, "p2", "1.p2", 0)
+    send_decisions(cluster, "p2", "1.p2", 0)
     cluster.expect_learned("l1", "blue")
     return cluster
 
@@ -127,7 +127,7 @@ def a_command_through_two_leaders_executes_once() -> ScriptedCluster:
     cluster.deliver("p2 -> a1 a2: Accept 1.p2 slot 1 pay")
     cluster.deliver("a1 a2 -> p2: Accepted 1.p2 slot 0")
     cluster.deliver("a1 a2 -> p2: Accepted 1.p2 slot 1")
-    tell(cluster, "p2", "1.p2", 0, 1)
+    send_decisions(cluster, "p2", "1.p2", 0, 1)
     cluster.expect_learned("l1", "pay", "pay")
     cluster.expect_executed("l1", "pay")
     return cluster
@@ -148,7 +148,7 @@ def a_leader_that_missed_a_value_finds_it() -> ScriptedCluster:
     cluster.deliver("p1 -> a2 a3: Accept 2.p1 slot 1 blue")
     cluster.deliver("a2 a3 -> p1: Accepted 2.p1 slot 0")
     cluster.deliver("a2 a3 -> p1: Accepted 2.p1 slot 1")
-    tell(cluster, "p1", "2.p1", 0, 1)
+    send_decisions(cluster, "p1", "2.p1", 0, 1)
     cluster.expect_learned("l1", "red", "blue")
     return cluster
 
@@ -177,7 +177,7 @@ def a_majority_that_has_a_value_has_not_chosen_it() -> ScriptedCluster:
     cluster.deliver("p2 -> a2 a4 a5: Accept 3.p2 slot 0 blue")
     cluster.deliver("a2 a4 a5 -> p2: Accepted 3.p2 slot 0")
     cluster.expect_chosen("blue")
-    tell(cluster, "p2", "3.p2", 0)
+    send_decisions(cluster, "p2", "3.p2", 0)
     cluster.expect_learned("l1", "blue")
     return cluster
 
@@ -226,6 +226,6 @@ def an_admitted_store_takes_part_again_at_once() -> ScriptedCluster:
     cluster.propose("p1", "red")
     cluster.deliver("p1 -> a1 a2: Accept 1.p1 slot 0 red")
     cluster.deliver("a1 a2 -> p1: Accepted 1.p1 slot 0")
-    tell(cluster, "p1", "1.p1", 0)
+    send_decisions(cluster, "p1", "1.p1", 0)
     cluster.expect_learned("l1", "red")
     return cluster

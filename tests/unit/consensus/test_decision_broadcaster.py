@@ -25,14 +25,14 @@ class Stage:
         self.broadcaster = DecisionBroadcaster(group, context("p1", time=self.time))
         self.time.milliseconds = 1000
         self.broadcaster.handle("p1", Elected(FIRST, 0))
-        self.tell_at(1000)
+        self.broadcast_at(1000)
 
     def choose(self, *slots: int, ballot: Ballot = FIRST) -> None:
         """Choose a value in each of these slots."""
         for slot in slots:
             assert self.broadcaster.handle("p1", Chosen(slot, ballot, batch(BLUE))) == NOTHING
 
-    def tell_at(self, milliseconds: int) -> None:
+    def broadcast_at(self, milliseconds: int) -> None:
         """Advance the clock to this time, and send a decision."""
         self.time.milliseconds = milliseconds
         self.choose(9)
@@ -168,7 +168,7 @@ def test_the_number_of_decisions_held_back_is_bounded(stage: Stage) -> None:
 
 
 def test_decisions_that_no_other_node_awaits_are_held_back_for_a_heartbeat(stage: Stage) -> None:
-    stage.tell_at(6000)
+    stage.broadcast_at(6000)
     stage.choose(0)
     assert stage.broadcaster.flush() == WAIT_LONG
     stage.time.milliseconds += round(1000 * SETTINGS.heartbeat_seconds) - 1
@@ -184,7 +184,7 @@ def test_the_pause_is_short_for_five_seconds_after_other_nodes_may_have_readers(
 ) -> None:
     stage.time.milliseconds = 10_000
     stage.broadcaster.handle("p1", reason)
-    stage.tell_at(milliseconds)
+    stage.broadcast_at(milliseconds)
     stage.choose(0)
     assert stage.broadcaster.flush() == wait
 
@@ -193,7 +193,7 @@ def test_the_pause_is_short_for_five_seconds_after_other_nodes_may_have_readers(
     "executed", [Executed(1, FIRST, (Entry(1, 1, FIRST, "", b"1"),)), Executed(1, FIRST, (), digest=7)]
 )
 def test_an_entry_or_a_request_for_digests_shortens_the_pause_once(stage: Stage, executed: Executed) -> None:
-    stage.tell_at(6000)
+    stage.broadcast_at(6000)
     stage.choose(0)
     assert stage.broadcaster.handle("p1", Executed(0, FIRST, ())) + stage.broadcaster.flush() == WAIT_LONG
     stage.choose(1)

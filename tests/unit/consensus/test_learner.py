@@ -209,8 +209,10 @@ def test_slots_out_of_order_count_up_to_the_horizon(is_requested: bool, monkeypa
     learner = new_learner()
     for slot in (2, 1):
         page = VotesPage((Vote(slot, FIRST, VALUE),))
-        heard = [("a1", page), ("a2", page)] if is_requested else [proposed(slot), vote("a1", slot), vote("a2", slot)]
-        assert sent(learner, *heard) == ()
+        messages = (
+            [("a1", page), ("a2", page)] if is_requested else [proposed(slot), vote("a1", slot), vote("a2", slot)]
+        )
+        assert sent(learner, *messages) == ()
     assert sent(learner, proposed(), vote("a1"), vote("a2")) == tuple(Chosen(slot, FIRST, VALUE) for slot in range(3))
 
 

@@ -320,7 +320,7 @@ def test_a_learner_that_misses_truncated_slots_stops_before_them() -> None:
     assert effects.send or effects.timers, "until then it asks for the truncated slots again"
 
 
-def test_truncated_slots_that_are_learned_already_are_no_loss() -> None:
+def test_truncated_slots_that_are_already_learned_leave_no_gap() -> None:
     learner = new_learner()
     learner.handle("n8", ChosenPage(0, ((FIRST, VALUE),) * 4, 9))
     assert learner.handle("n8", ChosenPage(1, ((FIRST, VALUE),) * 2, 9, ((1, 3),))).send_local == (

@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.consensus.thrifty_quorum import ALL_EVERY_SLOTS, THRIFTY_TIMEOUT, ThriftyQuorum
+from redpaxos.paxos.consensus.thrifty_quorum import BROADCAST_INTERVAL_SLOTS, THRIFTY_TIMEOUT, ThriftyQuorum
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, sending
 from redpaxos.paxos.messages.local import Deposed, Expired, Suspected
 from redpaxos.paxos.messages.wire import Accept, Accepted
@@ -22,7 +22,7 @@ class Leader:
     def __init__(self, *voters, node="a1", members=MEMBERS, settings=SETTINGS, release=5):
         self.context = context(node, members, settings)
         self.context.releases.cluster = release
-        self.partners = ThriftyQuorum(self.context)
+        self.thrifty_quorum = ThriftyQuorum(self.context)
         self.slot = 0
         assert self.propose() == TO_ALL
         self.vote(*voters)
@@ -31,19 +31,19 @@ class Leader:
         """Propose in the next slot, and return the targets."""
         self.slot += 1
         self.accept = Accept(BALLOT, self.slot, value, self.slot)
-        self.effects = self.partners.propose(self.accept)
+        self.effects = self.thrifty_quorum.propose(self.accept)
         assert {send.message for send in self.effects.send} == {self.accept}
         return [send.target for send in self.effects.send]
 
     def vote(self, *voters):
-        return [self.partners.handle(voter, Accepted(BALLOT, self.slot, self.slot)) for voter in voters]
+        return [self.thrifty_quorum.handle(voter, Accepted(BALLOT, self.slot, self.slot)) for voter in voters]
 
-    def lose_patience(self):
-        return self.partners.handle("a1", Expired(THRIFTY_TIMEOUT))
+    def time_out(self):
+        return self.thrifty_quorum.handle("a1", Expired(THRIFTY_TIMEOUT))
 
 
 @pytest.mark.parametrize(
-    ("members", "voters", "partners"),
+    ("members", "voters", "thrifty_quorum"),
     [
         (MEMBERS, ("a1", "a3", "a2"), ("a3", "a1")),
         (FIVE[:4], ("a4", "a1", "a2"), ("a4", "a2", "a1")),
@@ -51,8 +51,8 @@ class Leader:
         (FIVE, ("a2", "a5", "a3"), ("a2", "a5", "a3", "a1")),
     ],
 )
-def test_the_first_voters_and_the_local_acceptor_become_the_thrifty_quorum(members, voters, partners):
-    assert Leader(*voters, members=members).propose() == [f"{partner}/others" for partner in partners]
+def test_the_first_voters_and_the_local_acceptor_become_the_thrifty_quorum(members, voters, thrifty_quorum):
+    assert Leader(*voters, members=members).propose() == [f"{member}/others" for member in thrifty_quorum]
 
 
 @pytest.mark.parametrize(
@@ -78,26 +78,26 @@ def test_a_vote_for_another_proposal_does_not_end_the_wait(vote):
     leader = Leader("a1", "a2")
     leader.propose()
     leader.vote("a1")
-    assert leader.partners.handle("a2", vote) is NOTHING
-    assert leader.lose_patience() == sending(ACCEPTORS, leader.accept)
+    assert leader.thrifty_quorum.handle("a2", vote) is NOTHING
+    assert leader.time_out() == sending(ACCEPTORS, leader.accept)
 
 
 def test_the_timer_is_short_and_runs_until_a_quorum_has_voted():
     leader = Leader("a1", "a2")
     leader.propose()
     assert started(leader.effects)[THRIFTY_TIMEOUT].after_seconds == 0.01
-    assert leader.partners.handle("a1", Expired("another timer")) is NOTHING
+    assert leader.thrifty_quorum.handle("a1", Expired("another timer")) is NOTHING
     assert leader.vote("a1", "a2") == [NOTHING, CANCELLED]
-    assert leader.lose_patience() is NOTHING
+    assert leader.time_out() is NOTHING
 
 
 def test_after_a_timeout_32_proposals_go_to_all_before_a_new_thrifty_quorum_is_selected():
     leader = Leader("a1", "a2")
     leader.propose()
-    assert leader.lose_patience() == sending(ACCEPTORS, leader.accept)
-    for _ in range(ALL_EVERY_SLOTS + 1):
+    assert leader.time_out() == sending(ACCEPTORS, leader.accept)
+    for _ in range(BROADCAST_INTERVAL_SLOTS + 1):
         assert leader.propose() == TO_ALL
-        assert leader.lose_patience() is NOTHING
+        assert leader.time_out() is NOTHING
         leader.vote("a3", "a1")
     assert leader.propose() == ["a3/others", "a1/others"]
 
@@ -105,7 +105,7 @@ def test_after_a_timeout_32_proposals_go_to_all_before_a_new_thrifty_quorum_is_s
 def test_one_slot_in_32_goes_to_all():
     leader = Leader("a1", "a2")
     to_all = []
-    for _ in range(2 * ALL_EVERY_SLOTS):
+    for _ in range(2 * BROADCAST_INTERVAL_SLOTS):
         to_all += [leader.slot] if leader.propose() == TO_ALL else []
         leader.vote("a1", "a2")
     assert to_all == [32, 64]
@@ -126,8 +126,8 @@ def test_a_large_value_goes_to_all():
 def test_a_deposed_leader_resends_nothing_and_has_no_thrifty_quorum():
     leader = Leader("a1", "a2")
     leader.propose()
-    leader.partners.handle("a1", Deposed(Ballot(2, "a2")))
-    assert leader.lose_patience() is NOTHING
+    leader.thrifty_quorum.handle("a1", Deposed(Ballot(2, "a2")))
+    assert leader.time_out() is NOTHING
     assert leader.propose() == TO_ALL
 
 
@@ -135,5 +135,5 @@ def test_the_vote_of_a_suspected_acceptor_counts_only_when_it_is_sent_again():
     leader = Leader("a1", "a2")
     leader.propose()
     leader.vote("a2")
-    leader.partners.handle("a1", Suspected("a2"))
+    leader.thrifty_quorum.handle("a1", Suspected("a2"))
     assert leader.vote("a1", "a2") == [NOTHING, CANCELLED]

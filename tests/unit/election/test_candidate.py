@@ -342,11 +342,11 @@ def test_constrained_a_candidate_that_is_behind_skips_one_election_only() -> Non
     leads: list[int] = []
     for number in range(1, 8):
         candidate.handle("p1", Expired(ELECTION))
-        heard = [
+        results = [
             candidate.handle(acceptor, leaderless(number, chosen_through=UNSENT_COUNT + 1))
             for acceptor in ("a1", "a2", "a3")
         ]
-        leads += [number] * heard.count(sending_local(StartCampaign(ZERO)))
+        leads += [number] * results.count(sending_local(StartCampaign(ZERO)))
     assert leads[0] == 2
 
 

@@ -51,7 +51,7 @@ SETTINGS = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, request
 TICK = StartTimer(LEADERSHIP_TRANSFER, 0.05)
 TAKE_OVER_TICKS = 4
 READY_TICKS = 6
-TELL = sending_local(SlotsAwaited(0))  # The transferee needs the decisions that are held back.
+FLUSH_DECISIONS = sending_local(SlotsAwaited(0))  # The transferee needs the decisions that are held back.
 REQUEST = TransferLeadership("p2", 7, 1)
 
 
@@ -77,14 +77,19 @@ def leading() -> LeadershipTransfer:
 def awaiting_ready() -> LeadershipTransfer:
     """Return a leader that was asked to transfer leadership to p2."""
     transfer = leading()
-    assert transfer.handle("client", REQUEST) == Effects(send=(Send("p2", AskReady(FIRST, 0)),), timers=(TICK,)) + TELL
+    assert (
+        transfer.handle("client", REQUEST)
+        == Effects(send=(Send("p2", AskReady(FIRST, 0)),), timers=(TICK,)) + FLUSH_DECISIONS
+    )
     return transfer
 
 
 def proposing_paused() -> LeadershipTransfer:
     """Return a leader that has paused proposing, because p2 is ready."""
     transfer = awaiting_ready()
-    assert transfer.handle("p2", Ready(FIRST)) == TELL + Effects(timers=(TICK,), send_local=(PauseProposing("p2"),))
+    assert transfer.handle("p2", Ready(FIRST)) == FLUSH_DECISIONS + Effects(
+        timers=(TICK,), send_local=(PauseProposing("p2"),)
+    )
     return transfer
 
 
@@ -138,7 +143,7 @@ def test_leadership_passes_when_the_transferee_is_ready_and_nothing_is_in_flight
 def test_messages_that_may_be_lost_are_sent_again() -> None:
     assert (
         awaiting_ready().handle("p1", Expired(LEADERSHIP_TRANSFER))
-        == Effects(send=(Send("p2", AskReady(FIRST, 0)),), timers=(TICK,)) + TELL
+        == Effects(send=(Send("p2", AskReady(FIRST, 0)),), timers=(TICK,)) + FLUSH_DECISIONS
     )
     assert awaiting_takeover().handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(
         send=(Send("p2", TakeOver(FIRST)),), timers=(TICK,)
@@ -332,7 +337,7 @@ def test_a_stopping_leader_transfers_to_the_first_node_that_is_ready() -> None:
     transfer = leading()
     assert (
         transfer.handle("p1", PrepareToStop())
-        == Effects(send=(Send(PROPOSERS, AskReady(FIRST, 0)),), timers=(TICK,)) + TELL
+        == Effects(send=(Send(PROPOSERS, AskReady(FIRST, 0)),), timers=(TICK,)) + FLUSH_DECISIONS
     )
     transfer.handle("p3", Ready(FIRST))
     assert transfer.phase == ProposingPaused("p3", TAKE_OVER_TICKS)
@@ -386,7 +391,9 @@ def test_a_node_that_offers_to_lead_may_do_so_if_its_priority_is_higher() -> Non
     transfer = leading()
     assert transfer.handle("p2", Ready(FIRST, 1)) == NOTHING
     assert transfer.handle("p2", Ready(COMPETING_BALLOT, 2)) == NOTHING
-    assert transfer.handle("p2", Ready(FIRST, 2)) == TELL + Effects(timers=(TICK,), send_local=(PauseProposing("p2"),))
+    assert transfer.handle("p2", Ready(FIRST, 2)) == FLUSH_DECISIONS + Effects(
+        timers=(TICK,), send_local=(PauseProposing("p2"),)
+    )
 
 
 def test_a_node_with_priority_0_is_not_a_transferee() -> None:

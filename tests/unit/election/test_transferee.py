@@ -92,8 +92,8 @@ def test_an_answer_to_another_pre_vote_is_ignored() -> None:
 
 def beats(transferee: Transferee, count: int, chosen_through: int = 0, priority: int = 1) -> list[Effects]:
     """Send heartbeats of a leader with this priority. Return all effects that are not empty."""
-    heard = [transferee.handle("p2", Heartbeat(LEADER, chosen_through, priority)) for _ in range(count)]
-    return [effects for effects in heard if effects != NOTHING]
+    results = [transferee.handle("p2", Heartbeat(LEADER, chosen_through, priority)) for _ in range(count)]
+    return [effects for effects in results if effects != NOTHING]
 
 
 def test_a_node_that_keeps_up_offers_to_replace_a_leader_of_lower_priority() -> None:

@@ -394,7 +394,7 @@ def test_a_store_that_has_seen_a_cluster_never_bootstraps_however_long_that_clus
     assert not admission.is_admitted
 
 
-def store_that_has_heard(cluster_id):
+def store_that_has_seen(cluster_id):
     node, store = context("a1"), MemoryStorage("demo", "a1", "store-1")
     store.write([StoreFacts(store).note_first_members(first_members(("a1", "typo")))], sync=True)
     node.cluster_id.note_foreign_cluster("m1", cluster_id, 0)
@@ -405,7 +405,7 @@ def store_that_has_heard(cluster_id):
 @pytest.mark.parametrize("cluster_id", [THEIRS, ""])
 def test_after_a_restart_such_a_store_neither_bootstraps_nor_helps_others_to_but_accepts_an_invitation(cluster_id):
     node = context("a1")
-    admission = registered(node, store_that_has_heard(cluster_id))
+    admission = registered(node, store_that_has_seen(cluster_id))
     admission.handle("a1", Expired(LISTEN))
     assert not admission.is_admitted
     assert admission.handle("a2", RegisterStore("store-2")) == NOTHING
@@ -416,7 +416,7 @@ def test_after_a_restart_such_a_store_neither_bootstraps_nor_helps_others_to_but
 
 @pytest.mark.parametrize(("cluster_id", "is_admitted"), [(THEIRS, False), ("", True)])
 def test_corrected_members_let_a_store_forget_only_a_cluster_that_could_not_invite_it(cluster_id, is_admitted):
-    store = store_that_has_heard(cluster_id)
+    store = store_that_has_seen(cluster_id)
     store.write([StoreFacts(store).note_first_members(first_members(MEMBERS))], sync=True)
     admission = registered(context("a1"), store)
     admission.handle("a1", Expired(LISTEN))

@@ -25,9 +25,9 @@ class Member:
         self.store.write((PeerStore(ADMITTED, "store-1"), *records), sync=True)
         self.admission = admission_of(context("a1", membership=members), self.store, "store-1", has_replica=True)
         self.refresh = self.admission.refresh
-        self.begun = self.hear("a1", Begin())
+        self.begun = self.receive("a1", Begin())
 
-    def hear(self, source, message):
+    def receive(self, source, message):
         """Run one cycle, as the actor does."""
         effects = keep(self.store, self.refresh.handle(source, message))
         while self.refresh.backlog:
@@ -37,8 +37,8 @@ class Member:
         return effects
 
     def copy(self, source, groups=(), votes=()):
-        assert self.hear("a1", Expired(NEXT_STATE)).send[-1].target == source
-        return self.hear(source, StatePage(START, START, groups, votes))
+        assert self.receive("a1", Expired(NEXT_STATE)).send[-1].target == source
+        return self.receive(source, StatePage(START, START, groups, votes))
 
 
 def test_a_member_of_four_copies_from_two_others():
@@ -75,7 +75,7 @@ def test_votes_that_others_have_truncated_go_only_when_this_node_has_a_snapshot_
     member = Member()
     assert member.copy("a2", (GroupState(LOG, BALLOT, 9, 7),)).send[-1].message == AskSnapshot(7)
     assert member.store.truncated(LOG) == 0
-    member.hear("a1", SnapshotPage(8, 0, 0, b"", 0, b""))
+    member.receive("a1", SnapshotPage(8, 0, 0, b"", 0, b""))
     member.copy("a3")
     assert member.store.truncated(LOG) == 7
 

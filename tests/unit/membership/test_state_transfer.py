@@ -318,7 +318,7 @@ def test_slots_that_a_member_truncates_during_the_transfer_are_known_as_truncate
     assert [vote.slot for vote in send.message.votes] == [8]
 
 
-def told_of_truncation(*, has_replica: bool = True) -> tuple[StateTransfer, Effects]:
+def notified_of_truncation(*, has_replica: bool = True) -> tuple[StateTransfer, Effects]:
     """Return a new member that has the state of a1, which has truncated the log below slot 8."""
     newcomer = StateTransfer(context("a4", membership=MEMBERS), empty_store("a4"), "store-1", has_replica=has_replica)
     newcomer.handle("a4", Begin())
@@ -330,7 +330,7 @@ def test_a_new_member_votes_only_after_its_replica_has_the_truncated_slots() -> 
 
     The state comes first, because the node restarts then.
     """
-    newcomer, effects = told_of_truncation()
+    newcomer, effects = notified_of_truncation()
     asked = (Send(EVERYONE, Members(MEMBERS)), Send("a4", AskSnapshot(8)))
     assert effects.send == newcomer.handle("a4", Expired(REPLICA)).send == asked
     assert newcomer.handle("a2", SnapshotPage(9, 0, 0, b"", 0)) is NOTHING, "a page for another node's replica"
@@ -349,7 +349,7 @@ def test_a_new_member_votes_only_after_its_replica_has_the_truncated_slots() -> 
 
 
 def test_a_new_member_without_a_replica_waits_for_none() -> None:
-    newcomer, effects = told_of_truncation(has_replica=False)
+    newcomer, effects = notified_of_truncation(has_replica=False)
     assert NEXT_STATE in started(effects)
     newcomer.handle("a4", Expired(NEXT_STATE))
     assert newcomer.handle("a2", LAST_PAGE).send_local == (StateTransferred(("a1", "a2")),)

@@ -13,9 +13,9 @@ from redpaxos.paxos.messages.wire import Accept, AskChosen, AskReport, Prepare
 from tests.unit.node_context import FIRST
 
 SECRET = b"open sesame"
-LETTERS = (GroupMessage(LOG, Prepare(FIRST, 0)), GroupMessage(decree_group("colour"), AskReport()))
+MESSAGES = (GroupMessage(LOG, Prepare(FIRST, 0)), GroupMessage(decree_group("colour"), AskReport()))
 HEADER = b"rp" + bytes((WIRE_VERSION, 0))
-ENVELOPE = Envelope("demo", "p1", "log", "store-1", 3, 14, LETTERS)
+ENVELOPE = Envelope("demo", "p1", "log", "store-1", 3, 14, MESSAGES)
 
 
 def refusal_of(codec: Codec, frame: bytes) -> MalformedError:

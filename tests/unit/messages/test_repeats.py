@@ -33,7 +33,7 @@ class Link:
         assert self.reader.read(frame, channel) == envelope
         return frame
 
-    def question_about(self, repeat):
+    def request_for(self, repeat):
         """Return the request that a newly started receiver sends for this repeat."""
         return AskOriginal(FrameReader(self.codec).read(repeat, CHANNEL).digest)
 
@@ -86,7 +86,7 @@ def test_a_request_for_an_original_makes_the_sender_forget_that_channel_and_is_a
     link = Link()
     link.send(1)
     link.send(1, "n2:from:n1")
-    question = link.question_about(link.send(2))
+    question = link.request_for(link.send(2))
     assert link.reader.read(link.codec.encode_short(question, CHANNEL), CHANNEL) == question
     assert link.sender.forget(question) == LastRepeat(CHANNEL, 2, EVERYONE, HEARTBEAT)
     assert len(link.send(3)) > REPEAT_BYTES
@@ -101,7 +101,7 @@ def test_both_sides_keep_only_the_latest_originals():
     for number in range(3, 300):
         link.send(number, "n2:from:n1", record_count=number)
     assert type(link.reader.read(repeat, CHANNEL)) is Repeat
-    assert link.sender.forget(link.question_about(repeat)) is None
+    assert link.sender.forget(link.request_for(repeat)) is None
 
 
 def test_a_receiver_keeps_no_large_frame():

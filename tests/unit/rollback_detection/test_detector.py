@@ -42,31 +42,31 @@ class Actor:
         self.network, self.node, self.store, self.disk = network, node, store, disk
         self.context = context(node, network.members, time=network.time)
         known = {f"{name}/{kind}": f"{name}-{kind}" for name in network.members for kind in ("acceptor", "log")}
-        self.lineage = RollbackDetector(
+        self.detector = RollbackDetector(
             self.context, disk, store, known, has_searched=has_searched, has_acceptor=has_acceptor
         )
-        self.got, self.doubted, self.sent, self.error = [], [], [], None
+        self.got, self.suspected, self.sent, self.error = [], [], [], None
 
     def envelope(self, message):
-        identity, lineage = self.disk.identity, self.lineage
+        identity, detector = self.disk.identity, self.detector
         head = "demo", self.node, self.store, identity.store_id, identity.incarnation, 1, (GroupMessage(LOG, message),)
-        return Envelope(*head, mark=lineage.own.mark, record_count=lineage.record_count)
+        return Envelope(*head, mark=detector.own.mark, record_count=detector.record_count)
 
     def write(self, count=1):
         for _ in range(count):
             self.network.time.milliseconds += 1
-            record = self.lineage.own.next_record(self.network.time.milliseconds)
+            record = self.detector.own.next_record(self.network.time.milliseconds)
             self.disk.write((record,), sync=True)
-            self.lineage.own.note_synced(record)
+            self.detector.own.note_synced(record)
 
     def apply(self, effects):
         self.disk.write(effects.persist, sync=False)
-        if self.lineage.needs_sync:
-            self.lineage.needs_sync = False
+        if self.detector.needs_sync:
+            self.detector.needs_sync = False
             self.write()
-        self.doubted += effects.send_local
-        self.got += [envelope for _, envelope in self.lineage.resumed]
-        self.lineage.resumed.clear()
+        self.suspected += effects.send_local
+        self.got += [envelope for _, envelope in self.detector.resumed]
+        self.detector.resumed.clear()
         for send in effects.send:
             self.say(send.target, send.message)
 
@@ -76,7 +76,7 @@ class Actor:
 
     def take(self, envelope):
         try:
-            if (effects := self.lineage.receive("channel", envelope)) is None:
+            if (effects := self.detector.receive("channel", envelope)) is None:
                 self.got.append(envelope)
             else:
                 self.apply(effects)
@@ -104,7 +104,7 @@ class Network:
             actor := Actor(self, node, store, disk, has_searched=has_searched, has_acceptor=has_acceptor)
         )
         if turns:
-            actor.apply(actor.lineage.turn())
+            actor.apply(actor.detector.turn())
         return actor
 
     def restart(self, actor, disk=None, **how):
@@ -128,9 +128,9 @@ class Network:
         for _ in range(round_count):
             self.time.milliseconds += 250
             for actor in list(self.actors):
-                actor.apply(actor.lineage.expired(LOOK))
-                if actor.lineage.is_alive:
-                    actor.apply(actor.lineage.expired(RECORD))
+                actor.apply(actor.detector.expired(LOOK))
+                if actor.detector.is_alive:
+                    actor.apply(actor.detector.expired(RECORD))
             self.deliver()
 
     def vote(self, voter, counter):
@@ -192,7 +192,7 @@ def test_a_store_with_write_positions_has_the_format_of_release_4():
 
 
 def test_a_position_is_announced_only_when_it_is_synced(three):
-    own = three[0].lineage.own
+    own = three[0].detector.own
     before, record = own.mark, own.next_record(5)
     assert own.mark == before
     own.note_synced(record)
@@ -263,7 +263,7 @@ def test_a_store_that_is_opened_with_the_same_incarnation_continues_counting(net
     a1, a2, _ = three
     a2.stop()
     network.actors.append(a2 := Actor(network, "a2", "acceptor", a2.disk, has_searched=True))
-    a2.apply(a2.lineage.turn())
+    a2.apply(a2.detector.turn())
     assert network.vote(a2, a1)
 
 
@@ -285,7 +285,7 @@ def test_frames_without_a_position_pass_until_an_incarnation_of_their_store_is_k
     assert network.vote(a2, a1)
     a1.take(CLIENT)
     assert a1.got[-1] == CLIENT
-    a2.apply(a2.lineage.turn())
+    a2.apply(a2.detector.turn())
     network.pass_time()
     a2 = network.restart(a2, early, turns=False)
     assert not network.vote(a2, a1)
@@ -373,10 +373,10 @@ def test_a_vote_is_discarded_before_the_vote_of_a_member_that_knows_a_later_posi
     a2 = network.restart(a2, old)
     assert network.vote(a2, a1)
     a2.stop()
-    a1.doubted.clear()
+    a1.suspected.clear()
     network.actors.append(a3)
     assert network.vote(a3, a1)
-    assert a1.doubted == [Suspected("a2")]
+    assert a1.suspected == [Suspected("a2")]
     network.actors.append(a2)
     assert not network.vote(a2, a1)
 
@@ -394,10 +394,10 @@ def test_a_response_releases_no_frame_while_a_newer_suspicion_is_open(network, t
 def test_a_suspicion_that_the_next_frame_clears_needs_no_check(network, three):
     a1, a2, a3 = three
     a2.write()
-    a1.doubted.clear(), a1.sent.clear()
-    a1.take(a3.envelope(Marks((Marked("a2/acceptor/a2-acceptor", (a2.lineage.own.mark,)),))))
+    a1.suspected.clear(), a1.sent.clear()
+    a1.take(a3.envelope(Marks((Marked("a2/acceptor/a2-acceptor", (a2.detector.own.mark,)),))))
     assert network.vote(a2, a1)
-    assert (a1.doubted, a1.sent) == ([Suspected("a2")], [])
+    assert (a1.suspected, a1.sent) == ([Suspected("a2")], [])
 
 
 def test_a_log_store_confirms_nothing_before_the_local_acceptor_has(network, three):
@@ -448,17 +448,17 @@ def test_a_stale_log_store_is_detected_by_the_local_acceptor(members):
 def test_others_know_why_a_node_has_stopped_until_its_store_continues(network, three):
     a1, a2, _ = three
     a1.take(a2.envelope(StoreBehind()))
-    assert a1.lineage.behind == {"a2": "acceptor"}
+    assert a1.detector.behind == {"a2": "acceptor"}
     a2.write()
     network.pass_time()
-    assert a1.lineage.behind == {}
+    assert a1.detector.behind == {}
 
 
 def test_what_another_store_sends_to_its_clone_changes_nothing(network, three):
     a1, a2, _ = three
     frame = a2.envelope(TwinFound(a1.envelope(VOTE).incarnation))
-    assert a1.lineage.receive("channel", frame).send == ()
-    assert a1.lineage.witness_of(frame).node == "a2"
+    assert a1.detector.receive("channel", frame).send == ()
+    assert a1.detector.witness_of(frame).node == "a2"
     assert network.vote(a1, a2)
 
 
@@ -466,14 +466,14 @@ def test_a_sender_whose_sequence_numbers_went_back_is_notified_periodically(netw
     a1, a2, a3 = three
     frame = a2.envelope(VOTE)
     heard = FramesHeard("a2-acceptor", frame.incarnation, "channel", 9)
-    assert [a1.lineage.note_repeated("channel", frame, highest).send for highest in (1, 9, 9)] == [
+    assert [a1.detector.note_repeated("channel", frame, highest).send for highest in (1, 9, 9)] == [
         (),
         (Send("a2", heard),),
         (),
     ]
     a1.say(EVERYONE, heard)
     network.deliver()
-    assert (a2.lineage.heard, a3.lineage.heard) == ([heard], [])
+    assert (a2.detector.heard, a3.detector.heard) == ([heard], [])
 
 
 # ---- clones ----------------------------------------------------------------------------------------------------------
@@ -483,11 +483,11 @@ def test_a_starting_actor_participates_only_after_it_has_received_its_own_querie
     a1, a2, _ = three
     a2 = network.restart(a2, has_searched=False)
     for _ in range(10):
-        a2.apply(a2.lineage.expired(LOOK))
+        a2.apply(a2.detector.expired(LOOK))
     network.frames.clear()
     a2.take(CLIENT), a2.take(a1.envelope(VOTE))
     network.pass_time(3)
-    assert (a2.lineage.own.mark, a2.got) == (None, [])
+    assert (a2.detector.own.mark, a2.got) == (None, [])
     network.pass_time(2)
     assert CLIENT in a2.got
     assert a2.has_vote_of(a1)
@@ -510,7 +510,7 @@ def test_a_clone_that_is_behind_reports_that_its_original_is_running(network, th
     a2.write()
     network.pass_time()
     clone = network.start("a2", disk=old, has_searched=False)
-    clone.take(a1.envelope(Marks((Marked("a2/acceptor/a2-acceptor", (a2.lineage.own.mark,)),))))
+    clone.take(a1.envelope(Marks((Marked("a2/acceptor/a2-acceptor", (a2.detector.own.mark,)),))))
     network.deliver()
     assert isinstance(clone.error, CloneRunsError)
 
@@ -547,14 +547,14 @@ def test_two_running_clones_of_the_only_member_stop():
     network = Network(("a1",))
     first = network.start("a1")
     first.stop()
-    twins = [network.start("a1", disk=first.disk) for _ in range(2)]
+    clones = [network.start("a1", disk=first.disk) for _ in range(2)]
     network.pass_time()
-    assert all(map(is_behind, twins))
+    assert all(map(is_behind, clones))
 
 
 def test_a_node_that_has_run_for_a_while_does_not_search_at_finalization(network):
     a1 = network.start("a1", has_searched=False, turns=False)
     assert network.vote(a1, a1)
     network.time.milliseconds += 1000
-    a1.apply(a1.lineage.turn())
+    a1.apply(a1.detector.turn())
     assert network.vote(a1, a1)
