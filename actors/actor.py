@@ -1,10 +1,10 @@
 """Run a cycle as a Pykka actor: start, serve, stop, fail.
 
-Pykka provides the thread and calls the four hooks. Its inbox carries the orders to serve and to stop, and the questions
-of `node.actors`. Protocol messages go through the mailbox, because the thread has to wait for sockets and timers too.
-A question interrupts that wait, so the serving loop pays nothing for them.
+Pykka provides the thread and calls the four hooks. Its inbox carries the commands to serve and to stop, and queries
+from `node.actors`. Protocol messages go through the mailbox, because the thread must also wait for sockets and timers.
+A query interrupts that wait, so queries add no overhead to the serving loop.
 
-This uses only Pykka's public API. An application's `ActorRegistry.stop_all()` and `broadcast()` do not reach a node.
+Only Pykka's public API is used. An application's `ActorRegistry.stop_all()` and `broadcast()` do not affect a node.
 """
 
 import copy
@@ -37,7 +37,7 @@ class RoleActor(pykka.ThreadingActor):
         self._mailbox = mailbox
         self._thread = AdoptedThread(f"{cycle.kind.title()}Actor-{node}")
         self._has_failed = False
-        # One item for each stop of the mailbox that only interrupts the serving for a question.
+        # One item for each mailbox stop that only interrupts the serving loop for a query.
         self._interruptions: deque[None] = deque()
         self._public_ref = NodeActorRef(self, partial(_interrupt, self._interruptions, mailbox))
         self._own_ref = pykka.ActorRef(self)
@@ -49,7 +49,7 @@ class RoleActor(pykka.ThreadingActor):
         try:
             return cast("NodeActorRef", super().start(node, cycle, mailbox))
         finally:
-            # Pykka also leaves an actor registered whose thread could not start.
+            # Pykka leaves an actor registered even if its thread could not start.
             for ref in pykka.ActorRegistry.get_by_class(cls):
                 pykka.ActorRegistry.unregister(ref)
 
@@ -59,21 +59,22 @@ class RoleActor(pykka.ThreadingActor):
         return self._public_ref
 
     def on_start(self) -> None:
-        """Start the roles. Pykka calls no hook if that fails, so the cycle tells the node itself."""
+        """Start the roles. Pykka calls no hook if this fails, so the cycle notifies the node itself."""
         self._run(self._cycle.start)
 
     def on_receive(self, message: Any) -> Any:
-        """Answer a question, or serve until the mailbox is stopped or the next question comes."""
+        """Answer a query, or serve until the mailbox is stopped or the next query arrives."""
         if message == "report":
             return self.report()
         try:
             self._run(self._serve)
         except MemoryError as error:
-            # Pykka logs before it calls on_failure(). If that ran out of memory too, the node would never be told.
+            # Pykka logs before it calls on_failure(). If logging also ran out of memory, the node would not be
+            # notified.
             self.on_failure(type(error), error, error.__traceback__)
         if self._interruptions and not self._has_failed:
             self._interruptions.pop()
-            self._own_ref.tell("serve")  # This comes after the question.
+            self._own_ref.tell("serve")  # This is queued behind the query.
         else:
             self._own_ref.stop(block=False)
         return None
@@ -116,11 +117,11 @@ class NodeActorRef(pykka.ActorRef[Any]):
         self._interrupt = interrupt
 
     def tell(self, message: Any) -> None:
-        """Ignore the message. Raising would disturb a broadcast() that runs while the actor starts."""
+        """Ignore the message. An exception would break a broadcast() that runs while the actor starts."""
         _log.warning("%s belongs to a node, and answers only ask()", self, extra={"event": "unexpected_message"})
 
     def ask(self, message: Any, *, block: bool = True, timeout: float | None = None) -> Any:
-        """Ask for the "report", which the actor makes between two cycles. Anything else fails with TypeError."""
+        """Request the "report", which the actor builds between two cycles. Any other message fails with TypeError."""
         answer: pykka.Future[Any]
         if _is_read(message):
             answer = super().ask(message, block=False)
@@ -133,14 +134,14 @@ class NodeActorRef(pykka.ActorRef[Any]):
         return answer.get(timeout=timeout) if block else answer
 
     def stop(self, *, block: bool = True, timeout: float | None = None) -> Any:
-        """Stop nothing, and return False. stop_all() may call this while the actor starts."""
+        """Do nothing and return False. stop_all() may call this while the actor starts."""
         answer: pykka.Future[bool] = pykka.ThreadingFuture()
         answer.set(False)
         return answer.get() if block else answer
 
 
 def _interrupt(interruptions: deque[None], mailbox: Mailbox) -> None:
-    """Make the actor return to Pykka's loop once. This does not refer to the actor, whose state may then be freed."""
+    """Make the actor return to Pykka's loop once. This holds no reference to the actor, so its state can be freed."""
     interruptions.append(None)
     mailbox.stop()
 

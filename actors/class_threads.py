@@ -1,4 +1,4 @@
-"""Run the jobs of replicated classes outside the actor: each class on a thread of its own."""
+"""Run the jobs of replicated classes outside the actor, with one thread per class."""
 
 import queue
 import threading
@@ -9,14 +9,14 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import RunJob
 
 StartThread = Callable[[str, Callable[[], object]], threading.Thread]
-"""Starts a daemon thread with this name and this body."""
+"""Starts a daemon thread with the given name and target function."""
 
-# An idle thread ends within this time. One that is in a method is left to end by itself.
+# An idle thread exits within this time. A thread that is inside a method is left to exit on its own.
 _JOIN_SECONDS = 0.05
 
 
 class ClassThreads:
-    """The threads of one actor's classes. Each begins with its first job."""
+    """The threads for one actor's replicated classes. Each starts with its first job."""
 
     def __init__(self, node: str, mailbox: Mailbox, start_thread: StartThread | None) -> None:
         """Without `start_thread`, jobs run on the caller's thread."""
@@ -27,27 +27,27 @@ class ClassThreads:
         self._threads: list[threading.Thread] = []
 
     def run(self, job: RunJob) -> None:
-        """Have the job run, and its outcome put into the actor's mailbox."""
+        """Run the job on its class's thread, and put the outcome into the actor's mailbox."""
         if job.machine in self._jobs or self._start(job.machine):
             self._jobs[job.machine].put(job)
         else:
             self._finish(job)
 
     def stop(self) -> None:
-        """End the threads, without waiting for a method that hangs."""
+        """Stop the threads without waiting for a method that hangs."""
         for jobs in self._jobs.values():
             jobs.put(None)
         for thread in self._threads:
             thread.join(_JOIN_SECONDS)
 
     def _start(self, machine: str) -> bool:
-        """Start the thread of a class, and return whether that was possible."""
+        """Start the thread for a class, and return whether it started."""
         if self._start_thread is None:
             return False
         jobs = queue.SimpleQueue[RunJob | None]()
         try:
             self._threads.append(self._start_thread(f"class-{machine}-{self._node}", lambda: self._serve(jobs)))
-        except RuntimeError:  # Python 3.12 starts no thread at exit, when a node may still serve.
+        except RuntimeError:  # Python 3.12 cannot start threads at exit, when a node may still be serving.
             return False
         self._jobs[machine] = jobs
         return True
@@ -57,7 +57,7 @@ class ClassThreads:
             try:
                 self._finish(job)
             except Exception as error:
-                # The runner catches all that the user's code raises, so this is a fault of the node.
+                # The runner catches every exception from user code, so this is an internal error.
                 self._mailbox.put_local(Failure(error))
 
     def _finish(self, job: RunJob) -> None:

@@ -1,12 +1,12 @@
-"""Run the roles of one actor: take messages, dispatch them, write to disk, then send.
+"""Run the roles of one actor: receive messages, dispatch them, write to disk, then send.
 
-A cycle makes ONE durable write, and only then sends. So every promise and vote is on disk before another node sees it.
-The busier the actor, the more messages one sync covers.
+A cycle makes ONE durable write before it sends, so every promise and vote is on disk before another node sees it. The
+busier the actor is, the more messages one sync covers.
 
-Two things come after the sending:
-- snapshots, and records that only repeat what a quorum has on disk (paxos.storage.records.LAZY). In the steady state
-  (paxos/role_group.py) those of many cycles are written together;
-- work that the roles have postponed. Each piece of it is written and sent by itself.
+Two things happen after sending:
+- Snapshots are saved, and so are records that only duplicate what a quorum has on disk (paxos.storage.records.LAZY).
+  In the steady state (paxos/role_group.py), such records from many cycles are written in one batch.
+- Work that the roles have deferred is executed. Each unit of work is written and sent separately.
 
 This class has no thread. actor.py and the simulator call start(), run(), and then stop() or fail().
 """
@@ -64,14 +64,14 @@ _CYCLE_MESSAGE_COUNT = 512
 _VOTES = frozenset((Accepted, LeaderConfirmed))
 
 _ActorMessage = AskReport | StoreMismatch | ForgetDecrees | RepairMessage
-"""What is for the actor itself, and not for the roles of one group."""
+"""Messages for the actor itself rather than for the roles of one group."""
 
 
 class Cycle:
-    """Runs the roles of one kind of actor, with one role group for each group."""
+    """Runs the roles of one kind of actor, with one role group per group."""
 
     kind = "role"
-    # The name of the actor's store. The two actors of a node have different ones.
+    # The name of the actor's store. The two actors of a node use different stores.
     store = ""
     audiences: tuple[str, ...] = ()
 
@@ -81,7 +81,7 @@ class Cycle:
         self._answer_decree: AnswerDecree = decline
         self._node = wiring.context.node
         self._identity = wiring.storage.identity
-        # The roles of the log. There are none until the actor has started.
+        # The log's roles. Empty until the actor has started.
         self._log = RoleGroup(self._node, ())
         # The roles of each active decree.
         self._decrees = ActiveGroups()
@@ -124,19 +124,19 @@ class Cycle:
             detector=self._detector,
             rollback_driver=self._rollback_driver,
         )
-        # The parts of a snapshot that the roles want saved. The cycle saves them after it has sent its messages.
+        # Snapshot parts from the roles. The cycle saves them after it has sent its messages.
         self._snapshot_parts: list[SnapshotPart] = []
-        # The role groups that the end of this cycle has to flush, because they have handled a message.
+        # The role groups that have handled a message, and so must be flushed at the end of this cycle.
         self._touched: dict[str, RoleGroup] = {}
         # The records of each decree whose message was answered without roles in this cycle.
         self._fast_path_records: dict[str, tuple[Record, ...]] = {}
-        # Who got a report in this cycle. One frame may ask a million times, and gets one report.
+        # The nodes that were sent a report in this cycle. A frame with a million requests still gets one report.
         self._reported_to: set[str] = set()
 
     # ---- lifecycle ---------------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Subscribe, and start the roles of the log. If that raises, the node is told, and the actor has ended."""
+        """Subscribe, and start the log's roles. If this raises, the node is notified and the actor is stopped."""
         try:
             self._wiring.mailbox.begin(self._timers.run_due, self.entrance.offer)
             self.subscribe()
@@ -144,7 +144,7 @@ class Cycle:
             self._end_cycle()
             self._wiring.host.begun()
         except TransportClosedError:
-            # The node was stopped while this actor started, which is no failure. stop() follows.
+            # The node was stopped while this actor was starting. That is not a failure, and stop() follows.
             pass
         except Exception as error:
             try:
@@ -158,14 +158,14 @@ class Cycle:
             raise
 
     def run(self) -> None:
-        """Run one cycle. The mailbox wakes the actor again if more is waiting."""
+        """Run one cycle. The mailbox wakes the actor again if more items are queued."""
         self._handle(self._begin_cycle())
         self._end_cycle()
 
     def stop(self) -> None:
-        """Close the store, and keep what a restart in this process can use."""
+        """Close the store, and keep the state that a restart in this process can reuse."""
         try:
-            # Write the records that were put off. They only repeat what a quorum has, so a failure loses nothing.
+            # Write the deferred records. They only duplicate what a quorum has, so a failure loses nothing.
             with contextlib.suppress(StorageError):
                 self._outbox.catch_up()
             self._wiring.storage.close()
@@ -174,10 +174,10 @@ class Cycle:
             self._end()
 
     def fail(self, error: BaseException) -> None:
-        """Stop for good. After a failed write or a broken invariant, the state in memory cannot be trusted."""
+        """Stop permanently. After a failed write or a broken invariant, the in-memory state cannot be trusted."""
         try:
             self.resign_on_failure()
-            # This error says that the detector has found the own store to be an old copy.
+            # This error means that the detector found this actor's store to be stale.
             if isinstance(error, StoreBehindError):
                 self._ban_store()
             self._discard_wrong_snapshot(error)
@@ -191,33 +191,34 @@ class Cycle:
         self._wiring.host.ended()
 
     def _ban_store(self) -> None:
-        """Exclude this store for good, because it is an old copy, and tell the other nodes.
+        """Ban this store permanently because it is stale, and notify the other nodes.
 
-        Before release 4 is finalized, only the clone is told, which stops too.
+        Before release 4 is finalized, only the clone is notified, and it also stops.
         """
-        # This record makes every later start refuse the store.
+        # This record makes every later start reject the store.
         self._wiring.storage.write((StoreFacts(self._wiring.storage).note_copied(),), sync=True)
         if self._detector.is_enabled:
             self._outbox.detector_sends = [Send(EVERYONE, StoreBehind())]
             self._outbox.send_for_detector()
         else:
-            # The clone has this node's name. The message expects no store (the empty id), and has found this one.
+            # The clone has this node's name. The message has an empty expected id, and this store's id as the actual
+            # id.
             self._outbox.send_last(LOG, Send(self._node, StoreMismatch(self.store, "", self._identity.store_id)))
 
     def _discard_wrong_snapshot(self, error: BaseException) -> None:
-        """Set the snapshot aside if this replica's state differs from the others', because it may be wrong too.
+        """Set the snapshot aside if this replica's state has diverged, because the snapshot may be wrong too.
 
-        The next incarnation then gets its state from the log or from another replica. It may start in this process, so
-        the store is closed.
+        The next incarnation then recovers its state from the log or from another replica. It may start in this process,
+        so the store is closed.
         """
         if not isinstance(error, StateDiffersError):
             return
         storage = self._wiring.storage
-        # Once the log is truncated, no other copy of the state may exist if no digest has a majority. The same holds
-        # for the only member, because the learners that have outvoted it may be gone.
+        # Once the log is truncated, this may be the only copy of the state if no digest has a majority. The same
+        # applies to a cluster's only member, because the learners that outvoted it may be gone.
         is_only_member = self._wiring.context.quorum.members == {self._node}
         may_be_only_copy = (is_only_member or isinstance(error, NoMajorityDigestError)) and storage.truncated(LOG)
-        # A snapshot is verified while it is saved, so damage in memory has not reached it.
+        # A snapshot is verified while it is saved, so memory corruption has not affected it.
         if not may_be_only_copy and not isinstance(error, DamagedStateError):
             storage.snapshot_file.set_aside()
         storage.close()
@@ -230,43 +231,46 @@ class Cycle:
             self._wiring.transport.subscribe(self._wiring.channels.incoming(target), self.deliver_for(target))
 
     def deliver_for(self, target: str) -> Deliver:
-        """Return the function that takes the payloads for this target from the transport."""
+        """Return the callback that receives this target's payloads from the transport."""
         return self._wiring.mailbox.deliver
 
     def make_role_group(self, group: str) -> RoleGroup:
-        """Make the roles of this group from what they have stored."""
+        """Create the roles of this group from their stored state."""
         raise NotImplementedError
 
     def stored_records(self, group: str) -> Iterable[Record]:
-        """Return the stored records that new roles of a decree keep in memory."""
+        """Return the stored records that a decree's new roles keep in memory."""
         return ()
 
     def keep_for_restart(self) -> None:
-        """Keep the state that the next incarnation in this process can use. Called only after an orderly stop."""
+        """Keep the state that the next incarnation in this process can reuse. Called only after a clean stop."""
 
     def note_repaired(self) -> None:
-        """Do what has waited for the repair of the store's damaged rows."""
+        """Resume any work that was waiting for the store's damaged rows to be repaired."""
 
     def resign_on_failure(self) -> None:
-        """Resign if this node leads. The actor has failed, so this may send only what needs no write."""
+        """Resign if this node is the leader.
+
+        The actor has failed, so this may only send messages that need no write.
+        """
 
     def _begin(self) -> None:
-        """Make the roles of the log, and let them begin."""
+        """Create and start the log's roles."""
         self._log = self.make_role_group(LOG)
         self._dispatch(LOG, self._node, Begin())
         self._scrub_driver.begin()
-        # The actor sends itself a message, whose arrival shows that it may publish. Before release 4, a
-        # clone also notices this process by that message.
+        # The actor sends itself a message, whose arrival shows that it is allowed to publish. Before release 4, a clone
+        # also detects this process by that message.
         self._post(LOG, Send(self._node, AskReport()))
 
     def _begin_cycle(self) -> list[Item]:
-        """Return what waits for this cycle. The clock is read afterwards, so all of it arrived by the roles' time."""
+        """Return this cycle's items. The clock is read afterwards, so no item arrived later than the roles' time."""
         items = self._wiring.mailbox.take(_CYCLE_MESSAGE_COUNT)
         self._wiring.context.time.milliseconds = self._wiring.clock()
         return items
 
     def _handle(self, items: Iterable[Item]) -> None:
-        """Handle what the mailbox had for this cycle."""
+        """Handle this cycle's items from the mailbox."""
         for item in items:
             match item:
                 case (channel, payload):
@@ -284,10 +288,10 @@ class Cycle:
                 case LocalDelivery():
                     self._dispatch(item.group, self._node, item.message)
                 case Inspection():
-                    # The report is copied, because another thread reads it while the actor goes on.
+                    # The report is copied, because another thread reads it while the actor continues.
                     # Request metrics are only for the node itself, which keeps the reports on the wire small.
                     item.answer(copy.deepcopy(self.report() | {"requests": self._outbox.meter.report()}))
-                    # Redis may have forbidden the node to publish meanwhile. So the actor checks anew that its own
+                    # Redis may have revoked the node's permission to publish. The actor checks again that its own
                     # messages arrive, and later reports show the result.
                     self._frame_checks.loopback.is_heard = False
                 case Failure():
@@ -296,19 +300,19 @@ class Cycle:
                     assert_never(item)
 
     def _receive(self, channel: str, payload: bytes) -> None:
-        """Pass a frame's messages to the roles, unless it is malformed, forged, repeated, or from an unknown store."""
+        """Pass a frame's messages to the roles, unless it is malformed, forged, duplicated or from an unknown store."""
         try:
             if payload[FLAGS] in SHORT_FLAGS:
                 envelope = self._frame_checks.receive_short(channel, payload)
                 if envelope is None:
                     return
             else:
-                # The reader could do this too, but would cost each frame of the steady state two calls.
+                # The reader could do this too, but that would add two calls to every frame in the steady state.
                 envelope = self._decode(payload, channel)
                 if envelope.messages and type(envelope.messages[0].message) in PERIODIC:
                     self._frame_checks.reader.keep(payload, channel, envelope)
-            # A frame that directly follows its sender's last checked frame skips the checks of the sender. Only the
-            # loopback check remains, by which the actor notices that its own messages do not arrive.
+            # A frame that directly follows its sender's last checked frame skips the sender checks. Only the loopback
+            # check remains, which detects that the actor's own messages do not arrive.
             if self._known_senders.lets_pass(channel, envelope):
                 if not self._frame_checks.loopback.is_heard:
                     self._frame_checks.check_loopback(channel, envelope.source)
@@ -321,24 +325,24 @@ class Cycle:
         except MalformedError as error:
             self._frame_checks.refuse_malformed(channel, payload, error)
         except MembershipChangedError as error:
-            # The sender knows newer members, and a node counts only one set of members in each incarnation.
+            # The sender has a newer membership, and a node uses only one membership per incarnation.
             self._wiring.host.restart_with(error.membership)
         except EnvelopeRejectedError as error:
             self._frame_checks.refuse_sender(channel, error)
 
     def _receive_held(self, channel: str, envelope: Envelope) -> None:
         """Pass the messages of a frame to the roles, now that the detector has checked the sender's store."""
-        # The frame was held before the check for duplicates, so that check comes now.
+        # The frame was held before the duplicate check, so that check runs now.
         if self._frame_checks.is_fresh(channel, envelope):
             for group_message in envelope.messages:
                 self._dispatch(group_message.group, envelope.source, group_message.message)
 
     def _dispatch(self, group: str, source: str, message: Message) -> None:
-        """Let the group's roles handle a message, and collect their effects."""
+        """Pass a message to the group's roles, and collect their effects."""
         kind = type(message)
-        # STEADY has the types of the messages of the steady state.
+        # STEADY contains the message types of the steady state.
         if kind not in STEADY:
-            # Outside the steady state a role may read the store, so first write the records that were put off.
+            # Outside the steady state a role may read the store, so write the deferred records first.
             if self._outbox.put_off:
                 self._outbox.catch_up()
             if isinstance(message, _ActorMessage):
@@ -358,14 +362,14 @@ class Cycle:
         if type(message) is Accept and role_group is self._log:
             needs_flush = message.slot % FLUSHED_SLOTS == 0
         else:
-            # An acceptor that confirms a leader holds nothing back.
+            # An acceptor that confirms a leader buffers nothing.
             needs_flush = kind is not ConfirmLeader
         if needs_flush:
             self._touched[group] = role_group
         self._collect(group, effects)
 
     def _handle_itself(self, group: str, source: str, message: _ActorMessage) -> None:
-        """Handle a message that is for the actor, and not for the roles of one group."""
+        """Handle a message for the actor itself rather than for the roles of one group."""
         match message:
             case AskReport():
                 # No actor reads its own node's report. FrameChecks has already answered that request.
@@ -373,7 +377,7 @@ class Cycle:
                     self._reported_to.add(source)
                     self._post(group, Send(source, Report(json.dumps(self.report()).encode())))
             case StoreMismatch():
-                # Another node remembers another store under this node's name. This raises if the node has to stop.
+                # Another node has recorded a different store under this node's name. This raises if the node must stop.
                 warning = self._peers.handle_mismatch(source, message)
                 if warning:
                     self._rejections.warn_once("refused", source, warning)
@@ -385,10 +389,10 @@ class Cycle:
                 assert_never(message)
 
     def _forget(self, client: str, message: ForgetDecrees) -> None:
-        """Let the roles of each named decree forget it, and confirm that to the client.
+        """Make the roles of each named decree forget it, and send the client a confirmation.
 
-        Before TRIM_RELEASE the request is ignored, because a node of an older release could not read the records
-        and answers.
+        Before TRIM_RELEASE the request is ignored, because a node of an older release could not read the resulting
+        records and responses.
         """
         if self._wiring.context.releases.cluster >= TRIM_RELEASE:
             for name in message.names:
@@ -396,14 +400,14 @@ class Cycle:
             self._post(LOG, Send(client, DecreesForgotten(message.number, self.kind)))
 
     def _open_decree(self, group: str, source: str, message: Message) -> None:
-        """Handle a message for a decree whose roles are not in memory: on the fast path, or else by new roles."""
+        """Handle a message for a decree whose roles are not in memory, either on the fast path or with new roles."""
         if not is_decree(group):
             self._rejections.refuse("group", source, f"there is no group {group!r}")
             return
         is_fast_path_done = group in self._fast_path_records
         if is_fast_path_done:
-            # The fast path has taken an earlier message of this cycle, and the new roles have to read its records.
-            # The end of the cycle writes them again, with a sync where one is needed.
+            # The fast path handled an earlier message in this cycle, and the new roles must read its records. They are
+            # written again at the end of the cycle, with a sync if needed.
             self._wiring.storage.write(self._fast_path_records.pop(group), sync=False)
         try:
             effects = None if is_fast_path_done else self._answer_decree(group, source, message)
@@ -423,7 +427,7 @@ class Cycle:
     # ---- effects -----------------------------------------------------------------------------------------------------
 
     def _collect(self, group: str, effects: Effects) -> None:
-        """Start and cancel timers at once, and keep all other effects for the end of the cycle."""
+        """Start and cancel timers immediately, and buffer all other effects until the end of the cycle."""
         outbox = self._outbox
         outbox.records += effects.persist
         if effects.announce or effects.save:
@@ -437,17 +441,17 @@ class Cycle:
             self._node_events.collect(group, effects.send_local)
         if group == LOG:
             return
-        # Count the values that a decree's roles now keep in memory, because eviction goes by their size. A decree on
-        # the fast path has no roles, and so is not in `_touched`.
+        # Count the values that a decree's roles now keep in memory, because eviction is based on their size. A decree
+        # on the fast path has no roles, and so is not in `_touched`.
         if effects.persist and group in self._touched:
             self._decrees.count_bytes(group, effects.persist)
 
     def _post(self, group: str, send: Send) -> None:
-        """Send a message at the end of the cycle."""
+        """Queue a message to be sent at the end of the cycle."""
         self._outbox.sends.append((group, send))
 
     def _end_cycle(self) -> None:
-        """Collect what the roles have held back, write, and send. Then do the same for each piece of postponed work."""
+        """Flush the roles, write, and send. Then repeat these steps for each unit of deferred work."""
         touched = self._touched
         while True:
             for group, role_group in touched.items():
@@ -460,7 +464,7 @@ class Cycle:
             if self._fast_path_records or self._reported_to:
                 self._fast_path_records.clear()
                 self._reported_to.clear()
-            # No other node waits for what follows.
+            # No other node is waiting for the remaining steps.
             while self._snapshot_parts:
                 self.save(self._snapshot_parts.pop(0))
             if self._node_events.has_news:
@@ -470,14 +474,14 @@ class Cycle:
                 # Decrees were used, and all their records are written now.
                 touched.clear()
                 self._decrees.evict_idle(self._timers)
-            # The worker is the role that postpones work. Each further pass of this loop carries out one piece of it.
+            # The worker is the role that defers work. Each further loop iteration executes one unit of it.
             if self._log.worker is None or not self._log.worker.backlog:
                 return
             touched[LOG] = self._log
             self._collect(LOG, self._log.work())
 
     def save(self, part: SnapshotPart) -> None:
-        """Save a part of a snapshot. This does nothing, because only a subclass with a replica has snapshots."""
+        """Save a snapshot part. Does nothing here, because only subclasses with a replica have snapshots."""
 
     # ---- status ------------------------------------------------------------------------------------------------------
 

@@ -1,14 +1,14 @@
-"""Decide whether an actor's roles may have a frame, and report the frames that are refused.
+"""Validate incoming frames before they reach an actor's roles, and report rejected frames.
 
-A frame has to pass three checks, in this order:
+A frame must pass three checks, in this order:
 
-1. `Peers` checks the sender's name, store and members.
-2. The detector checks that the sender's store is no old copy. It may hold the frame until the store has shown that.
-3. The duplicate filter checks that the frame's number is new.
+1. `Peers` checks the sender's name, store and membership.
+2. The detector checks that the sender's store is not stale. It may hold the frame until the store has proved that.
+3. The duplicate filter checks that the frame's sequence number is new.
 
-A repeat is restored to its original first, and then gets the same checks.
+A repeat (a short frame that refers to an earlier one) is first expanded to its original, and then checked as usual.
 
-A sender whose frame has passed becomes a known sender, and its next frame may skip these checks.
+Once a frame has passed, its sender becomes a known sender, whose next frame may skip these checks.
 """
 
 from redpaxos.actors.fast_path.known_senders import KnownSenders
@@ -29,12 +29,12 @@ from redpaxos.paxos.messages.wire import AskReport
 from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 from redpaxos.paxos.storage.cluster_id import UNREAD_ID
 
-# The index of the byte that names a frame's wire version.
+# The index of the byte that holds a frame's wire version.
 _VERSION_INDEX = 2
 
 
 class FrameChecks:
-    """The checks of the frames that arrive at one actor."""
+    """Validates the frames that one actor receives."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class FrameChecks:
         self.reader = FrameReader(wiring.codec)
 
     def receive_short(self, channel: str, frame: bytes) -> Envelope | None:
-        """Return the envelope for which a repeat stands. Else ask for its original, or answer such a question."""
+        """Expand a repeat to its envelope. Otherwise request the missing original, or reply to such a request."""
         content = self.reader.read(frame, channel)
         if isinstance(content, Envelope):
             return content
@@ -69,23 +69,24 @@ class FrameChecks:
             return None
         source = Channels.sending_node(channel)
         self._outbox.ask_original(source, AskOriginal(content.digest))
-        # Only a founded cluster repeats frames. A new node must not found another while it waits for the original.
+        # Only a bootstrapped cluster sends repeats. A new node must not bootstrap another while it waits for the
+        # original.
         if not self._context.cluster_id.known:
             self._context.cluster_id.note_foreign_cluster(source, UNREAD_ID, self._context.time.milliseconds)
-        # An actor that may not publish gets no answer, and has to notice why.
+        # An actor that is not allowed to publish gets no reply, and must detect the cause.
         if not self.loopback.is_heard:
             self.check_loopback(channel, source)
         return None
 
     def passes_all(self, channel: str, envelope: Envelope) -> bool:
-        """Return whether the roles may have the frame now, or raise what Peers and the detector raise."""
+        """Return whether the frame can be passed to the roles now. Errors from Peers and the detector propagate."""
         # The store is checked first. A new store numbers its frames from 1, and these must not count as duplicates.
         self._outbox.records += self._peers.check_envelope(channel, envelope)
         if not self.loopback.is_heard:
             self.check_loopback(channel, envelope.source)
         if envelope.source == self._node and not envelope.cluster_id:
             self._prove_id(envelope)
-        # The check above may have learned of the cluster's turn, and then the detector has to see this frame.
+        # The check above may have revealed that the upgrade is finalized. The detector must then see this frame.
         if not self._detector.is_enabled:
             self._rollback_driver.start_if_finalized()
         effects = self._detector.receive(channel, envelope)
@@ -99,34 +100,34 @@ class FrameChecks:
         return True
 
     def _prove_id(self, envelope: Envelope) -> None:
-        """Answer the node's other actor, which lacks the cluster's id, if it asks for a proof (membership/id_proof.py).
+        """Reply if the node's other actor lacks the cluster id and requests a proof (membership/id_proof.py).
 
-        Any frame of this actor is such a proof. So it sends its short test message, and no report.
+        Any frame from this actor is a valid proof, so it sends its short test message instead of a report.
         """
         is_asked = GroupMessage(LOG, AskReport()) in envelope.messages
         if is_asked and self._context.cluster_id.known:
             self._outbox.sends.append((LOG, Send(self._node, AskReport())))
 
     def is_fresh(self, channel: str, envelope: Envelope) -> bool:
-        """Note the frame's number, and return False for a duplicate."""
-        # A known sender shares the filter's record of numbers, which the filter may replace here. So the sender is
-        # known no longer, until it has passed all checks again.
+        """Record the frame's sequence number, and return False for a duplicate."""
+        # A known sender shares the filter's record of sequence numbers, which the filter may replace here. So forget
+        # the sender until it has passed all checks again.
         self._known_senders.pop(channel, None)
         sender = (channel, envelope.store_id)
         if self.duplicate_filter.is_fresh(sender, envelope.incarnation, envelope.sequence):
             return True
         if envelope.mark is not None:
-            # A node repeats numbers if its machine was reverted to an earlier state. So the detector tells it the
-            # highest number that came here, by which the node notices that.
+            # A node reuses sequence numbers if its machine was rolled back. The detector sends it the highest number
+            # received here, so that the node can detect the rollback.
             highest = self.duplicate_filter.highest(sender, envelope.incarnation)
             self._outbox.detector_sends += self._detector.note_repeated(channel, envelope, highest).send
         return False
 
     def _note_known_sender(self, channel: str, envelope: Envelope) -> None:
-        """Let the channel's next frame skip the checks that this frame has passed, if they would end the same way."""
+        """Let the channel's next frame skip the checks that this frame passed, if their result would be the same."""
         if not self._detector.is_alive or not self._peers.passes_again(envelope):
             return
-        # A witness is what the detector knows of the sender's store. A client has no store, and needs no witness.
+        # A witness is the detector's record of the sender's store. A client has no store, and needs no witness.
         witness = self._detector.witness_of(envelope)
         is_client = not envelope.store_id
         if is_client or witness is not None:
@@ -134,12 +135,12 @@ class FrameChecks:
             self._known_senders.add(channel, envelope, seen, None if is_client else witness)
 
     def check_loopback(self, channel: str, source: str) -> None:
-        """Note that a frame came. Send the actor's message to itself again if that message is overdue.
+        """Record that a frame arrived, and resend the loopback message if it is overdue.
 
-        An actor sends a message to itself to find out whether the server lets it publish.
+        An actor sends a message to itself to find out whether the server allows it to publish.
         """
         if channel in self._outbox.inner_channels:
-            # The node's other actor may have handed this frame over, which shows nothing about the transport.
+            # The node's other actor may have handed this frame over, which proves nothing about the transport.
             return
         if not self.loopback.is_missed(source):
             return
@@ -150,18 +151,18 @@ class FrameChecks:
             self._rejections.warn_once("unheard", self._node, warning)
 
     def refuse_sender(self, channel: str, error: EnvelopeRejectedError) -> None:
-        """Count a frame whose sender Peers has rejected, unless that is ordinary. Send the error's answer, if any."""
-        # An error without a kind is part of an ordinary start, such as a wait for the cluster's id, and is not counted.
+        """Count a frame whose sender Peers rejected, unless that is expected. Send the error's reply, if any."""
+        # An error without a kind is part of a normal start, such as waiting for the cluster id, and is not counted.
         if error.kind:
             self._rejections.refuse(error.kind, error.sender, str(error), quietly=error.is_transient)
         if not error.is_transient:
-            # The cause will not pass by itself, so the node's status has to name the sender.
+            # The cause will not resolve itself, so the node's status must list the sender.
             self._peers.note_refused(channel, str(error))
         if error.answer is not None:
             self._outbox.sends.append((LOG, error.answer))
 
     def refuse_malformed(self, channel: str, payload: bytes, error: MalformedError) -> None:
-        """Count a malformed frame. Note another wire version or secret, so that the node's status can name it."""
+        """Count a malformed frame. Record a mismatched wire version or secret for the node's status."""
         self._rejections.refuse(error.kind, channel, f"{error}, on {channel}")
         if error.kind == "wire version":
             self._peers.note_version(channel, payload[_VERSION_INDEX])

@@ -29,12 +29,12 @@ from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.snapshot import SnapshotPart, verify_in_steps
 
 _FINAL_SNAPSHOT_MILLISECONDS = 300
-# A report has the revisions of the last multiple of each of these, so that nodes at different slots have one in common.
+# A report includes the revision at the last multiple of each stride, so that nodes at different slots share a slot.
 _SLOT_STRIDES = (16, 256, 4096)
 
 
 class LearnerCycle(Cycle):
-    """Learns decisions from the leader, or from the votes that it asked acceptors for."""
+    """Learns decisions from the leader, or from votes that it requests from acceptors."""
 
     kind = "learner"
     store = "log"
@@ -45,30 +45,30 @@ class LearnerCycle(Cycle):
         self._answer_decree = partial(answer_as_learner, wiring.storage)
 
     def subscribe(self) -> None:
-        """Subscribe also to the channel on which clients and acceptors reach this actor."""
+        """Also subscribe to the channel on which clients and acceptors reach this actor."""
         super().subscribe()
         channels = self._wiring.channels
         self._wiring.transport.subscribe(channels.incoming(self._node + LEARNER_SUFFIX), self._wiring.mailbox.deliver)
 
     def make_role_group(self, group: str) -> RoleGroup:
-        """Make the learner of this group from what it has stored."""
+        """Create the group's learner from its stored state."""
         former = self.take_former_replica(group)
         return assemble_learner(self._wiring.context, group, self._wiring.storage, former=former)
 
     def stop(self) -> None:
-        """Save a last snapshot if that is quick, so that the next start has less to execute."""
+        """Save a final snapshot if that is quick, so that the next start has less to replay."""
         try:
-            # Without roles the actor has never begun. A restart in this process keeps the state in memory instead.
+            # Without roles, the actor never started. A restart in this process keeps the state in memory instead.
             if self._log.roles and not self._wiring.host.will_restart():
                 with contextlib.suppress(StorageError, DamagedStateError):
                     self._save_final_snapshot()
         finally:
-            super().stop()  # Whatever was raised, the node waits for this actor's end.
+            super().stop()  # Even after an exception, the node waits for this actor to stop.
 
     def take_former_replica(self, group: str) -> Replica | None:
-        """Return the log's replica that the previous incarnation has left in memory, once; None for a decree.
+        """Return the log replica that the previous incarnation left in memory, only once. Return None for a decree.
 
-        The new roles take over its state, which saves restoring that from disk.
+        The new roles take over its state, which avoids restoring it from disk.
         """
         if group != LOG:
             return None
@@ -83,12 +83,12 @@ class LearnerCycle(Cycle):
             self._wiring.host.keep_replica(replica)
 
     def note_repaired(self) -> None:
-        """Restart the node if a damaged row has kept its replica from replaying the log."""
+        """Restart the node if a damaged row prevented its replica from replaying the log."""
         if any(isinstance(role, DamagedReplay) for role in self._log.roles):
             self._node_events.restart_after_cycle()
 
     def report(self) -> dict[str, Any]:
-        """Return how far the log is learned and executed, together with what every actor reports."""
+        """Return the base report, plus how far the log has been learned and executed."""
         learner = self._log.role(CatchingUpLearner)
         replica = self._log.role(Replica)
         return super().report() | {
@@ -121,16 +121,16 @@ class LearnerCycle(Cycle):
         return sorted(revisions.items())
 
     def _key_check_report(self, replica: Replica) -> dict[str, int]:
-        """Return the age of the last complete check of all keys; nothing before the first."""
+        """Return the age of the last complete check of all keys; empty before the first check."""
         checked_at = replica.state_checked_at_milliseconds
         return {} if checked_at is None else {"key_check_age_seconds": (self._wiring.clock() - checked_at) // 1000}
 
     def _quota_report(self, replica: Replica) -> dict[str, int]:
-        """Return the size of the state and its quota; nothing while the replica has no state."""
+        """Return the size of the state and its quota; empty while the replica has no state."""
         if replica.is_without_state:
             return {}
         quota = replica.executor.quota
-        # A new cluster shows its quota already before the first write, which sets it.
+        # A new cluster reports its quota even before the first write, which sets it.
         coming_bytes = 0 if replica.next_slot else first_quota_bytes(self._wiring.context.releases)
         report = {"state_bytes": quota.used_bytes, "quota_bytes": quota.limit_bytes or coming_bytes}
         if quota.is_rejecting:
@@ -147,18 +147,18 @@ class LearnerCycle(Cycle):
     def save(self, part: SnapshotPart) -> None:
         """Save a part of a snapshot. Only the last part has a digest."""
         if part.digest:
-            # The log is synced first, because a snapshot that is ahead of its log is useless. That includes the
-            # records whose writing the outbox has put off.
+            # Sync the log first, including the deferred records, because a snapshot that is ahead of its log is
+            # useless.
             self._outbox.catch_up()
             self._wiring.storage.write((), sync=True)
-        # The log is truncated below a snapshot, so the snapshot is tested first. A replica without state has copied
+        # The log is truncated below a snapshot, so the snapshot is tested first. A replica without state copied
         # the snapshot from another replica, which has tested it.
         test = None if self._log.role(Replica).is_without_state else self._can_restore
         self._wiring.storage.snapshot_file.save(part, test)
 
     def _can_restore(self, parts: Iterable[SnapshotPart]) -> bool:
         """Return whether a new snapshot can be restored. Runs on the snapshot file's thread."""
-        # The only member truncates on its own snapshot alone, so it first reads all of it back.
+        # A cluster's only member relies on its own snapshot alone to truncate, so it first reads all of it back.
         if len(self._wiring.context.quorum.members) == 1 and not all(verify_in_steps(parts)):
             line = f"{self._node} cannot truncate its log, because its new snapshot is damaged: check the disk"
             self._wiring.host.warn("snapshot_damaged", line)
@@ -170,7 +170,7 @@ class LearnerCycle(Cycle):
                 for name, make in self._wiring.context.machines
                 if make is not standard.get(name)
             }
-            # Only users' machines are tested. The standard ones are known to restore what they have saved.
+            # Only user-defined state machines are tested. The standard ones are known to restore their snapshots.
             if machines:
                 # The last part has the digest, and none of the machines' state.
                 verify_snapshot((part.content for part in parts if not part.digest), machines)
@@ -183,13 +183,13 @@ class LearnerCycle(Cycle):
         return True
 
     def _save_final_snapshot(self) -> None:
-        """Save a last snapshot. If that takes too long, stop, and keep the previous one."""
+        """Save a final snapshot. If that takes too long, give up and keep the previous one."""
         replica = self._log.role(Replica)
         deadline = self._wiring.clock() + _FINAL_SNAPSHOT_MILLISECONDS
-        # The replica answers with the first parts of a snapshot, if it saves one.
+        # The replica returns the first parts of a snapshot, if it saves one.
         effects = replica.handle(self._node, Stopping())
         while effects.save and self._wiring.clock() < deadline:
             for part in effects.save:
                 self.save(part)
-            # The replica gives its next parts when its timer expires, which is not waited for here.
+            # The replica returns its next parts when its timer expires. Fire the timer without waiting.
             effects = replica.handle(self._node, Expired(SAVE))

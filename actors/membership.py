@@ -1,6 +1,6 @@
-"""Record the members in a node's stores before it starts, and refuse stores that do not fit them.
+"""Record the members in a node's stores before it starts, and reject stores that do not match them.
 
-paxos/membership/eligibility.py has the rules, and returns an objection as text if one is broken.
+The rules are in paxos/membership/eligibility.py, whose functions return an error text if one is violated.
 """
 
 from collections.abc import Iterable, Mapping
@@ -17,31 +17,32 @@ from redpaxos.paxos.storage.formats import Releases
 
 
 class NotAMemberError(StoreMismatchError):
-    """The members have no seat for this node's acceptor store."""
+    """This node's acceptor store does not belong to any member."""
 
 
 class ReplacedMemberError(NotAMemberError):
-    """This node's acceptor store has voted, but its name has come back on another disk since."""
+    """This node's acceptor store has voted, but its name has since rejoined with another disk."""
 
 
 class BannedStoreError(StoreMismatchError):
-    """An earlier run has found that a store of this node is behind."""
+    """An earlier run found that one of this node's stores is stale."""
 
 
 def check_members(node: str, stores: Mapping[str, Storage], members: Iterable[str]) -> None:
-    """Record the cluster's first members in each store.
+    """Record the cluster's initial members in each store.
 
-    Once the node has taken part, raise StoreMismatchError if it is given any that never were members.
+    Once the node has participated, raise StoreMismatchError if the given members were never the cluster's members.
     """
     asked = first_members(members)
     for name, store in stores.items():
         facts = StoreFacts(store)
         if facts.first_members == asked.shown:
             continue
-        # The operator may also give the members of a later time, which the store knows already.
+        # The operator may also pass a later membership that the store already knows.
         if facts.first_members and facts.later_members.follows(asked):
             continue
-        # The store is new, or the operator corrects the first members, which is allowed until the node takes part.
+        # The store is new, or the operator is correcting the initial members, which is allowed until the node
+        # participates.
         objection = objection_to_correction(node, name, stores, asked)
         if objection:
             raise OptionMismatchError(objection)
@@ -49,7 +50,7 @@ def check_members(node: str, stores: Mapping[str, Storage], members: Iterable[st
 
 
 def check_peer_stores(node: str, stores: Mapping[str, Storage]) -> None:
-    """Raise StoreMismatchError if a store is an old copy, or remembers another store of this node than it has."""
+    """Raise StoreMismatchError if a store is stale, or has recorded a different id for this node's other store."""
     for name, store in stores.items():
         if StoreFacts(store).is_copied:
             raise BannedStoreError(str(StoreBehindError(node, name, "another process")))
@@ -59,7 +60,7 @@ def check_peer_stores(node: str, stores: Mapping[str, Storage]) -> None:
 
 
 def check_cluster_id(node: str, stores: Mapping[str, Storage], given: str) -> None:
-    """Raise StoreMismatchError if a store belongs to another cluster than the one with the given id."""
+    """Raise StoreMismatchError if a store belongs to a cluster with a different id."""
     if not given:
         return
     for name, store in stores.items():
@@ -72,13 +73,13 @@ def check_cluster_id(node: str, stores: Mapping[str, Storage], given: str) -> No
 
 
 def cluster_id_for_actor(stores: Mapping[str, Storage], given: str = "") -> ClusterId:
-    """Return the object in which one actor keeps the cluster's id. `given` is the operator's --cluster-id."""
+    """Return the object that holds the cluster id for one actor. `given` is the operator's --cluster-id."""
     # The second argument is the id of the acceptor's store; empty on a node without an acceptor.
     return ClusterId(given, stores[ACCEPTOR_STORE].identity.store_id if ACCEPTOR_STORE in stores else "")
 
 
 def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) -> Membership:
-    """Return the latest members that a store or the caller knows, and record them in all stores.
+    """Return the latest membership known to a store or the caller, and record it in all stores.
 
     Raise StoreMismatchError if the acceptor's store does not belong to a member.
     """
@@ -86,36 +87,37 @@ def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) 
     candidates = [known, *(each.later_members for each in facts.values())]
     latest = max(candidates, key=lambda members: members.number)
     if "log" in stores:
-        # The log store may have learned decisions on still later members, which no store has recorded as such yet.
+        # The log store may have learned of later membership changes that no store has recorded as its membership yet.
         latest = learned_members(node, latest, stores["log"])
     if ACCEPTOR_STORE in stores:
         _take_seat(node, stores[ACCEPTOR_STORE], facts[ACCEPTOR_STORE], latest)
-    # A name that came back has a seat for one acceptor store, so a node without an acceptor cannot be that member.
+    # The member id of a rejoined name belongs to one acceptor store, so a node without an acceptor cannot be that
+    # member.
     elif node in latest.returned:
         raise StoreMismatchError(
             f"node {node} has the name of a member that came back on a new disk, but no acceptor: use another name"
         )
     for name, store in stores.items():
         if facts[name].later_members.number < latest.number:
-            # These members were decided, so the cluster has turned to the release that they need. Once that is
-            # recorded, this node's frames name that release. An older node refuses such frames, and so cannot misread
-            # the members.
+            # This membership was decided, so the cluster has finalized the release that it requires. Once that is
+            # recorded, this node's frames carry that release. An older node rejects such frames, and so cannot misread
+            # the membership.
             store.write((facts[name].note_later_members(latest), *Releases().turn_to(latest.needed_release)), sync=True)
     return latest
 
 
 def _take_seat(node: str, acceptor: Storage, facts: StoreFacts, members: Membership) -> None:
-    """Raise NotAMemberError if the members have no seat for this store.
+    """Raise NotAMemberError if this store does not belong to a member.
 
-    Record the seat of a name that has come back.
+    If the node's name has rejoined, record its member id.
     """
     objection = objection_to_voting(node, facts, members)
     if objection:
-        # The store has voted, and its name is still a member's: so the name has come back on another disk.
+        # The store has voted and its name is still a member, so the name has rejoined with another disk.
         if facts.is_admitted and node in members.members:
             raise ReplacedMemberError(objection)
         raise NotAMemberError(objection)
-    # The store has to remember which of the name's seats is its own.
+    # The store must record which of the name's member ids is its own.
     if node in members.returned:
         seat = members.member_id_of(node)
         if not facts.has_member_id(seat):
@@ -123,7 +125,7 @@ def _take_seat(node: str, acceptor: Storage, facts: StoreFacts, members: Members
 
 
 def joined_membership(node: str, acceptor: Storage) -> Membership | None:
-    """Return the latest members in the acceptor's store if this node joined them later, or None."""
+    """Return the latest membership in the acceptor's store if this node joined after bootstrap, or None."""
     known = StoreFacts(acceptor).later_members
-    # The members name a store only for those that joined later.
+    # A membership includes store ids only for the members that joined later.
     return known if known.store_of(node) == acceptor.identity.store_id else None

@@ -1,4 +1,4 @@
-"""Collect what an actor's roles report about the whole node: which node leads, and whether this one has to stop."""
+"""Collect the role events that affect the whole node, such as leader changes and reasons to stop or restart."""
 
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -14,7 +14,7 @@ from redpaxos.paxos.messages import local
 from redpaxos.paxos.storage.cluster_id import founding_value
 from redpaxos.paxos.values import Command
 
-# After these the roles in memory no longer fit the stores, so the node restarts.
+# After these events the in-memory roles no longer match the stores, so the node restarts.
 _RESTART_CAUSES = (local.StateTransferred, local.NeedsSnapshot, local.Restored)
 # The name of each transition in the log. These never change.
 _TRANSITIONS: dict[type, str] = {
@@ -33,17 +33,17 @@ _TRANSITIONS: dict[type, str] = {
     local.NeedsSnapshot: "snapshot_needed",
     local.Restored: "snapshot_received",
 }
-# A report has so many of the latest changes of leader.
+# The number of recent leader changes in a report.
 _CHANGE_COUNT = 10
 _DamageEvent = local.DamageFound | local.DamageRepaired
 NODE_EVENTS = frozenset(
     (*_TRANSITIONS, local.ReadyToStop, local.ConflictingVotes, local.MembersDecided, local.IdDrawn, local.RunJob)
 ) | {local.DamageFound, local.DamageRepaired, local.SnapshotDamaged}
-"""The types of the local messages that concern the node."""
+"""The types of the local messages that affect the node."""
 
 
 class NodeEvents:
-    """The node events of one actor."""
+    """Logs one actor's node events, and forwards them to the node."""
 
     def __init__(
         self, actor_name: str, wiring: Wiring, rejections: Rejections, note_damage: Callable[[_DamageEvent], None]
@@ -55,19 +55,19 @@ class NodeEvents:
         self.class_threads = ClassThreads(wiring.context.node, wiring.mailbox, wiring.start_thread)
         self._has_retired = False  # Whether the node has given up leadership in order to stop.
         self._will_restart = False
-        self._has_learned_members = False  # Whether a change of members was decided.
-        # Whether notify_node() may have anything to tell.
+        self._has_learned_members = False  # Whether a membership change was decided.
+        # Whether notify_node() may have anything to report.
         self.has_news = False
-        # The latest terms of leadership: when each began, its leader, and why.
+        # The most recent leadership terms, as start time, leader and cause.
         self._changes: deque[tuple[int, str, str]] = deque(maxlen=_CHANGE_COUNT)
-        self._change_count = 0  # Also counts the terms that have left `_changes`.
-        # Since when this node has known no leader; None while it knows one.
+        self._change_count = 0  # Includes the terms that were dropped from `_changes`.
+        # When this node lost track of the leader; None while it knows one.
         self._leaderless_since: int | None = None
-        # Whether this node takes part in a transfer of leadership.
+        # Whether this node is involved in a leadership transfer.
         self._is_transfer = False
 
     def collect(self, group: str, messages: Iterable[local.LocalMessage]) -> None:
-        """Log the transitions at once, and remember what the node has to know."""
+        """Log transitions immediately, and record the events that the node must be notified of."""
         self.has_news = True
         for message in messages:
             if isinstance(message, local.RunJob):
@@ -81,11 +81,11 @@ class NodeEvents:
             elif isinstance(message, local.MembersDecided):
                 self._has_learned_members = True
             elif isinstance(message, local.IdDrawn):
-                # The cluster agrees on its id by a decree, so the id that this node has drawn is only proposed.
+                # The cluster agrees on its id through a decree, so the id that this node generated is only a proposal.
                 founding = Command(message.cluster_id, founding_value(message.release))
                 self._wiring.mailbox.put_local(LocalDelivery(FOUNDING, local.Propose((founding,))))
             elif isinstance(message, local.ConflictingVotes):
-                # The ballot's owner has proposed two values at one ballot, so it runs on an old copy of its store.
+                # The ballot's owner proposed two values at one ballot, so it is running on a stale store.
                 self._rejections.refuse("contradicted", message.ballot.node, f"{group!r}: {message}")
             elif type(message) in _TRANSITIONS and not is_decree(group):
                 # Decrees have no lasting leader, and are too many to log.
@@ -95,12 +95,12 @@ class NodeEvents:
                     self._will_restart = True
 
     def restart_after_cycle(self) -> None:
-        """Have the node restart when this cycle's records are written."""
+        """Restart the node after this cycle's records are written."""
         self.has_news = True
         self._will_restart = True
 
     def notify_node(self) -> None:
-        """Tell the node about the events, after everything before them was written and sent."""
+        """Notify the node of the events. Called after all preceding effects have been written and sent."""
         self.has_news = False
         if self._has_retired:
             self._has_retired = False
@@ -108,17 +108,17 @@ class NodeEvents:
         if self._has_learned_members:
             self._has_learned_members = False
             context = self._wiring.context
-            # The decision is in the store by now, and the latest members are read from there.
+            # The decision is in the store by now, so read the latest membership from there.
             members = learned_members(context.node, context.membership, self._wiring.storage)
             if members != context.membership:
                 self._wiring.host.restart_with(members)
         if self._will_restart:
-            # The roles in memory are outdated. The next incarnation begins with what is on disk.
+            # The in-memory roles are outdated. The next incarnation starts from the state on disk.
             self._will_restart = False
             self._wiring.host.restart_with(self._wiring.context.membership)
 
     def report(self) -> dict[str, Any]:
-        """Return the changes of leader that this incarnation has seen."""
+        """Return the leader changes that this incarnation has seen."""
         now = self._wiring.clock()
         changes = []
         for began_at, leader, cause in self._changes:
@@ -126,10 +126,10 @@ class NodeEvents:
         return {"leader_change_count": self._change_count, "leader_changes": changes}
 
     def _note_leadership(self, message: local.LocalMessage) -> None:
-        """Keep what the report says about changes of leader. `Following` without a leader means that none is known."""
+        """Record leader changes for the report. `Following` without a leader means that no leader is known."""
         now = self._wiring.clock()
         if isinstance(message, local.TakeLeadership | local.PauseProposing | local.ResumeProposing):
-            # The first two begin a transfer, at the next leader and at the present one. The third says that it failed.
+            # The first two start a transfer, on the next and the current leader. The third means that it failed.
             self._is_transfer = not isinstance(message, local.ResumeProposing)
         elif isinstance(message, local.Following) and message.leader:
             self._changes.append((now, message.leader, self._cause(message.leader, now)))
@@ -140,7 +140,7 @@ class NodeEvents:
             self._leaderless_since = now
 
     def _cause(self, leader: str, now: int) -> str:
-        """Say why a term begins, as far as this node can tell."""
+        """Return why a new term started, as far as this node knows."""
         if not self._changes:
             return "the first leader after this node's start"
         _, former, _ = self._changes[-1]
@@ -149,7 +149,7 @@ class NodeEvents:
         if self._leaderless_since is None and leader == former:
             return f"{leader} was elected again"
         if self._leaderless_since is None:
-            # This node has heard the new leader before it missed the former one, so it cannot tell why.
+            # This node saw the new leader before the former one timed out, so the cause is unknown.
             return f"the leader changed from {former} to {leader}"
         election_seconds = (now - self._leaderless_since) / 1000
         return f"{former} fell silent or lost its quorum; the election took {election_seconds:.2f} s"

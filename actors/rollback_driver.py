@@ -1,4 +1,4 @@
-"""Carry out the effects of an actor's rollback detector.
+"""Execute the effects of an actor's rollback detector.
 
 Like a role, the detector (paxos/rollback_detection/detector.py) is pure. It starts when release 4 is finalized.
 """
@@ -17,7 +17,7 @@ from redpaxos.paxos.releases import ROLLBACK_DETECTION_RELEASE
 from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 
 ROLLBACK_GROUP = ""
-"""Stands in place of a group's name in the timers of the detector."""
+"""The placeholder group name for the detector's timers."""
 
 
 class RollbackDriver:
@@ -34,7 +34,7 @@ class RollbackDriver:
         dispatch: Callable[[str, str, Message], None],
         resume: Callable[[str, Envelope], None],
     ) -> None:
-        """`dispatch` gives a message to the roles of a group, and `resume` gives them a frame that was held."""
+        """`dispatch` passes a message to a group's roles, and `resume` passes them a frame that was held."""
         self._wiring = wiring
         self._node = wiring.context.node
         self._detector = detector
@@ -50,17 +50,17 @@ class RollbackDriver:
             self.apply(self._detector.turn())
 
     def apply(self, effects: Effects) -> None:
-        """Carry out effects of the detector, and then resume the frames that it holds no longer."""
+        """Execute the detector's effects, then resume the frames that it has released."""
         self._outbox.records += effects.persist
         self._outbox.detector_sends += effects.send
         self._timers.change(ROLLBACK_GROUP, effects.timers)
-        # Each local message of the detector names a member whose store may be stale. The roles first stop counting
-        # that member's answers, so that no resumed frame completes a quorum with them.
+        # Each local message from the detector names a member whose store may be stale. The roles first stop counting
+        # that member's responses, so that they cannot complete a quorum together with a resumed frame.
         for doubted in effects.send_local:
-            # Only the log and the decrees with a running timer count answers. A decree decides one named value.
+            # Only the log and the decrees with a running timer count responses. A decree decides one named value.
             for group in sorted({LOG, *self._timers.groups()} - {ROLLBACK_GROUP}):
                 self._dispatch(group, self._node, doubted)
-        # The detector is alive only once no twin has answered its search.
+        # The detector is alive only after its search has found no clone.
         if self._detector.is_alive:
             self._wiring.host.found_no_clone()
         if self._detector.heard:
@@ -69,9 +69,9 @@ class RollbackDriver:
             self._resume(*self._detector.resumed.popleft())
 
     def _restart_if_reverted(self) -> None:
-        """Restart the node if another one has got more frames from this actor than the actor remembers sending."""
+        """Restart the node if a peer has received more frames from this actor than the actor remembers sending."""
         while self._detector.heard:
-            # Each item is another node's word on the highest frame number that it got from this actor on a channel.
+            # Each item is the highest sequence number that a peer reports having received from this actor on a channel.
             heard = self._detector.heard.pop()
             if heard.sequence > self._outbox.sequence_counter.last(heard.channel):
                 warning = "has forgotten messages that it sent: its VM was reverted to a snapshot"

@@ -14,7 +14,7 @@ from redpaxos.paxos.scrub.repair import REPAIR, Repair
 from redpaxos.paxos.scrub.scrubber import SCRUB, Scrubber
 
 SCRUB_TIMERS = (SCRUB, REPAIR)
-"""These run as timers of the log, but its roles are not told of them."""
+"""These run as timers of the log, but are not delivered to its roles."""
 
 
 class ScrubDriver:
@@ -23,7 +23,7 @@ class ScrubDriver:
     def __init__(
         self, wiring: Wiring, store: str, collect: Callable[[str, Effects], None], repaired: Callable[[], None]
     ) -> None:
-        """`collect` carries out effects, and `repaired` is called when the last damaged row is gone."""
+        """`collect` executes effects, and `repaired` is called when no damaged rows remain."""
         self._wiring = wiring
         self._store = store
         self._collect = collect
@@ -37,13 +37,13 @@ class ScrubDriver:
         self._collect(LOG, self._scrubber.begin())
 
     def expired(self, timer: str) -> None:
-        """Take the next step of the check or of the repair. A learner checks its snapshot with each pass."""
+        """Run the next step of the check or the repair. A learner also checks its snapshot in each pass."""
         if timer == SCRUB and self._store == "log" and self._scrubber.is_between_passes:
             self._collect(LOG, snapshot_check.NEXT_STEP)
         self._collect(LOG, self._scrubber.step() if timer == SCRUB else self._repair.expired())
 
     def receive(self, source: str, message: RepairMessage) -> None:
-        """Send a copy of a row, if this kind of store is asked, or take one."""
+        """Reply to a request for a copy of a row if it is for this kind of store, or accept a copy."""
         match message:
             case AskCopy():
                 asked_store = "acceptor" if message.wants_vote else "log"
@@ -56,7 +56,7 @@ class ScrubDriver:
                 assert_never(message)
 
     def note(self, event: DamageFound | DamageRepaired) -> None:
-        """Log that a row is damaged, and have it repaired, or log that it is repaired."""
+        """Log a damaged row and start its repair, or log that a row was repaired."""
         line = f"{self._wiring.context.node} {self._store} store: {event}"
         if isinstance(event, DamageRepaired):
             self._repaired_count += 1
@@ -68,7 +68,7 @@ class ScrubDriver:
             self._collect(LOG, self._repair.add(event.damage))
 
     def report(self) -> dict[str, Any]:
-        """Return the keys for the actor's report. Those for trouble are absent while there is none."""
+        """Return the fields for the actor's report. Fields that indicate problems are omitted if there are none."""
         age_seconds = self._scrubber.age_seconds
         troubles = {
             "damaged_rows": len(self._repair.damaged),

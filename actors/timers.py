@@ -3,7 +3,7 @@
 A timer may be restarted or cancelled while its expiry waits in the mailbox. So each start gets a new generation, and
 only the expiry of the running generation counts.
 
-A scheduler, if one is given, replaces the system's clock.
+An optional scheduler replaces the system clock.
 """
 
 import heapq
@@ -18,15 +18,15 @@ from redpaxos.paxos.effects import StartTimer, Timer
 
 
 class TimerSource(Protocol):
-    """The port for a clock other than the system's, such as the simulator's."""
+    """The interface for a clock other than the system clock, such as the simulator's."""
 
     def after(self, seconds: float, callback: Callable[[], None]) -> None:
-        """Call `callback` once after this time."""
+        """Call `callback` once after this delay."""
         ...
 
 
 class Timers:
-    """The timers of all groups of one actor, used by its thread alone."""
+    """The timers of all groups of one actor. Only the actor's thread may use them."""
 
     def __init__(self, mailbox: Mailbox, random: Random, scheduler: TimerSource | None = None) -> None:
         self._mailbox = mailbox
@@ -34,15 +34,15 @@ class Timers:
         self._scheduler = scheduler
         # The generation of each running timer, by group and name. No generation is used twice.
         self._running: dict[tuple[str, str], int] = {}
-        self.generation = 0  # Of the timer that was started last.
-        # When each generation is due, unless there is a scheduler. One that no longer runs stays until it is the first.
+        self.generation = 0  # The generation of the most recently started timer.
+        # The deadline of each generation, unless there is a scheduler. A stale entry stays until it reaches the top.
         self._heap: list[tuple[float, int, tuple[str, str]]] = []
 
     def __len__(self) -> int:
         return len(self._running)
 
     def groups(self) -> set[str]:
-        """Return the groups that wait for a timer."""
+        """Return the groups that have a running timer."""
         return {group for group, _ in self._running}
 
     def change(self, group: str, timers: Iterable[Timer]) -> None:
@@ -62,7 +62,7 @@ class Timers:
                 self._scheduler.after(seconds, partial(self._expire, key, self.generation))
 
     def run_due(self, longest_seconds: float) -> float:
-        """Let the due timers expire, in order. Return the seconds until the next one, at most `longest_seconds`."""
+        """Fire the due timers in order. Return the seconds until the next one, at most `longest_seconds`."""
         while self._heap:
             due, generation, key = self._heap[0]
             # A timer that was restarted or cancelled has left a stale entry, which is only removed.
@@ -75,7 +75,7 @@ class Timers:
         return longest_seconds
 
     def expires(self, expiry: TimerExpiry) -> bool:
-        """Return whether the expired timer was still running, and note that it no longer is."""
+        """Return whether the expired timer was still running, and mark it as stopped."""
         key = expiry.group, expiry.timer
         if self._running.get(key) != expiry.generation:
             return False

@@ -1,31 +1,31 @@
-"""The shortcuts around an actor's cycle, and whose thread runs them.
+"""Paths that bypass an actor's cycle, and the threads that run them.
 
-entrance       lets a caller run the code of an idle actor, one caller at a time
+entrance       lets a caller run an idle actor's code, one caller at a time
 frames         selects the payloads that may skip the cycle
 acceptor       votes without a cycle, or on the proposer's thread
-proposer       proposes one request, counts its votes and answers, without a cycle
-decrees        answers a message about a decree without creating its roles
-known_senders  lets a sender's next frame pass by one comparison
+proposer       proposes one request, counts its votes and replies, without a cycle
+decrees        handles a message about a decree without creating its roles
+known_senders  validates a sender's next frame with a single comparison
 
-A message reaches a role in one of four ways:
+A message reaches a role on one of four paths:
 
-1. The cycle, on the actor's own thread. The message waits in the mailbox. Every other way falls back to this one.
-2. The fast path (`Entrance.offer`), on the actor's own thread, inside its poll of the transport. A small frame that
-   arrived alone is handled at once, without the queue and the cycle.
+1. The cycle, on the actor's own thread. The message is queued in the mailbox. All other paths fall back to this one.
+2. The fast path (`Entrance.offer`), on the actor's own thread, while it polls the transport. A small frame that
+   arrived alone is handled immediately, without the queue and the cycle.
 3. An inline cycle (`Entrance.hand_over`), on the PROPOSER's thread. The proposer has published a proposal and would
-   only wait, so it runs one cycle of its node's acceptor. The vote comes back through the proposer's mailbox.
+   otherwise be idle, so it runs one cycle of the local acceptor. The vote returns through the proposer's mailbox.
 4. An inline vote (`Entrance.vote_inline`), on the PROPOSER's thread. The proposer's fast path calls the acceptor's, and
-   gets the vote as the return value.
+   receives the vote as the return value.
 
-Large proposals and slow disks are left to the acceptor's own thread. `decrees` and `known_senders` only save work on
-these ways, and change no thread.
+With large proposals or a slow disk, the acceptor's own thread votes. `decrees` and `known_senders` only save work on
+these paths, and do not affect which thread runs.
 
-Ways 2 to 4 keep these invariants:
+Paths 2 to 4 maintain these invariants:
 
-- One thread at a time runs an actor's code: the holder of `Mailbox.running`. The actor releases it only while it waits.
+- Only the thread that holds `Mailbox.running` runs an actor's code. The actor releases that lock only while it waits.
   Callers never block on it, so two actors cannot deadlock.
-- No message overtakes one in the mailbox.
+- No message overtakes a message in the mailbox.
 - A vote is on disk before it is sent.
-- A shortcut that declines has changed nothing in the protocol.
+- A path that declines a message has not changed any protocol state.
 - An exception fails the actor whose code raised it, on that actor's own thread.
 """

@@ -20,8 +20,7 @@ from redpaxos.paxos.messages.local import Message
 from redpaxos.paxos.messages.wire import Accept
 from redpaxos.paxos.role_group import RoleGroup
 
-# The log's acceptor is flushed only to drop old votes from its memory: after one in so many votes, and after any other
-# message.
+# The log's acceptor is flushed only to drop old votes from memory: after every Nth vote, and after any other message.
 FLUSHED_SLOTS = 32
 # The proposer's thread votes only for a frame of at most this size, and only if the last cycle that synced took at most
 # this long.
@@ -30,7 +29,7 @@ _INLINE_MILLISECONDS = 2
 
 
 class AcceptorFastPath(FastPath):
-    """The shortcuts to the log's acceptor. They call the same role as a cycle does."""
+    """The fast paths to the log's acceptor. They call the same role as a cycle does."""
 
     def __init__(
         self,
@@ -49,30 +48,30 @@ class AcceptorFastPath(FastPath):
         self._admission = admission
         self._receive = receive
         self._end_cycle = end_cycle
-        # Writes are timed only from the first inline call on, which a follower never gets.
+        # Timing starts with the first inline call, which a follower never receives.
         self.is_timing = False
-        # How long the last timed write took, which decides whether the proposer's thread waits for the next one.
+        # The duration of the last timed write. It determines whether the proposer's thread waits for the next write.
         self.write_milliseconds = float("inf")
 
     def attach(self, roles: RoleGroup) -> None:
-        """Use these roles of the log from now on."""
+        """Switch to this role group for the log."""
         self._acceptor = roles.role(Acceptor)
         self._responder = roles.role(ElectionResponder)
         self._takes_part_in_log = not self._admission.keeps_out_of(LOG)
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> tuple[str, Envelope] | None:
-        """Vote in the only slot in flight, write, and answer. Return the answer, or None if a cycle is needed."""
+        """Vote in the only slot in flight, write, and reply. Return the reply, or None if a cycle is needed."""
         if type(message) is not Accept:
             return None
         if message.slot != message.chosen_through:
-            # The leader knows the slots below `chosen_through` as chosen, so earlier slots are still in flight.
+            # The leader knows only that the slots below `chosen_through` are chosen, so earlier slots are in flight.
             return None
         if not message.slot % FLUSHED_SLOTS:
             # After this vote the acceptor drops old votes from its memory, which only a cycle does.
             return None
         if not (self._takes_part_in_log and self._admission.is_admitted):
             return None
-        # lets_pass() comes last, because it also notes the frame as received.
+        # lets_pass() comes last, because it also records the frame as received.
         if not self._known_senders.lets_pass(channel, envelope):
             return None
         self._time.milliseconds = self._clock()
@@ -82,9 +81,9 @@ class AcceptorFastPath(FastPath):
         return answer
 
     def vote_inline(self, channel: str, envelope: Envelope) -> tuple[str, Envelope] | None:
-        """Vote for this node's lone proposal on the proposer's thread. Return the answer, or None without a vote.
+        """Vote for this node's single proposal on the proposer's thread. Return the reply, or None if it did not vote.
 
-        The context's time is that of the vote's beginning, so the difference to the clock is how long the vote took.
+        The context's time is set when the vote starts, so its difference from the clock is the duration of the vote.
         """
         if self.write_milliseconds > _INLINE_MILLISECONDS:
             return None
@@ -94,8 +93,8 @@ class AcceptorFastPath(FastPath):
         return answer
 
     def run_inline(self, channel: str, payload: bytes) -> bool:
-        """Run a cycle for one frame on the proposer's thread. Do nothing and return False if it may take long."""
-        # The first call is declined, because no write was timed yet. It only starts the timing.
+        """Run a cycle for one frame on the proposer's thread. Do nothing and return False if it might be slow."""
+        # The first call is declined, because no write has been timed yet. It only enables timing.
         self.is_timing = True
         if self.write_milliseconds > _INLINE_MILLISECONDS or len(payload) > _INLINE_BYTES:
             return False
@@ -105,6 +104,6 @@ class AcceptorFastPath(FastPath):
         self._receive(channel, payload)
         self._end_cycle()
         if self._timers.generation != generation:
-            # The cycle has started a timer, for which the actor's own thread has to wait.
+            # The cycle started a timer, which the actor's own thread must wait for.
             wiring.mailbox.wake()
         return True

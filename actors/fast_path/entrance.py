@@ -1,4 +1,4 @@
-"""Let a caller run the code of an idle actor, one caller at a time."""
+"""Let a caller run an idle actor's code, one caller at a time."""
 
 from collections.abc import Callable
 from typing import TypeVar
@@ -12,11 +12,11 @@ Answer = TypeVar("Answer")
 
 
 class Entrance:
-    """The ways into an actor that bypass its mailbox."""
+    """The entry points of an actor that bypass its mailbox."""
 
     def __init__(self, mailbox: Mailbox) -> None:
         self._mailbox = mailbox
-        # The actor sets the handlers that it has. Each declines by returning a false value.
+        # The actor sets the handlers that it supports. A handler declines by returning a falsy value.
         self.fast_path: Callable[[str, bytes], object] | None = None
         self.inline_cycle: Callable[[str, bytes], bool] | None = None
         self.inline_vote: InlineVote | None = None
@@ -32,25 +32,25 @@ class Entrance:
             self._mailbox.deliver(channel, payload)
 
     def vote_inline(self, channel: str, envelope: Envelope) -> tuple[str, Envelope] | None:
-        """Let the acceptor vote on its own node's proposal. Return the answer, or None if it has done nothing."""
+        """Let the acceptor vote on its own node's proposal. Return the reply, or None if it did nothing."""
         return self._enter(self.inline_vote, channel, envelope)
 
     def close(self) -> None:
-        """Let no caller in any more."""
+        """Decline all further calls."""
         self.fast_path = None
         self.inline_cycle = None
         self.inline_vote = None
-        # A due cycle also turns back a caller that has already read its handler.
+        # Marking a cycle as due also stops a caller that has already read its handler.
         self._mailbox.is_due = True
 
     def _enter(self, handler: Callable[[str, Frame], Answer] | None, channel: str, frame: Frame) -> Answer | None:
-        """Run a handler of the idle actor on this thread, and return its result; None if that is not possible."""
+        """Run a handler of the idle actor on this thread. Return its result, or None if it cannot run."""
         mailbox = self._mailbox
         if handler is None or not mailbox.running.acquire(False):
             return None
         try:
-            # A due cycle has earlier items, which this frame must not overtake. Only the holder of the lock can tell,
-            # because another thread may have failed in the actor just now.
+            # A due cycle has earlier items, which this frame must not overtake. Check this under the lock, because
+            # another thread may just have failed inside the actor.
             if mailbox.is_due:
                 return None
             return handler(channel, frame)

@@ -9,12 +9,12 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.local import Message
 
-# Up to this size the replica executes a value at once, and the leader's own acceptor syncs it soon.
+# Up to this size, the replica executes a value immediately and the leader's local acceptor syncs it quickly.
 _FRAME_BYTES = 4000
 
 
 class FastPath:
-    """Decodes a payload that arrived alone, and passes its one message to a subclass."""
+    """Decodes a payload that arrived alone, and passes its only message to a subclass."""
 
     def __init__(self, wiring: Wiring, known_senders: KnownSenders, outbox: Outbox, timers: Timers) -> None:
         self._wiring = wiring
@@ -25,9 +25,9 @@ class FastPath:
         self._timers = timers
 
     def offer(self, channel: str, payload: bytes) -> object:
-        """Offer a payload that came alone to the fast path. Return a true value if the fast path has carried it out.
+        """Offer a payload that arrived alone to the fast path. Return a truthy value if it was handled.
 
-        The fast path takes only a small frame of a known sender with one message of the log, or a published proposal.
+        The fast path accepts only a published proposal, or a small frame from a known sender with one log message.
         """
         if len(payload) > _FRAME_BYTES:
             return False
@@ -36,15 +36,15 @@ class FastPath:
         try:
             envelope = self._decode(payload, channel)
         except MalformedError:
-            return False  # A cycle gets the payload instead, and counts it as refused.
-        # The answer to a frame of this node would have to be handed over, which only the leader's fast path does.
+            return False  # A cycle receives the payload instead, and counts it as rejected.
+        # The reply to a frame from this node would have to be handed over, which only the leader's fast path does.
         if len(envelope.messages) != 1 or envelope.source == self._node:
             return False
         (group_message,) = envelope.messages
         return group_message.group == LOG and self.take(channel, envelope, group_message.message)
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> object:
-        """Carry out the one message of a frame without a cycle. To decline, return a false value and change nothing."""
+        """Handle a frame's only message without a cycle. To decline, return a falsy value and change nothing."""
         raise NotImplementedError
 
     def take_json(self, channel: str, payload: bytes) -> bool:

@@ -1,4 +1,4 @@
-"""Propose one request, count its votes and answer, without a cycle. paxos/fast_path.py makes the decisions."""
+"""Propose one request, count its votes and reply, without a cycle. The protocol logic is in paxos/fast_path.py."""
 
 from collections.abc import Callable
 
@@ -20,7 +20,7 @@ from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 
 
 class ProposerFastPath(FastPath):
-    """Carries out the effects of the leader's fast path."""
+    """Executes the effects of the leader's fast path."""
 
     def __init__(
         self,
@@ -35,7 +35,7 @@ class ProposerFastPath(FastPath):
         collect: Callable[[str, Effects], None],
         end_cycle: Callable[[], None],
     ) -> None:
-        """Take the parts of the cycle. `touched` holds the role groups that `end_cycle` flushes."""
+        """Keep references to the cycle's components. `touched` holds the role groups that `end_cycle` flushes."""
         super().__init__(wiring, known_senders, outbox, timers)
         self._time = wiring.context.time
         self._clock = wiring.clock
@@ -47,20 +47,20 @@ class ProposerFastPath(FastPath):
         self._end_cycle = end_cycle
 
     def attach(self, roles: RoleGroup) -> None:
-        """Use these roles of the log from now on."""
+        """Switch to this role group for the log."""
         self._log = roles
         self.leader = LeaderFastPath(self._wiring.context, roles)
         # role() searches all roles, which is too slow for each proposal.
         self._commands = roles.role(CommandHandler)
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> bool:
-        """Propose a lone operation, or count a vote for it. Return False if the frame needs a cycle."""
+        """Propose a single operation, or count a vote for it. Return False if the frame needs a cycle."""
         self._time.milliseconds = self._clock()
-        # lets_pass() comes last, because it also notes the frame as received.
+        # lets_pass() comes last, because it also records the frame as received.
         if not self.leader.fits(envelope.source, message) or not self._known_senders.lets_pass(channel, envelope):
             return False
         if type(message) is Accepted:
-            # The vote that completes a quorum has the slot executed, and gives the replica's effects.
+            # The vote that completes a quorum executes the slot, and returns the replica's effects.
             executed = self.leader.count(envelope.source, message)
             if executed is not None:
                 self._answer(executed)
@@ -70,8 +70,8 @@ class ProposerFastPath(FastPath):
         return True
 
     def take_json(self, channel: str, payload: bytes) -> bool:
-        """Propose a lone proposal of the JSON channel. Return False if it needs a cycle."""
-        # The fast path sends at once. So the search for a clone must be over, and the detector must need no sync.
+        """Propose a single request from the JSON channel. Return False if it needs a cycle."""
+        # The fast path sends immediately, so clone detection must have finished and the detector must not need a sync.
         if not self._detector.is_alive or self._detector.needs_sync:
             return False
         request = self._json_intake.single_command(channel, payload)
@@ -85,38 +85,38 @@ class ProposerFastPath(FastPath):
         return True
 
     def _propose(self, source: str, call: Request) -> None:
-        """Send the proposal, and then let the own acceptor vote, so that all acceptors sync at the same time."""
+        """Send the proposal, then let the local acceptor vote, so that all acceptors sync in parallel."""
         effects = self.leader.propose(call)
         self._timers.change(LOG, effects.timers)
         own_proposal = self._outbox.propose_now(effects.send)
         if not isinstance(call, Call):
             self._timers.change(LOG, self._commands.note_proposed(source, call).timers)
         if own_proposal is None:
-            return  # No acceptor runs beside this actor, or the proposal is not for it.
+            return  # This process has no acceptor, or the proposal is not addressed to it.
         vote_inline = self._wiring.vote_inline
         own_vote = None if vote_inline is None else vote_inline(*own_proposal)
         if own_vote is None:
-            # The acceptor's fast path has not run, so the acceptor gets the proposal as an ordinary frame.
+            # The acceptor's fast path did not run, so the acceptor receives the proposal as an ordinary frame.
             self._outbox.hand_over(*own_proposal)
             return
         channel, envelope = own_vote
         if not self.take(channel, envelope, envelope.messages[0].message):
-            # The fast path has declined to count the own vote, so the next cycle gets it as an ordinary frame.
+            # The fast path declined to count the local vote, so the next cycle receives it as an ordinary frame.
             self._wiring.mailbox.deliver(channel, self._wiring.codec.encode(envelope, channel))
 
     def _answer(self, executed: Effects) -> None:
-        """Answer the client of a chosen slot, and only then update the roles, so that the client waits less."""
+        """Reply to the client of a chosen slot before updating the roles, to reduce latency."""
         answer = self.leader.answer(executed)
         if answer is None:
-            # The slot has led to more than one plain answer, so it ends as a cycle does.
+            # The slot produced more than one simple reply, so finish it like a normal cycle.
             self._touched[LOG] = self._log
             self._collect(LOG, self.leader.settle(executed, is_answered=False))
             self._end_cycle()
             return
         self._outbox.send_now(answer)
         self._meter.note_fast_path_answer(answer)
-        # settle() brings the roles behind the slot. If it has no decisions to send to other learners now, only the
-        # record of the learned slot is left, which needs no sync and may be put off.
+        # settle() advances the roles past the slot. If it has no decisions to send to other learners, only the record
+        # of the learned slot remains, which needs no sync and can be deferred.
         effects = self.leader.settle(executed, is_answered=True)
         if effects.send:
             self._collect(LOG, effects)

@@ -1,8 +1,7 @@
-"""From a payload to a message for the roles.
+"""Turn payloads into messages for the roles.
 
-mailbox        where messages wait for an actor, and the actor for messages, timers and its transport
-rejections     counts rejected messages, and logs each kind once a sender
-loopback       notices that an actor hears others, but not itself
-json_queue     where the proposals of the JSON channel wait
-decree_queue   where requests for new decrees wait while many are open
+mailbox       queues an actor's messages, and lets it wait for messages, timers and its transport
+rejections    counts rejected messages, and logs each kind once per sender
+loopback      detects that an actor receives messages from others, but not its own
+decree_queue  queues requests for new decrees while many are open
 """

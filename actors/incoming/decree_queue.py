@@ -1,4 +1,4 @@
-"""Queue the requests for new decrees while many decrees are open. More at a time would only make all of them slower."""
+"""Queue requests for new decrees while many are open. More concurrency would only slow all of them down."""
 
 from collections import OrderedDict
 
@@ -6,28 +6,28 @@ from redpaxos.paxos.messages.local import JsonRequest
 from redpaxos.paxos.messages.wire import Query, Submit
 from redpaxos.paxos.values import Command
 
-# A queue refuses requests beyond so many.
+# The maximum number of requests in a queue.
 _WAITING_DECREE_COUNT = 10_000
-# What a waiting request counts as, beside its values.
+# The size charged for a queued request, in addition to its values.
 _REQUEST_BYTES = 200
 
 DecreeRequest = Submit | Query | JsonRequest
 
 
 class DecreeQueue:
-    """The waiting requests for new decrees, oldest first, bounded by number and by bytes."""
+    """The queued requests for new decrees, oldest first, bounded by count and by bytes."""
 
     def __init__(self, limit_bytes: int, limit_count: int | None = _WAITING_DECREE_COUNT) -> None:
         self._limit_count = limit_count
         self._left_bytes = limit_bytes
-        # By group, sender and what the request asks for. A client that waits long sends its request again, with another
+        # Keyed by group, sender and request content. A client that waits too long resends its request with another
         # attempt number.
         self.waiting: OrderedDict[tuple[str, str, object], DecreeRequest] = OrderedDict()
 
     def put(self, group: str, source: str, message: DecreeRequest) -> bool:
-        """Add a request, or let it take the place of an earlier attempt. Return False if there is no room."""
+        """Add a request, or replace an earlier attempt of it. Return False if the queue is full."""
         asked_for = message.id if isinstance(message, Query) else _commands(message)
-        # Published requests with different ids or reply names each need an answer.
+        # Published requests with different ids or reply names each need a reply.
         key = (group, source, message if isinstance(message, JsonRequest) else asked_for)
         if key not in self.waiting:
             size_bytes = _size_bytes(message)
@@ -49,7 +49,7 @@ def _size_bytes(message: DecreeRequest) -> int:
 
 
 def _commands(message: DecreeRequest) -> tuple[Command, ...]:
-    """Return the values that a request proposes; none if it only asks for the decision."""
+    """Return the values that a request proposes; empty if it only queries the decision."""
     match message:
         case Submit():
             return message.commands

@@ -1,16 +1,16 @@
-"""Count what an actor rejects, and log it once for each sender and kind."""
+"""Count the messages that an actor rejects, and log once per sender and kind."""
 
 from collections import Counter, defaultdict
 from collections.abc import Callable
 
-# Anyone may publish under any name, so each kind is logged for at most so many senders.
+# Anyone may publish under any name, so each kind is logged for at most this many senders.
 _SENDER_COUNT = 1000
 _LENGTH = 2000
-"""The longest warning, and the longest sender to remember. A publisher may name a channel with megabytes."""
+"""The maximum length of a warning, and of a remembered sender name. A channel name can be megabytes long."""
 
 
 class Rejections:
-    """The rejected messages of one actor. A sender's thousand bad frames are all counted, but logged once."""
+    """Tracks the rejected messages of one actor. All bad frames from a sender are counted, but only one is logged."""
 
     def __init__(self, actor_name: str, warn: Callable[[str, str], None]) -> None:
         self._actor_name = actor_name
@@ -21,16 +21,16 @@ class Rejections:
         self._warned_about: defaultdict[str, set[str]] = defaultdict(set)
 
     def refuse(self, kind: str, sender: str, reason: str, *, quietly: bool = False) -> None:
-        """Count a rejected message, and log it once for each sender and kind.
+        """Count a rejected message, and log it once per sender and kind.
 
-        With `quietly` it is only counted, which suits a cause that may pass.
+        With `quietly` it is only counted, which suits a transient cause.
         """
         self.refused[kind] += 1
         if not quietly:
             self.warn_once(kind, sender, f"refused: {reason}")
 
     def warn_once(self, kind: str, sender: str, warning: str) -> None:
-        """Log a warning about a sender, once for each kind."""
+        """Log a warning about a sender, once per kind."""
         senders = self._warned_about[kind]
         sender = sender[:_LENGTH]
         if sender in senders or len(senders) >= _SENDER_COUNT:
@@ -42,5 +42,5 @@ class Rejections:
 
 
 def _printable(line: str) -> str:
-    """Escape what cannot be printed. A warning may quote a client's text, which must not forge lines of the log."""
+    """Escape unprintable characters. A warning may quote a client's text, which must not be able to forge log lines."""
     return "".join(character if character.isprintable() else repr(character)[1:-1] for character in line)

@@ -21,10 +21,10 @@ class Latency(Generic[Key]):
     """A latency histogram, and the sampled requests that await their response."""
 
     def __init__(self) -> None:
-        # A count for each bucket, not cumulative, and one for slower requests.
+        # A non-cumulative count for each bucket, plus one for slower requests.
         self.counts = [0] * (len(LATENCY_BUCKETS) + 1)
         self.sum_seconds = 0.0
-        # When each sampled request arrived, by a key that its response has too.
+        # The arrival time of each sampled request, by a key that its response shares.
         self.pending: dict[Key, float] = {}
         # When the next sample is due, by the actor's clock.
         self.due_milliseconds = 0

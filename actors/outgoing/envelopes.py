@@ -1,6 +1,6 @@
-"""Put an actor's messages into envelopes, whose header tells the receiver who sends them.
+"""Wrap an actor's messages in envelopes, whose header identifies the sender.
 
-The header also has the store's mark, by which other nodes detect a rollback.
+The header also carries the store's write position, which other nodes use to detect a rollback.
 """
 
 from redpaxos.actors.outgoing.routes import Route
@@ -11,7 +11,7 @@ from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 
 
 class Envelopes:
-    """Makes the envelopes of one actor."""
+    """Builds the envelopes of one actor."""
 
     def __init__(self, wiring: Wiring, store: str, peers: Peers, detector: RollbackDetector) -> None:
         identity = wiring.storage.identity
@@ -28,21 +28,21 @@ class Envelopes:
         self._detector = detector
 
     def make(self, route: Route, messages: tuple[GroupMessage, ...], number: int) -> Envelope:
-        """Return the envelope of a frame that has this number on the route's channel."""
+        """Return the envelope for the frame with this sequence number on the route's channel."""
         peers = self._peers
         if route.is_for_client or route.target in peers.client_releases:
-            # A client gets the frame in its own release, and learns from the offer which release the cluster has.
-            # A client of which nothing is known gets release 1, which all can read.
+            # A client receives the frame in its own release, and learns the cluster's release from the offer. An
+            # unknown client gets release 1, which every client can read.
             release = peers.client_releases.get(route.target, 1)
             offer = self._releases.cluster
             mark = None
         else:
-            # A node gets the frame in the cluster's release. Only nodes check marks.
+            # A node receives the frame in the cluster's release. Only nodes check write positions.
             release = self._releases.cluster
             offer = self._highest_release
             mark = self._detector.own.mark
-        # An answer names the store that has asked. So a node that has lost its store since cannot lead with promises
-        # that were made to the lost one.
+        # A response names the store that sent the request, so that a node that has since lost its store cannot lead
+        # with promises made to the lost store.
         addressee = peers.known.get(route.addressee, "")
         return Envelope(
             self._cluster,
@@ -58,6 +58,7 @@ class Envelopes:
             offer,
             self._cluster_id.known,
             mark,
-            # How often this actor has recorded others' marks, so that a receiver notices if it has missed such news.
+            # How many times this actor has recorded peers' write positions, so that a receiver can detect a missed
+            # update.
             self._detector.record_count,
         )

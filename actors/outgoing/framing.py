@@ -1,4 +1,4 @@
-"""Divide messages among frames of moderate size, by an estimate of their bytes, and merge acknowledgements."""
+"""Split messages into frames of moderate size, based on their estimated size, and merge acknowledgements."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
@@ -20,13 +20,13 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
 )
 
-# About what a message, or one part of a large message, takes beside its content.
+# The approximate overhead of a message, or of one part of a large message.
 SMALL_BYTES = 64
 _FRAME_BYTES = 256 * 1024
 
 
 def in_frames(messages: Sequence[GroupMessage]) -> Iterator[tuple[GroupMessage, ...]]:
-    """Return the letters of each frame."""
+    """Split the messages into one tuple per frame."""
     return in_pages(messages, _message_bytes, _FRAME_BYTES)
 
 
@@ -49,7 +49,7 @@ def _join(earlier: GroupMessage, later: GroupMessage) -> GroupMessage | None:
     if not isinstance(first, Accepted) or not isinstance(second, Accepted):
         return None
     if first.value_digest or second.value_digest:
-        # A digest names the value of one slot, so it cannot stand for a range.
+        # A digest identifies the value of one slot, so it cannot cover a range.
         return None
     if earlier.group != later.group or first.ballot != second.ballot:
         return None
@@ -59,13 +59,13 @@ def _join(earlier: GroupMessage, later: GroupMessage) -> GroupMessage | None:
 
 
 def _message_bytes(group_message: GroupMessage) -> int:
-    """Return about how many bytes a letter takes."""
+    """Return the approximate size of a message in bytes."""
     measure = _LARGE.get(type(group_message.message))
     return SMALL_BYTES if measure is None else SMALL_BYTES + measure(group_message.message)
 
 
 def _total(sizes: Iterable[int]) -> int:
-    """Return the size of all parts, if their contents have these sizes."""
+    """Return the total size of parts with these content sizes, including overhead."""
     return sum(SMALL_BYTES + size for size in sizes)
 
 
@@ -77,7 +77,7 @@ def _votes(message: Promise | VotesPage) -> int:
     return _total(len(vote.value) for vote in message.votes)
 
 
-# How many bytes the content of each large type takes. A look-up by type is quick, and every message needs one.
+# Functions that return the content size of each large message type. Every message needs a lookup, and this one is fast.
 _LARGE: dict[type, Callable[[Any], int]] = {
     Accept: lambda message: len(message.value),
     Decided: lambda message: len(message.value),

@@ -1,8 +1,8 @@
-"""Parse the requests of the JSON channel `propose`, and pass them to a proposer's roles as far as they have room.
+"""Parse requests from the JSON channel `propose`, and pass them to a proposer's roles as capacity allows.
 
-All proposers receive each request. The leader proposes and answers it; while no leader is known, every node answers.
-The others keep a proposal in case the leader fails. Any node that drops a proposal with an id refuses it by that id,
-because it may be the only one that has received it.
+All proposers receive each request. The leader proposes it and replies; while no leader is known, every node replies.
+Followers keep a proposal in case the leader fails. Any node that drops a proposal with an id publishes a rejection for
+that id, because it may be the only node that received the proposal.
 """
 
 from collections import deque
@@ -28,13 +28,13 @@ from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.values import LogCommand
 
 _DECREE_CYCLE_COUNT = 256
-# So many requests between two cycles are a burst.
+# This many requests between two cycles count as a burst.
 _BURST_COUNT = 500
 _WARNING_MILLISECONDS = 10_000
 
 
 class JsonIntake:
-    """The way from the JSON channel to the roles of one proposer."""
+    """Passes requests from the JSON channel to one proposer's roles."""
 
     def __init__(
         self, wiring: Wiring, outbox: Outbox, rejections: Rejections, dispatch: Callable[[str, str, Message], None]
@@ -48,10 +48,10 @@ class JsonIntake:
         self._channel = wiring.channels.json_channel(json_channels.PROPOSE)
         self._queue = JsonQueue(wiring.context.settings.waiting_bytes, wiring.mailbox.wake)
         self.decrees = DecreeQueue(wiring.context.settings.waiting_bytes, limit_count=None)
-        # The total of overloaded proposals at the last warning, and when the next warning may come.
+        # The count of overload rejections at the last warning, and the earliest time for the next warning.
         self._warned_count = 0
         self._next_warning_milliseconds = 0
-        # The total of requests at the last cycle.
+        # The total number of requests as of the last cycle.
         self._arrived_count = 0
         self._meter = outbox.meter
         # The queued proposals whose latency is measured, each with its arrival time, and when the next sample is due.
@@ -59,7 +59,7 @@ class JsonIntake:
         self._next_sample_milliseconds = 0
 
     def subscribe(self) -> None:
-        """Subscribe to the channel, on a connection of its own if the transport has one."""
+        """Subscribe to the channel, on a dedicated connection if the transport has one."""
         wiring = self._wiring
         wiring.mailbox.side_queues[self._channel] = self._queue.put
         if wiring.subscribe_bulk is None:
@@ -68,17 +68,17 @@ class JsonIntake:
             wiring.subscribe_bulk(self._channel, wiring.mailbox.deliver, self._queue.put_many)
 
     def attach(self, roles: RoleGroup) -> None:
-        """Serve these roles of the log. Call it before the first cycle."""
+        """Attach the log's role group. Call this before the first cycle."""
         self._proposer = roles.role(LogProposer)
         self._commands = roles.role(CommandHandler)
 
     def report(self) -> dict[str, int]:
-        """Return how many proposals were refused for lack of room, and how many are queued."""
+        """Return how many proposals were rejected due to overload, and how many are queued."""
         queued_count = len(self._queue.proposals) + len(self.decrees.waiting) + self._commands.backlog_count
         return {"overloaded_proposals": self._commands.overloaded_count, "queued_proposals": queued_count}
 
     def single_command(self, channel: str, payload: bytes) -> JsonCommands | None:
-        """Return the payload as a fast path request, if it is a proposal for the log that overtakes no other."""
+        """Return the payload as a fast path request, if it is a log proposal and no other proposal is queued."""
         if channel != self._channel or self._commands.leader != self._node or self._queue.proposals:
             return None
         try:
@@ -90,7 +90,7 @@ class JsonIntake:
         return JsonCommands((request.command,), (request.reply,))
 
     def begin_cycle(self) -> None:
-        """Handle one cycle's share of the proposals, refusals and reads."""
+        """Handle one cycle's share of the proposals, rejections and reads."""
         queue = self._queue
         if queue.arrived_count - self._arrived_count >= _BURST_COUNT:
             time = self._context.time
@@ -114,7 +114,8 @@ class JsonIntake:
             self._refuse(addresses, unnamed_count)
         if queue.reads:
             reads, dropped_count = queue.take_reads()
-            # These were queued while this node answered. If another leads by now, the role refuses them.
+            # These were queued while this node was responsible for replying. If another node leads by now, the role
+            # rejects them.
             self._handle(reads, stale_count=0, answers=True)
             if dropped_count:
                 self._meter.received["published_read"] += dropped_count
@@ -125,8 +126,8 @@ class JsonIntake:
                 )
 
     def open_decrees(self, has_room: Callable[[], bool]) -> None:
-        """Pass waiting requests to their decrees while there is room for open decrees."""
-        # The leader may have changed while a request waited.
+        """Pass queued requests to their decrees while the limit on open decrees allows."""
+        # The leader may have changed while a request was queued.
         is_leader = self._commands.leader == self._node
         answers = self._commands.answers_json_channels()
         for _ in range(_DECREE_CYCLE_COUNT):
@@ -137,7 +138,7 @@ class JsonIntake:
         self._wiring.mailbox.wake()
 
     def end_cycle(self) -> None:
-        """Ask for another cycle if work is left, since no arrival may come to start one, and log any overload."""
+        """Schedule another cycle if work remains, since no new message may trigger one, and log any overload."""
         queue = self._queue
         queue.is_urgent = self._commands.leader in ("", self._node)
         if queue.refused or queue.reads or (queue.proposals and self._has_room()):
@@ -146,7 +147,7 @@ class JsonIntake:
             self._warn_of_overload()
 
     def _sample(self, payload: bytes) -> None:
-        """Note the arrival time of the newest proposal if a sample is due, so that its latency includes the queue."""
+        """Record the newest proposal's arrival time if a sample is due, so that its latency includes queueing."""
         now_milliseconds = self._context.time.milliseconds
         is_sampled = self._samples and self._samples[-1][0] is payload
         if now_milliseconds >= self._next_sample_milliseconds and not is_sampled:
@@ -157,7 +158,7 @@ class JsonIntake:
         return not isinstance(self._proposer.phase, Leading) or self._commands.json_room() > 0
 
     def _handle(self, payloads: Sequence[bytes], stale_count: int, *, answers: bool) -> None:
-        """Parse requests and pass them on. The first `stale_count` may have been chosen under another leader."""
+        """Parse and dispatch requests. The first `stale_count` may have been chosen under another leader."""
         release = self._context.releases.cluster
         value_bytes = self._context.settings.value_bytes
         plain = json_channels.parse_plain(payloads, value_bytes, release) if payloads else None
@@ -195,7 +196,7 @@ class JsonIntake:
                 replies.append(request.reply)
             elif answers:
                 self._refuse((Address(reply=request.reply),))
-        # Every node receives these requests, so only a node that answers counts them.
+        # Every node receives these requests, so only a node that replies counts them.
         if answers:
             self._meter.received["published_decree"] += decree_count
             self._meter.received["published_proposal"] += len(payloads) - read_count - decree_count
@@ -203,7 +204,7 @@ class JsonIntake:
             self._dispatch(LOG, self._node, JsonCommands(tuple(commands), tuple(replies)))
 
     def _handle_plain(self, payloads: Sequence[bytes], plain: JsonCommands, *, answers: bool) -> None:
-        """Pass on proposals that all have an id, and so cannot be stale."""
+        """Dispatch proposals that all have an id, and so cannot be stale."""
         samples = self._samples
         while samples and samples[0][0] in payloads:
             payload, arrived_at = samples.popleft()
@@ -222,7 +223,7 @@ class JsonIntake:
             self._refuse((Address(proposal.id, decree_name(proposal.group), proposal.reply),))
 
     def _refuse(self, addresses: Sequence[Address], unnamed_count: int = 0) -> None:
-        """Refuse proposals for lack of room."""
+        """Reject proposals due to overload."""
         if not self._commands.answers_json_channels():
             addresses = [address for address in addresses if address.id]
         self._commands.overloaded_count += len(addresses) + unnamed_count

@@ -1,7 +1,7 @@
-"""Queue the requests that anyone publishes on the JSON channel.
+"""Queue the requests published on the JSON channel.
 
-Proposals have a queue of their own, so that the messages of nodes and clients do not wait behind them. Reads have
-another, so that proposals do not wait behind reads. Each take_ method returns one cycle's work.
+Proposals have their own queue, so that messages from nodes and clients do not wait behind them. Reads have another, so
+that proposals do not wait behind reads. Each take_ method returns one cycle's work.
 """
 
 from collections import deque
@@ -11,28 +11,28 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.published.address import Address, address_of, is_read
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 
-# The work of one cycle. A node that does not lead only keeps proposals, which is cheap.
+# The limits for one cycle. A follower only stores proposals, which is cheap.
 _LEADER_CYCLE_COUNT = 400
 _LEADER_CYCLE_BYTES = 1024 * 1024
 _FOLLOWER_CYCLE_COUNT = 10_000
 _FOLLOWER_CYCLE_BYTES = 16 * 1024 * 1024
-# The work for each value of a list equals that for about this many bytes.
+# Each value in a list costs about as much work as this many bytes.
 _ENTRY_BYTES = 128
 _REFUSAL_CYCLE_COUNT = 2000
 _READ_CYCLE_COUNT = 32
-# The room for the addresses of proposals that wait for their refusal.
+# The memory limit for the addresses of proposals whose rejection is not yet published.
 _REFUSED_BYTES = 128 * 1024 * 1024
-# The room for reads that wait to be parsed, and the longest payload that is tested for being one.
+# The memory limit for unparsed reads, and the longest payload that is tested for being a read.
 _READ_QUEUE_BYTES = 32 * 1024 * 1024
 _READ_BYTES = 2048
-# What a waiting proposal or address counts as, beside its text.
+# The size charged for a queued proposal or address, in addition to its text.
 _REQUEST_BYTES = 200
 
 
 class JsonQueue:
-    """The requests that wait for a proposer, bounded by bytes.
+    """A proposer's queued requests, bounded by size.
 
-    The transport's thread calls put() and put_many(), and the actor's thread the rest.
+    The transport's thread calls put() and put_many(). The actor's thread calls the other methods.
     """
 
     def __init__(self, limit_bytes: int, wake: Callable[[], None]) -> None:
@@ -40,23 +40,24 @@ class JsonQueue:
         self._wake = wake
         self.proposals: deque[bytes] = deque()
         self.reads: deque[bytes] = deque()
-        # The proposals that found no room.
+        # The proposals that did not fit into the queue.
         self.refused: deque[Address] = deque()
-        # False while another node leads. Then a few proposals start no cycle: its next decision or heartbeat does.
+        # False while another node leads. Then a few proposals start no cycle; the leader's next decision or heartbeat
+        # does.
         self.is_urgent = True
         # How many proposals were left by the last cycle, and how many of the oldest are stale.
         self._left_count = 0
         self._stale_count = 0
         # The ballot at which this node led in that cycle; None if it did not lead.
         self._term: Ballot | None = None
-        # Each total has one thread that changes it, so none needs a lock. The transport's thread changes these.
+        # Each counter is written by only one thread, so none needs a lock. The transport's thread writes these.
         self.arrived_count = 0
         self._added_bytes = 0
         self._added_read_bytes = 0
         self._refused_bytes = 0
         self._unnamed_count = 0
         self._dropped_read_count = 0
-        # The actor's thread changes these.
+        # The actor's thread writes these.
         self._taken_bytes = 0
         self._taken_read_bytes = 0
         self._reported_bytes = 0
@@ -64,7 +65,7 @@ class JsonQueue:
         self._reported_read_count = 0
 
     def put(self, payload: bytes) -> None:
-        """Add a request, or refuse it if there is no room, and wake the actor."""
+        """Add a request, or reject it if the queue is full, and wake the actor."""
         self.arrived_count += 1
         if len(payload) <= _READ_BYTES and payload.find(b'"read"') > 0 and is_read(payload):
             self._put_read(payload)
@@ -77,14 +78,14 @@ class JsonQueue:
         self._added_bytes = added_bytes
         self.proposals.append(payload)
         if self.is_urgent:
-            # While earlier proposals wait, the actor comes back by itself.
+            # While earlier proposals are queued, the actor schedules the next cycle itself.
             if len(self.proposals) <= 1:
                 self._wake()
         elif len(self.proposals) == _LEADER_CYCLE_COUNT or waiting_bytes > _LEADER_CYCLE_BYTES:
             self._wake()
 
     def put_many(self, payloads: list[bytes]) -> None:
-        """Do as put() for each request, which is faster if all are proposals and have room."""
+        """Equivalent to put() for each request, but faster if all are proposals and fit into the queue."""
         added_bytes = self._added_bytes + sum(map(len, payloads)) + _REQUEST_BYTES * len(payloads)
         waiting_bytes = added_bytes - self._taken_bytes
         if waiting_bytes > self._limit_bytes or b'"read"' in b"".join([each[:_READ_BYTES] for each in payloads]):
@@ -98,7 +99,7 @@ class JsonQueue:
             self._wake()
 
     def _put_read(self, payload: bytes) -> None:
-        # The leader answers, and no other node keeps a read.
+        # The leader replies to reads, and no other node keeps them.
         if not self.is_urgent:
             return
         if self._added_read_bytes - self._taken_read_bytes < _READ_QUEUE_BYTES:
@@ -117,10 +118,10 @@ class JsonQueue:
         self._wake()
 
     def take_proposals(self, term: Ballot | None, room_count: int) -> tuple[list[bytes], int]:
-        """Return the oldest proposals, and how many of the first of them are stale.
+        """Return the oldest proposals, and how many at the start of that list are stale.
 
         `term` is the ballot at which this node leads, or None. A leader takes at most `room_count`. A proposal is stale
-        if it has waited here while another leader may have got it chosen, which only an id could show.
+        if another leader may have committed it while it was queued here. Only an id could reveal that.
         """
         if term is None or term != self._term:
             self._stale_count = self._left_count
@@ -143,7 +144,7 @@ class JsonQueue:
         return taken, dropped_count
 
     def take_refused(self) -> tuple[list[Address], int]:
-        """Return the oldest refused proposals, and for how many more not even the address had room."""
+        """Return the oldest rejected proposals, and the count of further ones whose addresses did not fit."""
         addresses = [self.refused.popleft() for _ in range(min(len(self.refused), _REFUSAL_CYCLE_COUNT))]
         self._reported_bytes += sum(map(_address_bytes, addresses))
         unnamed_count = self._unnamed_count - self._reported_unnamed_count

@@ -1,4 +1,4 @@
-"""The port of every store, and its errors.
+"""The storage interface and its errors.
 
 StorageError
  +- StoreMismatchError   the store belongs to another cluster, node or role, or to another version of redpaxos
@@ -21,13 +21,13 @@ from redpaxos.paxos.storage.records import Learned, Record, Voted
 from redpaxos.paxos.storage.snapshot import SnapshotPart, SnapshotReader
 
 RestoreCheck = Callable[[Iterable[SnapshotPart]], bool]
-"""Returns whether a snapshot can be restored, on another thread. If it cannot, the previous snapshot stays."""
+"""Returns whether a snapshot can be restored. Runs on another thread. On False, the previous snapshot is kept."""
 
 NONCE_BITS = 32
 
 
 class StorageError(Exception):
-    """Base of every storage error; the message is one line that names the file and what to do."""
+    """Base class of all storage errors. The message is one line that names the file and the remedy."""
 
 
 class StoreMismatchError(StorageError):
@@ -35,7 +35,7 @@ class StoreMismatchError(StorageError):
 
 
 class OptionMismatchError(StoreMismatchError):
-    """The store is sound, but the node was given another name, cluster or members than the store has."""
+    """The store is intact, but the node's configured name, cluster or members differ from the store's."""
 
 
 class StoreInUseError(StorageError):
@@ -51,24 +51,24 @@ class StoreIdentity(Struct, frozen=True):
 
     cluster: str
     node: str
-    # Drawn at random when the store is created, so that peers notice an emptied or replaced disk.
+    # Generated randomly when the store is created, so that peers detect a wiped or replaced disk.
     store_id: str
-    # 1 at the first opening, and one more at each later one.
+    # Starts at 1, and is incremented each time the store is opened.
     boot_count: int
-    # Drawn at random at each opening, with NONCE_BITS bits, because an old copy of the store repeats boot counts.
+    # NONCE_BITS random bits, generated each time the store is opened, because a stale store repeats boot counts.
     nonce: int = 0
 
     @property
     def incarnation(self) -> int:
         """Return a number that no other incarnation of the node has.
 
-        It is below 2^62, and grows with each opening of the store.
+        It is below 2^62, and increases each time the store is opened.
         """
         return (self.boot_count << NONCE_BITS) + self.nonce
 
 
 class SnapshotFile(SnapshotReader, Protocol):
-    """Keeps one snapshot, and the draft of the next one. Part 0 begins a draft, and drops an unfinished one."""
+    """Holds one snapshot and a draft of the next. Part 0 starts a new draft, and discards an unfinished one."""
 
     def save(self, part: SnapshotPart, can_restore: RestoreCheck | None = None) -> None:
         """Add a part to the draft.
@@ -78,14 +78,14 @@ class SnapshotFile(SnapshotReader, Protocol):
         ...
 
     def set_aside(self) -> None:
-        """Remove the snapshot and the draft. On disk, the snapshot stays under another name, for people to examine."""
+        """Remove the snapshot and the draft. On disk, the snapshot is kept under another name for inspection."""
         ...
 
 
 class Storage(StoreReader, Protocol):
-    """Atomic and durable batches for one actor, beside the reads that its roles need. Not thread-safe.
+    """One actor's storage: atomic, durable batch writes, and the reads that its roles need. Not thread-safe.
 
-    After an error or close(), every method but close() raises StorageError, with the first error.
+    After an error or close(), every method except close() raises StorageError with the first error.
     """
 
     @property
@@ -117,13 +117,13 @@ class Storage(StoreReader, Protocol):
 
 
 RECORD_BYTES = 64
-"""What a record counts in addition to its value, so that a page of empty values is limited too."""
+"""The size charged for a record in addition to its value, so that a page of empty values is also bounded."""
 
 R = TypeVar("R", Learned, Voted)
 
 
 def first_page(records: Iterable[R], limit_bytes: int) -> list[R]:
-    """Return the first records that fit the limit, and at least one if there is any. Read at most one more."""
+    """Return the first records that fit the limit, but at least one if any exist. Read at most one extra record."""
     return list(next(in_pages(records, lambda record: len(record.value) + RECORD_BYTES, limit_bytes), ()))
 
 

@@ -2,7 +2,8 @@
 
 Opening reads everything but the *retained log*, the learned slots below the log's truncation, and compares it with the
 sums of actors/storage/totals.py. The retained log is checked when it is read: the tables `learned` and `revision` both
-have a row for each slot with entries, so a stale page of one shows in the other. The background check does both.
+have a row for each slot with entries, so a stale page in one is detected through the other. The background check does
+both.
 
 A damaged copy of a chosen value is reported. Any other damage raises StoreDamagedError.
 """
@@ -20,7 +21,7 @@ from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.damage import CheckStep, Damage
 
-# Three ranges, because SQLite would answer one condition by reading the whole table.
+# Three ranges, because SQLite would evaluate a single condition with a full table scan.
 _NOT_RETAINED = (f"group_name < '{LOG}'", f"group_name = '{LOG}' AND slot >= {TRUNCATED}", f"group_name > '{LOG}'")
 _HAS_REVISION = "SELECT 1 FROM revision WHERE group_name = ? AND first_revision = ? AND slot = ?"
 _LAST_REVISION = """SELECT * FROM revision WHERE group_name = ? AND first_revision < ?
@@ -29,13 +30,13 @@ _MAX_INTEGER = 2**63 - 1
 
 
 class Checks:
-    """The checks of one connection, and the position of its background check."""
+    """Runs the checks on one connection, and tracks the position of the background check."""
 
     def __init__(self, path: Path, connection: sqlite3.Connection, totals: Totals) -> None:
         self._path = path
         self._connection = connection
         self._totals = totals
-        # The tables that the present pass has not finished, and the key of the last row that it has read in the first.
+        # The tables that the current pass has not finished, and the key of the last row read from the first of them.
         self._tables: list[str] = []
         self._key: Row = ()
 
@@ -46,9 +47,9 @@ class Checks:
         return damaged(self._path, f"a row of {table} with a wrong checksum", "the row that was written")
 
     def damage_in(self, table: str, row: Row, chosen_through: int = 0) -> Damage:
-        """Return which chosen value a damaged row has. Raise StoreDamagedError if it has something else.
+        """Return which chosen value a damaged row holds. Raise StoreDamagedError if it holds anything else.
 
-        Slots below `chosen_through` are chosen, even if the database does not say so yet.
+        Slots below `chosen_through` are chosen, even if the database has not recorded that yet.
         """
         group, slot = row[:2]
         if type(group) is str and type(slot) is int:
@@ -68,14 +69,17 @@ class Checks:
     # ---- opening -----------------------------------------------------------------------------------------------------
 
     def check_structure(self, *, is_complete: bool) -> None:
-        """Check all pages, or only the list of free ones. If that is stale, SQLite overwrites pages that are in use."""
+        """Check all pages, or only the free list.
+
+        If the free list is stale, SQLite overwrites pages that are in use.
+        """
         statement = f"PRAGMA quick_check({1 if is_complete else 'sqlite_master'})"
         problems = [str(row[0]) for row in self._connection.execute(statement)]
         if problems != ["ok"]:
             raise damaged(self._path, problems[0].splitlines()[-1], "a valid SQLite database")
 
     def scan(self, table: str, sums: dict[str, int], *, is_complete: bool) -> Iterator[Row]:
-        """Yield a table's rows unchecked, with or without the retained log. At the end, put their sum into `sums`."""
+        """Yield a table's rows unchecked, with or without the retained log. Then store their sum in `sums`."""
         total = 0
         for condition in _NOT_RETAINED if table == "learned" and not is_complete else ("1",):
             for row in self._connection.execute(f"SELECT *, {term(table)} FROM {table} WHERE {condition}"):
@@ -84,7 +88,7 @@ class Checks:
         sums[table] = total
 
     def require_sums(self, found: Mapping[str, int], stored: Mapping[str, int]) -> None:
-        """Raise StoreDamagedError unless the owner's row has the sums that were found."""
+        """Raise StoreDamagedError unless the computed sums match those in the owner row."""
         for table, total in found.items():
             if stored.get(table) != total:
                 raise self._stale(table)
@@ -94,16 +98,16 @@ class Checks:
         return int(self._connection.execute(f"SELECT coalesce(sum({term(table)}), 0) FROM {table}").fetchone()[0])
 
     def require_whole(self, table: str) -> None:
-        """Raise StoreDamagedError unless a table has the rows that were written. Reading them checks their content."""
+        """Raise StoreDamagedError unless a table has exactly the written rows. Their content is checked on read."""
         self.require_sums({table: self.sum_of(table)}, parse(self._totals.text()))
 
     def removed_slot_sum(self) -> int:
-        """Return the part of SLOT_SUM whose rows are no longer there."""
+        """Return the part of SLOT_SUM that comes from rows that no longer exist."""
         statement = f"SELECT coalesce(sum(slot % {SLOT_MODULUS} + 1), 0) FROM slot_ids WHERE group_name = ?"
         return parse(self._totals.text())[SLOT_SUM] - int(self._connection.execute(statement, (LOG,)).fetchone()[0])
 
     def require_slot_sum(self, found: int) -> None:
-        """Raise StoreDamagedError unless this is SLOT_SUM."""
+        """Raise StoreDamagedError unless `found` equals SLOT_SUM."""
         if found != parse(self._totals.text())[SLOT_SUM]:
             raise self._stale("slot_ids")
 
@@ -125,21 +129,21 @@ class Checks:
             raise self._stale("revision")
 
     def require_last_before(self, slot: int, revision: int) -> None:
-        """Raise StoreDamagedError if the log's next slot has entries up to this revision, which `revision` lacks."""
+        """Raise StoreDamagedError if the log's next slot starts at or before this revision but is not in `revision`."""
         row = self._connection.execute(schema.READ_LEARNED + " LIMIT 1", (LOG, slot + 1)).fetchone()
         if row is not None and schema.is_intact("learned", row) and row[5] and row[4] <= revision:
             raise self._stale("revision")
 
     def require_no_entries(self, first_slot: int, end_slot: int = END_SLOT, end_revision: int = _MAX_INTEGER) -> None:
-        """Raise StoreDamagedError if `revision` has one of these slots of the log, which `learned` lacks."""
+        """Raise StoreDamagedError if `revision` refers to one of these log slots, which are missing from `learned`."""
         place = self._read_one("revision", _LAST_REVISION, LOG, end_revision)
         if place is not None and first_slot <= place[2] < end_slot:
             raise damaged(self._path, f"revision {place[1]} of {LOG} without its slot", f"slot {place[2]}")
 
     def require_next(self, row: Row, first_slot: int, revision: int | None) -> None:
-        """Raise StoreDamagedError unless this row of the log can be the first from `first_slot` on.
+        """Raise StoreDamagedError unless this log row can be the first one at or after `first_slot`.
 
-        `revision` is where the row before it ended, if that is known. Truncation and retention leave gaps too.
+        `revision` is where the previous row ended, if known. Truncation and retention also leave gaps.
         """
         _, slot, _, _, first_revision, _, _, _ = row
         if type(slot) is not int or slot < first_slot:
@@ -148,7 +152,7 @@ class Checks:
             self.require_no_entries(first_slot, slot, first_revision)
 
     def log_from(self, first_slot: int) -> Iterator[tuple[Row, bool]]:
-        """Yield the log's learned rows from this slot on, each with whether it is intact. None is skipped."""
+        """Yield every learned row of the log from this slot on, each with a flag for whether it is intact."""
         revision = None
         for row in self._connection.execute(schema.READ_LEARNED, (LOG, first_slot)):
             self.require_next(row, first_slot, revision)
@@ -168,10 +172,10 @@ class Checks:
     # ---- in the background -------------------------------------------------------------------------------------------
 
     def check_next(self, release: int, limit_bytes: int) -> CheckStep:
-        """Check the next rows, and at least one if there is any."""
+        """Check the next rows, at least one if any exist."""
         if not self._tables:
             self._tables = schema.summed_tables(release)
-            # Pages in SQLite's cache would hide what has happened to the file.
+            # Pages in SQLite's cache would hide changes to the file.
             self._connection.execute("PRAGMA shrink_memory")
         found: list[Damage] = []
         checked_bytes = 0

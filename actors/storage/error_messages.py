@@ -1,4 +1,4 @@
-"""Describe an error of a store in one line, which names the file and says what to do."""
+"""Build one-line messages for storage errors, which name the file and the remedy."""
 
 import errno
 import os
@@ -15,25 +15,25 @@ _DAMAGED = ("SQLITE_CORRUPT", "SQLITE_NOTADB", "SQLITE_FORMAT", "SQLITE_TOOBIG",
 _IN_USE = ("SQLITE_BUSY", "SQLITE_LOCKED", "SQLITE_PROTOCOL")
 _NO_ROOM = (errno.ENOSPC, errno.EDQUOT)
 _TOO_MANY_FILES = (errno.EMFILE, errno.ENFILE)
-# As many as SQLite opens at a time: the database, its log, the log's index, and the directory.
+# The number of files that SQLite opens together: the database, its log, the log's index, and the directory.
 _DATABASE_FILES = 4
 _REFUSED = ("SQLITE_READONLY", "SQLITE_CANTOPEN", "SQLITE_PERM", "SQLITE_AUTH")
 
 
 def damaged(path: Path, found: str, expected: str, advice: str = _NODE_IS_LOST) -> StoreDamagedError:
-    """Return the error for a store that has something that was never written, or lacks something that was."""
-    found = " ".join(found.split())[:200]  # One short line, whatever the damaged file has.
+    """Return the error for a store that contains data that was never written, or lacks data that was."""
+    found = " ".join(found.split())[:200]  # Keep it to one short line, whatever the damaged file contains.
     return StoreDamagedError(f"{path} is damaged: found {found}, expected {expected}; {advice}")
 
 
 def incomplete(path: Path, found: str, expected: str) -> StoreDamagedError:
-    """Return the error for a store that lacks a file, perhaps because it was forgotten when the directory was moved."""
+    """Return the error for a store with a missing file, which may have been left behind when its directory moved."""
     advice = f"if the directory was moved, move all its files; if they are gone, {_NODE_IS_LOST}"
     return damaged(path, found, expected, advice)
 
 
 def stale_log(path: Path) -> StoreDamagedError:
-    """Return the error for a store that has all its writes, but a write-ahead log that is older than they are."""
+    """Return the error for a store that has all its writes, but whose write-ahead log is older than the database."""
     return StoreDamagedError(
         f"{path} has a {path.name}-wal that is older than the database, which happens when one copy overwrites "
         "another: copy the stopped node's directory again with rsync --delete, or into an empty directory; if this "
@@ -42,7 +42,7 @@ def stale_log(path: Path) -> StoreDamagedError:
 
 
 def displaced(path: Path) -> StoreDamagedError:
-    """Return the error for a file that is open, and no longer has its name."""
+    """Return the error for an open file that was deleted, moved or replaced."""
     return StoreDamagedError(
         f"{path} was deleted, moved or replaced while the node was running: start the node on its original files; if "
         f"they are gone, {REPLACE_ADVICE}"
@@ -57,7 +57,7 @@ def store_in_use(path: Path) -> StoreInUseError:
 
 
 def as_storage_error(path: Path, error: sqlite3.Error | OSError | UnicodeDecodeError) -> StorageError:
-    """Translate an error of SQLite or of the operating system."""
+    """Convert an SQLite or operating system error to a StorageError."""
     if isinstance(error, UnicodeDecodeError):
         return damaged(path, str(error), "UTF-8")
     if isinstance(error, OSError):
@@ -87,7 +87,7 @@ def _refused(path: Path, reason: str) -> StorageError:
 
 
 def _has_too_many_files() -> bool:
-    """Return whether this process cannot open as many files as a database needs, which SQLite does not tell."""
+    """Return whether this process is too close to its open file limit for a database. SQLite does not report this."""
     opened: list[int] = []
     try:
         # If an open() fails, the list has the descriptors so far, and `finally` closes them.

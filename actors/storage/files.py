@@ -1,4 +1,4 @@
-"""Create, sync and rename files so that they survive a power failure, see that they stay, and time their syncs."""
+"""Create, sync and rename files durably, detect files that were moved or deleted, and measure sync times."""
 
 import contextlib
 import os
@@ -23,37 +23,38 @@ if HAS_DISK_STORES:
 
 # The upper bounds of the histogram's buckets, in seconds.
 SYNC_BUCKETS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
-# The median is that of the syncs of so many seconds, and of at most so many syncs.
+# The median covers the syncs within this time window, up to a maximum count.
 _RECENT_SECONDS = 60.0
 _RECENT_COUNT = 256
-# Two changes of a directory within so long may leave it the same time, because file systems read a coarse clock.
+# Two changes to a directory within this interval may get the same timestamp, because file systems use a coarse clock.
 _TICK_NANOSECONDS = 20_000_000
-# Some file systems have only whole or even seconds.
+# Some file systems have a timestamp resolution of one or two seconds.
 _SECOND_NANOSECONDS = 1_000_000_000
 
 _GONE = (FileNotFoundError, NotADirectoryError)
 _identity = attrgetter("st_dev", "st_ino")
-# This changes when a name in a directory is made, removed or replaced, and when the path leads to another directory.
+# This changes when a directory entry is created, removed or replaced, or when the path resolves to another directory.
 _version = attrgetter("st_dev", "st_ino", "st_ctime_ns")
 
 
 class HeldFiles:
-    """Open files of one directory, which have to keep their names.
+    """The open files of one directory, which must stay at their paths.
 
-    Writes and syncs go on working after a file was deleted, moved or replaced, but the next start does not find them.
+    Writes and syncs still succeed after a file is deleted, moved or replaced, but the next start would not find the
+    data.
     """
 
     def __init__(self, paths: Sequence[Path]) -> None:
         # The paths are absolute, because an application may change its working directory.
         self._identities = {path.absolute(): _identity(path.stat()) for path in paths}
         self._directory = os.fsencode(paths[0].absolute().parent)
-        # A version of the directory in which all files had their names.
+        # A version of the directory in which all files were at their paths.
         self._checked_version: tuple[int, ...] = ()
 
     def check(self) -> None:
-        """Raise StoreDamagedError if a file has lost its name.
+        """Raise StoreDamagedError if a file was deleted, moved or replaced.
 
-        Every vote waits for this, so it looks only at the directory while that is unchanged.
+        Every vote waits for this, so only the directory is examined as long as it is unchanged.
         """
         try:
             if _version(os.stat(self._directory)) == self._checked_version:
@@ -63,22 +64,22 @@ class HeldFiles:
         self.check_each()
 
     def size_bytes(self) -> int:
-        """Return the size of all files. Raise StoreDamagedError if one has lost its name."""
+        """Return the total size of the files. Raise StoreDamagedError if one was deleted, moved or replaced."""
         self.check()
         return sum(path.stat().st_size for path in self._identities)
 
     def check_each(self) -> None:
-        """Do the same by looking at each file."""
+        """Like check(), but always examine every file."""
         now = time.time_ns()
         try:
-            # The directory comes first, so that a change during the loop leaves it with another version.
+            # Read the directory first, so that a change during the loop gives it a different version.
             directory = os.stat(self._directory)
             for path, identity in self._identities.items():
                 if _identity(path.stat()) != identity:
                     raise displaced(path)
         except _GONE as error:
             raise displaced(Path(os.fsdecode(error.filename))) from error
-        # The version is remembered only once any later change is sure to give the directory another time.
+        # Cache the version only once any later change is certain to give the directory a different timestamp.
         has_fractions = directory.st_ctime_ns % _SECOND_NANOSECONDS
         tick = _TICK_NANOSECONDS if has_fractions else 2 * _SECOND_NANOSECONDS
         if abs(now - directory.st_ctime_ns) > tick:
@@ -86,29 +87,29 @@ class HeldFiles:
 
 
 class SyncTimes:
-    """How long the synced writes of one store took."""
+    """Statistics on the duration of one store's synced writes."""
 
     def __init__(self) -> None:
-        # A histogram of sync times: a count for each bucket, not cumulative, and one for slower syncs.
+        # A histogram of sync times: a non-cumulative count for each bucket, plus one for slower syncs.
         self._counts = [0] * (len(SYNC_BUCKETS) + 1)
         self._sum_seconds = 0.0
         # When each of the latest syncs ended, and how long it took.
         self._recent: deque[tuple[float, float]] = deque(maxlen=_RECENT_COUNT)
         # The end and the duration of the latest sync in each bucket.
         self._latest: dict[int, tuple[float, float]] = {}
-        # The end and the duration of each sync that is not counted yet. A vote waits for note(), so syncs are counted
-        # in bulk.
+        # The end time and duration of each sync that is not counted yet. A vote waits for note(), so syncs are counted
+        # in batches.
         self._new: list[tuple[float, float]] = []
 
     def note(self, began: float) -> None:
-        """Note a sync that began then, by the monotonic clock, and has just ended."""
+        """Record a sync that has just ended. `began` is its start time on the monotonic clock."""
         now = time.monotonic()
         self._new.append((now, now - began))
         if len(self._new) >= _RECENT_COUNT:
             self._count_new()
 
     def _count_new(self) -> None:
-        """Add the syncs that were only noted so far to the histogram and to the recent ones."""
+        """Add the pending syncs to the histogram and to the list of recent syncs."""
         for at, seconds in self._new:
             bucket = bisect_left(SYNC_BUCKETS, seconds)
             self._counts[bucket] += 1
@@ -118,7 +119,7 @@ class SyncTimes:
         self._new.clear()
 
     def report(self) -> dict[str, Any]:
-        """Return the histogram, and about the median and the longest time of the last minute, or 0 without a sync."""
+        """Return the histogram, and the last minute's approximate median and maximum, or 0 if it had no sync."""
         self._count_new()
         since = time.monotonic() - _RECENT_SECONDS
         recent = sorted(seconds for at, seconds in self._recent if at > since) or [0.0]
@@ -141,7 +142,7 @@ def sync_descriptor(descriptor: int) -> None:
 
 
 def sync_content(descriptor: int) -> None:
-    """Sync a file of which neither the size nor the place on the disk has changed, which is cheaper."""
+    """Sync only a file's data, which is cheaper. Its size and its location on disk must be unchanged."""
     if _FULL_SYNC is None:
         os.fdatasync(descriptor)
     else:
@@ -149,13 +150,13 @@ def sync_content(descriptor: int) -> None:
 
 
 def cache_in_small_pages(descriptor: int, size: int) -> None:
-    """Load a synced file into the system's cache page by page, where the system can be told to.
+    """Load a synced file into the page cache as individual pages, if the system supports that.
 
-    Linux caches a file that was written or read at once in pieces of megabytes. Each small write and sync then walks
-    through a whole piece.
+    Linux caches a file that was written or read in one call in chunks of several megabytes. Each small write and sync
+    then has to traverse a whole chunk.
     """
     if hasattr(os, "posix_fadvise"):
-        # Drop the cached pieces and switch off reading ahead, so that the read below caches single pages.
+        # Drop the cached chunks and disable readahead, so that the read below caches individual pages.
         for advice in (os.POSIX_FADV_DONTNEED, os.POSIX_FADV_RANDOM):
             with contextlib.suppress(OSError):
                 os.posix_fadvise(descriptor, 0, size, advice)
@@ -163,7 +164,7 @@ def cache_in_small_pages(descriptor: int, size: int) -> None:
 
 
 def sync_entries(directory: Path) -> None:
-    """Sync the names in a directory."""
+    """Sync a directory's entries."""
     if not HAS_DISK_STORES:  # Windows cannot open a directory. Only a backup file is written there.
         return
     descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
@@ -176,7 +177,7 @@ def sync_entries(directory: Path) -> None:
 def move_durably(source: Path, target: Path) -> None:
     """Sync a complete file, and rename it.
 
-    After a power failure, `target` is the complete file or what it was before.
+    After a power failure, `target` is either the complete file or unchanged.
     """
     descriptor = os.open(source, os.O_RDWR)
     try:
@@ -188,7 +189,7 @@ def move_durably(source: Path, target: Path) -> None:
 
 
 def private(path: Path) -> Path:
-    """Create a file that only its user can read, unless it exists, and return the path.
+    """Create a file that only its owner can read, unless it exists, and return the path.
 
     SQLite gives its log the mode of the database.
     """
@@ -197,9 +198,9 @@ def private(path: Path) -> Path:
 
 
 def create_directory(directory: Path, mode: int = 0o700) -> None:
-    """Create a directory that only its user can enter, and its missing parents, and sync their names."""
+    """Create a directory that only its owner can access, including missing parents, and sync their entries."""
     if not directory.is_dir():
         if not directory.parent.exists():
-            create_directory(directory.parent, mode=0o777)  # A parent gets the usual mode, as from `mkdir -p`.
+            create_directory(directory.parent, mode=0o777)  # Parents get the default mode, as with `mkdir -p`.
         directory.mkdir(mode, exist_ok=True)
         sync_entries(directory.parent)

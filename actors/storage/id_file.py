@@ -1,15 +1,15 @@
-"""Write and search one immutable file of the id index: a hash table that is mapped into memory.
+"""Write and search one immutable file of the id index: a memory-mapped hash table.
 
-The file has a header, a summary of each bucket, the offset of each bucket, and the buckets. The leading bits of a
-digest are the number of its bucket, so files are merged bucket by bucket. A *summary* has one byte of each digest in
-the bucket and fits a cache line. It settles nine of ten look-ups of new ids.
+The file contains a header, a summary of each bucket, the offset of each bucket, and the buckets. The leading bits of a
+digest are its bucket number, so files can be merged bucket by bucket. A *summary* holds one byte of each digest in the
+bucket and fits into a cache line. It resolves nine out of ten lookups of new ids.
 
-Each summary and bucket ends with a CRC-32 that also covers its number and the file's random seed, and every read checks
-that. So a flipped bit, a wrong offset and a misplaced or stale page all raise IdFileDamagedError instead of hiding an
-id.
+Each summary and bucket ends with a CRC-32 that also covers its number and the file's random seed, and every read
+verifies it. A flipped bit, a wrong offset, or a misplaced or stale page therefore raises IdFileDamagedError instead of
+hiding an id.
 
-The file is mapped because a system call for each id would hand the interpreter's lock to other threads each time. The
-price is that an unreadable page ends the process with SIGBUS, as does a file that is truncated while it is in use.
+The file is mapped because a system call per id would release the GIL each time. The drawback is that an unreadable page
+kills the process with SIGBUS, as does truncating the file while it is in use.
 """
 
 import contextlib
@@ -41,7 +41,7 @@ _TAG_COUNT = _SUMMARY_BYTES - 1 - _CHECKSUM_BYTES
 _OFFSET_BYTES = 8
 # The CRC-32 of any bytes that end with their own CRC-32.
 _INTACT = 0x2144_DF1C
-# Every seed has this bit, so that it differs from _INTACT, and an empty range never passes for a bucket.
+# Every seed has this bit set, so it differs from _INTACT, and an empty range is never mistaken for a bucket.
 _SEED_BIT = 1 << 30
 # A digest's key is its first bytes as a number, and its tag is the next byte.
 _KEY_BITS = 32
@@ -51,16 +51,16 @@ _KEYED_ITEM = struct.Struct(f">I{ITEM.size - 4}x")
 _WHOLE_ITEM = struct.Struct(f"{ITEM.size}s")
 # The buckets of a file have at most this many items on average.
 _BUCKET_ITEM_COUNT = 32
-# A table is distributed over up to so many times the buckets that it would fill.
+# A table is distributed over at most this many times the number of buckets that it would fill.
 _SPARSE_FACTOR = 8
-# So many buckets are written at a time. Each write lets other threads run.
+# The number of buckets per write. Each write lets other threads run.
 _WRITE_BUCKET_COUNT = 256
-# A file is synced after so many buckets, so that the syncs of votes never wait behind much of it.
+# A file is synced after this many buckets, so that the sync of a vote never waits behind much of its data.
 _SYNC_BUCKET_COUNT = 64 * _WRITE_BUCKET_COUNT
 
 
 class IdFileDamagedError(StorageError):
-    """A file of the id index is damaged. The store is not, because the index only repeats what the database has."""
+    """An id index file is damaged. The store is still intact, because the index is derived from the database."""
 
 
 class WriteCancelledError(Exception):
@@ -68,12 +68,12 @@ class WriteCancelledError(Exception):
 
 
 class Coverage(NamedTuple):
-    """Which ids a file has: all of one store from `first_revision` to `last_revision`."""
+    """The range that a file covers: all ids of one store from `first_revision` to `last_revision`."""
 
     store_id: bytes
     salt: bytes
     first_revision: int
-    # The last id, by which the file is compared with the database.
+    # The last id, which is used to validate the file against the database.
     last_revision: int
     last_slot: int
     last_digest: bytes
@@ -82,7 +82,7 @@ class Coverage(NamedTuple):
 
 
 class IdFile:
-    """An open file. Any thread may read it."""
+    """An open id file. Any thread may read it."""
 
     def __init__(self, path: Path) -> None:
         """Map a file. Raise IdFileDamagedError if its header or its size is wrong."""
@@ -101,16 +101,16 @@ class IdFile:
             if os.fstat(file.fileno()).st_size != self.size:
                 raise self._damaged()
             self._content = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-        # The offsets have this machine's byte order. With another one, the first bucket is found damaged.
+        # The offsets use native byte order. On a machine with another byte order, the first bucket appears damaged.
         self._offsets = memoryview(self._content)[_offsets_start(bits) : _buckets_start(bits)].cast("q")
 
     @classmethod
     def write(
         cls, path: Path, coverage: Coverage, sources: Sequence["IdFile | IdTable"], cancelled: threading.Event
     ) -> Self:
-        """Merge sources, the oldest first, into a new file. Leave out the ids below the coverage.
+        """Merge the sources, given oldest first, into a new file. Omit ids below the coverage.
 
-        The file gets its name only when it is complete and on disk.
+        The file gets its final name only when it is complete and on disk.
         """
         bits = _bits_for(sum(source.count for source in sources))
         columns = [_buckets_of(source, bits, coverage.first_revision) for source in sources]
@@ -128,7 +128,7 @@ class IdFile:
         return revision_in(self._bucket(key >> (_KEY_BITS - self._bits)), digest)
 
     def has_any(self, digests: Iterable[bytes]) -> bool:
-        """Return whether get() would find any of these digests. Every new id comes here."""
+        """Return whether get() would find any of these digests. This is called for every new id."""
         content = self._content
         seed = self._seed
         shift = _KEY_BITS - self._bits
@@ -145,12 +145,12 @@ class IdFile:
         return False
 
     def buckets(self) -> Iterator[bytes]:
-        """Return the checked buckets."""
+        """Iterate over the buckets, verifying each checksum."""
         self._check_size()
         return map(self._bucket, range(self.bucket_count))
 
     def check(self, first_number: int, count: int) -> None:
-        """Raise IdFileDamagedError if one of so many buckets from this one on is damaged, or its summary is."""
+        """Raise IdFileDamagedError if any of `count` buckets from `first_number` on, or its summary, is damaged."""
         self._check_size()
         for number in range(first_number, min(first_number + count, self.bucket_count)):
             self._bucket(number)
@@ -174,7 +174,7 @@ class IdFile:
         return bucket[:-_CHECKSUM_BYTES]
 
     def _damaged(self) -> IdFileDamagedError:
-        """Delete the file, so that the next opening rebuilds it, and return the error."""
+        """Delete the file, so that it is rebuilt when the store is next opened, and return the error."""
         with contextlib.suppress(OSError):
             self.path.unlink()
         return IdFileDamagedError(
@@ -195,9 +195,9 @@ def _buckets_start(bits: int) -> int:
 
 
 def _buckets_of(source: IdFile | IdTable, bits: int, first_revision: int) -> Iterator[bytes]:
-    """Return a source's items from `first_revision` on, as the buckets of a file with these bits."""
+    """Return a source's items from `first_revision` on, split into the buckets of a file with `bits` bucket bits."""
     if isinstance(source, IdTable):
-        # Most merges need no second distribution, and memory holds no more buckets than a fraction of the items.
+        # This spares most merges a second distribution, while the bucket count stays a fraction of the item count.
         source_bits = min(bits, _bits_for(source.count * _SPARSE_FACTOR))
         buckets = iter(_distribute_table(source, source_bits))
     else:
@@ -242,7 +242,7 @@ def _with_checksum(content: bytes, seed: int = 0) -> bytes:
 
 
 def _summary_of(bucket: bytes) -> bytes:
-    """Return whether the bucket has more tags than fit, in one byte, and then its tags."""
+    """Return a one-byte flag for whether the bucket has more tags than fit, followed by its tags."""
     tags = bucket[_TAG_OFFSET :: ITEM.size]
     return (b"\0" + tags if len(tags) <= _TAG_COUNT else b"\1").ljust(1 + _TAG_COUNT, b"\0")
 

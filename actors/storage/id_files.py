@@ -1,11 +1,12 @@
-"""Keep the older ids of the log in files beside the database, and merge and expire these on a thread of their own.
+"""Store the log's older ids in files next to the database, and merge and expire them on a background thread.
 
-The files cover consecutive ranges of revisions. A table of new ids is merged with the latest files, so that each file
-is several times as large as the next, and a look-up searches few. A file is deleted when all its ids have expired, and
-rewritten when half of its range has.
+The files cover consecutive ranges of revisions. A table of new ids is merged with the newest files, so that each file
+is several times as large as the next, and a lookup searches only a few. A file is deleted when all its ids have
+expired, and rewritten when half of its range has.
 
-The files only repeat what the database has, and there is no list of them to keep consistent. Opening uses those that
-agree with the database and leave no gap, and deletes the rest. So a crash at any point costs only a longer opening.
+The files are derived from the database, and there is no manifest to keep consistent. When the store is opened, it uses
+the files that match the database and leave no gap, and deletes the rest. A crash at any point therefore only makes the
+next open slower.
 """
 
 import contextlib
@@ -18,14 +19,14 @@ from redpaxos.actors.storage.id_file import Coverage, IdFile, IdFileDamagedError
 from redpaxos.actors.storage.id_table import IdTable
 from redpaxos.actors.storage.worker import Worker
 
-# A file joins a merge unless it has more than this many times the ids of the newer sources.
+# A file is included in a merge unless it has more than this many times as many ids as the newer sources.
 _SIZE_RATIO = 4
 
 
 class IdFiles:
-    """The id files of the store at `path`. Only the store's owner calls the methods.
+    """The id files of the store at `path`. Only the store's owner may call the methods.
 
-    The thread has one job at a time. It changes nothing that the owner reads: advance() adopts its result.
+    The background thread runs one job at a time. It modifies nothing that the owner reads: advance() adopts its result.
     """
 
     def __init__(self, path: Path) -> None:
@@ -35,17 +36,17 @@ class IdFiles:
         # The oldest first.
         self._files: list[IdFile] = []
         self.sources: Sequence[IdFile | IdTable] = ()
-        """What a look-up searches, the newest first: a table that is being written, and the files."""
+        """The sources that a lookup searches, newest first: a table that is being written, then the files."""
         self._worker = Worker("redpaxos-ids")
-        # Its result replaces `_files`.
+        # The running job. Its result replaces `_files`.
         self._job: Future[list[IdFile]] | None = None
         self._cancelled = threading.Event()
-        # The files that the current pass of the background check has yet to finish, and its next bucket in the first.
+        # The files that the background check has yet to finish in this pass, and the next bucket in the first of them.
         self._unchecked: list[IdFile] = []
         self._check_number = 0
 
     def open(self, first_id_revision: int, is_valid: Callable[[Coverage], bool]) -> Coverage | None:
-        """Open the valid files that have all ids from this revision on, as far as they go. Return the last coverage."""
+        """Open the valid files that cover a contiguous range from this revision on. Return the last one's coverage."""
         paths = [path for path in self._directory.iterdir() if path.name.startswith(self._prefix)]
         found: list[IdFile] = []
         try:
@@ -54,7 +55,7 @@ class IdFiles:
                     found.append(IdFile(path))
                     found[-1].check(0, 1)
             needed = first_id_revision
-            # A crash may have left the sources of a merge beside its result, which reaches at least as far.
+            # A crash may have left the sources of a merge next to its result, which covers at least as much.
             found.sort(key=lambda file: (max(file.coverage.first_revision, needed), -file.coverage.last_revision))
             for file in found:
                 coverage = file.coverage
@@ -73,11 +74,14 @@ class IdFiles:
 
     @property
     def size(self) -> int:
-        """Return the bytes of the files in use."""
+        """Return the total size of the files in use."""
         return sum(file.size for file in self._files)
 
     def advance(self, first_id_revision: int) -> bool:
-        """Adopt a finished job or raise its error, and begin to drop expired ids. Return whether the thread is free."""
+        """Adopt a finished job or raise its error, and start dropping expired ids.
+
+        Return whether the thread is idle.
+        """
         files = self._files
         if self._job is not None:
             if not self._job.done():
@@ -97,7 +101,7 @@ class IdFiles:
         return self._job is None
 
     def add(self, table: IdTable, coverage: Coverage, first_id_revision: int) -> None:
-        """Begin to write a table that no longer changes. Call this only after advance() has returned True."""
+        """Start writing a table that no longer changes. Call this only after advance() has returned True."""
         kept = self._files.copy()
         merged: list[IdFile | IdTable] = [table]
         while kept and kept[-1].count <= _SIZE_RATIO * sum(source.count for source in merged):
@@ -108,13 +112,13 @@ class IdFiles:
         self._job = self._worker.submit(self._merge, kept, merged, [], coverage)
 
     def check_next(self, limit_bytes: int) -> bool:
-        """Check about so many more bytes. Return whether a pass is complete, or raise IdFileDamagedError."""
+        """Check about `limit_bytes` more. Return whether a pass is complete, or raise IdFileDamagedError."""
         if not self._unchecked:
             self._unchecked = self._files.copy()
         if not self._unchecked:
             return True
         file = self._unchecked[0]
-        # A file that was merged meanwhile was checked by that.
+        # A file that was merged in the meantime was checked during the merge.
         count = file.bucket_count
         if file in self._files:
             count = 1 + limit_bytes * file.bucket_count // file.size
@@ -144,7 +148,7 @@ class IdFiles:
     def _merge(
         self, older: list[IdFile], sources: Sequence[IdFile | IdTable], newer: list[IdFile], coverage: Coverage
     ) -> list[IdFile]:
-        """Return the files with one in place of the sources, on the thread."""
+        """Return the list of files with the sources merged into one. Runs on the background thread."""
         return [*older, IdFile.write(self._path_of(coverage), coverage, sources, self._cancelled), *newer]
 
 
@@ -153,7 +157,10 @@ def _is_half_expired(coverage: Coverage, first_id_revision: int) -> bool:
 
 
 def _delete(obsolete: set[IdFile], files: list[IdFile]) -> list[IdFile]:
-    """Delete obsolete files and return the others, on the thread, because freeing a large file takes long."""
+    """Delete obsolete files and return the rest.
+
+    Runs on the background thread, because deleting a large file is slow.
+    """
     for file in obsolete:
         file.close()
         file.path.unlink(missing_ok=True)

@@ -1,6 +1,6 @@
-"""Fill the id index when a store is opened, from its files and from the rows of the database that these lack.
+"""Fill the id index when a store is opened, from its files and from the database rows that they do not cover.
 
-A missing row would let a command be executed twice, so the rows are compared with the sums of totals.py.
+A missing row would let a command execute twice, so the rows are checked against the sums of totals.py.
 """
 
 from collections.abc import Iterator
@@ -22,19 +22,19 @@ from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.tombstones import is_compacted, revisions_in
 
-# So many rows of `executed` are loaded at a time.
+# The number of `executed` rows to load at a time.
 _BATCH_COUNT = 256
 
 _decode_ids = msgspec.msgpack.Decoder(list[tuple[str, int]]).decode
 
 
 def load_ids(database: Database) -> None:
-    """Fill the empty index of a database that has all writes of the journal."""
+    """Fill a database's empty index. The database must already contain all writes from the journal."""
     index = database.ids
     if database.release >= TRIM_RELEASE:
         index.apply([Horizon(*row[:-1]) for row in database.read("horizon", "SELECT * FROM horizon")])
     uses_files = database.release >= ID_FILES_RELEASE
-    # An older store with files is an old copy that was put over a newer one. Then the files are deleted.
+    # If a store in an older format has id files, a stale copy has overwritten a newer store. The files are deleted.
     last_slot = index.open_files(partial(_ids_of_slot, database) if uses_files else lambda _: ())
     if last_slot is None:
         database.checks.require_whole("executed")
@@ -57,7 +57,7 @@ def load_ids(database: Database) -> None:
 
 
 def _executed_rows(database: Database, last_slot: int | None) -> Iterator[Row]:
-    """Yield the ids from before SLOT_IDS_RELEASE that the files lack. Any files have all those of the log."""
+    """Yield the ids from before SLOT_IDS_RELEASE that the files lack. If files exist, they cover all such log ids."""
     rows = database.read("executed", "SELECT * FROM executed")
     if last_slot is None:
         yield from rows
@@ -67,7 +67,7 @@ def _executed_rows(database: Database, last_slot: int | None) -> Iterator[Row]:
 
 
 def _slot_rows(database: Database, last_slot: int | None) -> Iterator[Row]:
-    """Yield the rows of all slots but those of the log up to `last_slot`."""
+    """Yield the rows of all slots, except the log's slots up to `last_slot`."""
     rows = database.read("slot_ids", "SELECT * FROM slot_ids")
     if last_slot is None:
         yield from rows

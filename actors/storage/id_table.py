@@ -22,14 +22,14 @@ def revision_in(bucket: bytes, digest: bytes) -> int | None:
 class IdTable:
     """A hash table that grows by one bucket at a time (Litwin, "Linear hashing", 1980), so it never pauses to rehash.
 
-    An item in a bucket takes 20 bytes. The first `quick_count` items go to a dictionary instead, which is several times
-    as fast, and takes about 120 bytes for each.
+    An item in a bucket takes 20 bytes. The first `quick_count` items go into a dictionary instead, which is several
+    times faster but takes about 120 bytes per item.
     """
 
     def __init__(self, quick_count: int = 0) -> None:
         self._quick_count = quick_count
         self.quick: dict[bytes, int] = {}
-        # The low bits of a hash that name a bucket. If that bucket does not exist yet, one bit fewer does.
+        # The low bits of a hash select a bucket. If that bucket does not exist yet, one bit fewer is used.
         self._mask = 0
         self.buckets = [b""]
         self.count = 0
@@ -57,7 +57,7 @@ class IdTable:
         return False
 
     def add(self, revisions: Mapping[bytes, int]) -> None:
-        """Add digests that the table lacks."""
+        """Add digests that are not in the table yet."""
         self.count += len(revisions)
         if len(self.quick) < self._quick_count:
             self.quick.update(revisions)
@@ -89,7 +89,7 @@ class IdTable:
         return number if number < len(self.buckets) else number & (self._mask >> 1)
 
     def _split(self) -> None:
-        """Add a bucket, which takes its items from the one whose number lacks its highest bit."""
+        """Add a bucket by splitting the bucket that has the same number without the highest bit."""
         high_bit = 1 << (len(self.buckets).bit_length() - 1)
         number = len(self.buckets) - high_bit
         kept: list[bytes] = []

@@ -1,22 +1,22 @@
-"""Keep the last writes in front of a database, in one preallocated file where a synced write is small.
+"""Buffer the latest writes to a database in one preallocated file, which keeps each synced write small.
 
     sector 0       the label, the store's id, the file's size, the incarnation's nonce, and their checksum
-    sector 1 ...   frames, each from the start of a sector: a header, and the records of one write in MessagePack
+    sector 1 ...   frames, each aligned to a sector: a header, and the records of one write in MessagePack
 
-A frame's header has the nonce of its incarnation, the number of the write, the last write that was synced before it,
-the payload's length, and a CRC-32 over these and the payload. At the end of the file, writing continues at sector 1,
-over frames that the database has on disk.
+A frame's header contains the nonce of its incarnation, the write's number, the number of the last write synced before
+it, the payload's length, and a CRC-32 over these fields and the payload. At the end of the file, writing wraps around
+to sector 1, and overwrites frames that the database has on disk.
 
-An old frame is never believed:
-- Frames count from the first number that the database lacks to the first missing number. Each number belongs to one
-  write.
-- The nonce is drawn at random at each opening. So neither an earlier incarnation's frame nor a client's value can count
-  as a frame.
-- A missing number ends an unsynced tail. If another frame or the guard shows a later synced write, the journal is
-  damaged.
+An old frame is never mistaken for a current one:
+- Frames are replayed from the first number that the database lacks up to the first missing number. Each number belongs
+  to one write.
+- The nonce is generated randomly each time the journal is opened, so neither an earlier incarnation's frame nor a
+  client's value can pass as a frame.
+- A missing number marks the end of an unsynced tail. If another frame or the guard shows a later synced write, the
+  journal is damaged.
 
-The disk has to write each sector of 512 bytes completely or not at all. No two frames share a sector, so a torn write
-harms no other frame.
+The disk must write each 512-byte sector atomically. No two frames share a sector, so a torn write cannot damage another
+frame.
 """
 
 import os
@@ -41,7 +41,7 @@ _TOP = Struct(f"<20s32sQ{_NONCE_BYTES}s")
 # The nonce, the number, the last synced number and the length. The checksum follows.
 _HEADER = Struct(f"<{_NONCE_BYTES}sQQI")
 _CHECKSUM = Struct("<I")
-# What a frame takes beside its payload.
+# The size of a frame without its payload.
 _FRAME_BYTES = _HEADER.size + _CHECKSUM.size
 
 
@@ -55,7 +55,7 @@ class Frame(NamedTuple):
 
 
 class Journal:
-    """One open journal, made by begin(). It raises OSErrors, which its owner has to explain."""
+    """An open journal, created by begin(). It raises plain OSErrors, which the caller must translate."""
 
     def __init__(self, descriptor: int, size: int, nonce: bytes, synced_through: int) -> None:
         self._descriptor = descriptor
@@ -67,7 +67,7 @@ class Journal:
         self._number = synced_through
         # Where the next frame begins if it fits there: a multiple of SECTOR_BYTES.
         self._offset = SECTOR_BYTES
-        # The number and the place of each frame that must not be overwritten, oldest first.
+        # The number and the offset of each frame that must not be overwritten, oldest first.
         self._kept: deque[tuple[int, int]] = deque()
 
     @classmethod
@@ -82,12 +82,12 @@ class Journal:
             cache_in_small_pages(descriptor, size)
             return cls(descriptor, size, nonce, number)
         except BaseException:
-            # Whatever has interrupted the opening, no Journal exists that would close the file.
+            # No Journal exists yet that would close the file, so close it on any exception.
             os.close(descriptor)
             raise
 
     def append(self, number: int, payload: bytes) -> bool:
-        """Add the next write, which is on disk after the next sync(). Return False instead if it has no room."""
+        """Append the next write, which is durable after the next sync(). Return False if it does not fit."""
         length = len(payload)
         size = _FRAME_BYTES + length
         place = self._place(size)
@@ -104,12 +104,12 @@ class Journal:
         return True
 
     def _place(self, size: int) -> int | None:
-        """Return where a frame may begin: after the last one, or at the start of the file.
+        """Return the offset for a new frame: after the last one, or at the start of the file.
 
-        Return None if it would overwrite a kept one.
+        Return None if it would overwrite a frame that is still needed.
         """
         oldest = self._kept[0][1] if self._kept else self.size  # Where the oldest kept frame begins.
-        if self._kept and self._offset <= oldest:  # Writing has wrapped around, and approaches that frame.
+        if self._kept and self._offset <= oldest:  # Writing has wrapped around, and is approaching that frame.
             return self._offset if self._offset + size <= oldest else None
         if self._offset + size <= self.size:
             return self._offset
@@ -126,9 +126,9 @@ class Journal:
             self._kept.popleft()
 
     def skip(self, number: int) -> None:
-        """Continue after this number.
+        """Continue after this write number.
 
-        The database has all writes up to it on disk, and the last one was never in the journal.
+        The database must have all writes up to that number on disk. The last of them bypassed the journal.
         """
         self.forget(number)
         self._synced_through = number
@@ -143,16 +143,16 @@ def create_journal(path: Path, store_id: str, size: int) -> None:
     """Create a journal without frames. After a power failure, it is complete or missing."""
     fresh = path.with_name(path.name + "-new")
     with private(fresh).open("wb") as file:
-        # The zeros are written, because the first write to a merely reserved block changes the file's map, and a sync
-        # has to write that too.
+        # Write the zeros explicitly. The first write to a block that is only reserved changes the file's block map,
+        # which a sync would also have to write.
         file.write(_top(store_id, size, secrets.token_bytes(_NONCE_BYTES)).ljust(size, b"\0"))
     move_durably(fresh, path)
 
 
 def read_journal(path: Path, store_id: str, applied: int) -> tuple[list[Frame], int]:
-    """Return the writes after the `applied` ones of the database, and the highest number of any frame, or `applied`.
+    """Return the frames after write number `applied`, and the highest number of any frame, or `applied` if none.
 
-    The next write needs a number above that, because frames after a missing number do not count. Raise
+    The next write needs a higher number than that, because frames after a missing number are ignored. Raise
     StoreDamagedError if a frame shows that a synced write is missing.
     """
     try:
@@ -161,7 +161,7 @@ def read_journal(path: Path, store_id: str, applied: int) -> tuple[list[Frame], 
         raise incomplete(path, "no such file", f"the journal of store {store_id}") from error
     except OSError as error:
         raise as_storage_error(path, error) from error
-    # Any nonce is valid. So sector 0 is built again with the file's own nonce, and compared as a whole.
+    # Any nonce is valid, so rebuild sector 0 with the file's own nonce and compare it as a whole.
     nonce = content[_TOP.size - _NONCE_BYTES : _TOP.size]
     if content[: _TOP.size + _CHECKSUM.size] != _top(store_id, len(content), nonce):
         found = f"{len(content)} bytes that begin with {content[:64]!r}"
@@ -177,7 +177,7 @@ def read_journal(path: Path, store_id: str, applied: int) -> tuple[list[Frame], 
 def _top(store_id: str, size: int, nonce: bytes) -> bytes:
     """Return the start of sector 0.
 
-    It has the file's size, because a file that was cut may lack the frames that show lost writes.
+    It includes the file's size, because a truncated file may lack the frames that would reveal lost writes.
     """
     top = _TOP.pack(_LABEL, store_id.encode(), size, nonce)
     return top + _CHECKSUM.pack(zlib.crc32(top))
@@ -208,7 +208,7 @@ def _frames(content: bytes, nonce: bytes) -> Iterator[Frame]:
 
 
 def _frame_at(content: bytes, offset: int) -> Frame | None:
-    """Return the frame at this place, whatever its nonce. Return None if it is cut off, or has a wrong checksum."""
+    """Return the frame at this offset, whatever its nonce. Return None if it is truncated or has a wrong checksum."""
     begin = offset + _FRAME_BYTES
     _, number, synced_through, length = _HEADER.unpack_from(content, offset)
     if begin + length > len(content):

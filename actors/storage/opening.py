@@ -1,12 +1,12 @@
-"""Open a store: create it if it never existed, check it before it is used, and count the opening.
+"""Open a store: create it if it never existed, check it before use, and increment its boot count.
 
-Creation is atomic. The database is built under another name, synced and renamed. The guard gets its first record last.
-So a database that was never opened may lack the guard record, because its creation was interrupted. A guard record
-without a database means that the store was lost.
+Creation is atomic: the database is built under a temporary name, synced and renamed. The guard's first record is
+written last, so a database that was never opened may lack it if creation was interrupted. A guard record without a
+database means that the store was lost.
 
-Writes that are only in the journal move into the database, in the transaction that counts the opening. Then the
-database alone is complete, and the store may change between formats. A journal is created before the database's header
-announces it, and removed after the header no longer does.
+Writes that are only in the journal are moved into the database, in the transaction that increments the boot count. The
+database is then complete by itself, and the store can change its format. A journal is created before the database's
+header refers to it, and removed after the header no longer does.
 """
 
 import contextlib
@@ -31,12 +31,12 @@ from redpaxos.paxos.storage.records import Record
 # Without a journal the actor waits for that, so it has to be quick.
 CHECKPOINT_BYTES = 512 * 1024
 JOURNALED_CHECKPOINT_BYTES = 2 * 1024 * 1024
-# After that, its file is cut to this size.
+# After that, its file is truncated to this size.
 _LOG_BYTES = 16 * 1024 * 1024
 _CACHE_KIBIBYTES = 16 * 1024
 _HEADER_BYTES = 100
-# Two modes that only read. With `immutable`, SQLite ignores the write-ahead log. With `unix-none` it takes no lock,
-# which it could not get for a file that it only reads; the guard has locked the store.
+# Two read-only modes. With `immutable`, SQLite ignores the write-ahead log. With `unix-none` it takes no lock, which it
+# could not acquire on a read-only file; the guard has already locked the store.
 _WITHOUT_LOG = "ro&immutable=1"
 _WITH_LOG = "ro&vfs=unix-none"
 
@@ -61,12 +61,13 @@ _decode = msgspec.msgpack.Decoder(list[Record]).decode
 def open_database(
     path: Path, cluster: str, node: str, *, journal_bytes: int, before: CheckResult | None = None
 ) -> tuple[Database, Guard, HeldFiles]:
-    """Return the database of this node's store, with all writes in it, its guard, and the files that it holds.
+    """Open this node's store, and return its database with all writes applied, its guard, and its open files.
 
     Raise StorageError if the store cannot be used.
 
-    The store has a journal from now on, unless `journal_bytes` is 0. A new journal gets this size. What this process
-    has checked `before` is not read again. An empty `cluster` or `node` matches any, for a backup that reads a copy.
+    The store has a journal from now on, unless `journal_bytes` is 0. A new journal gets this size. Rows that this
+    process checked `before` are not read again. An empty `cluster` or `node` matches any, for a backup that reads a
+    copy.
     """
     # `undo` closes what was opened if any step fails. After the last step, pop_all() leaves it all open.
     with contextlib.ExitStack() as undo:
@@ -86,13 +87,14 @@ def open_database(
             _check_owner(path, owner, cluster or owner.cluster, node or owner.node)
             database = Database(path, connection, owner)
             undo.callback(database.close)
-            # A journal that the format does not announce is left from an interrupted change of format, and is read too.
+            # A journal that the format does not mention is left over from an interrupted format change, and is also
+            # read.
             has_journal = database.has_journal or journal_of(path).exists()
             frames, last = read_journal(journal_of(path), owner.store_id, owner.write_count) if has_journal else ([], 0)
             # The writes that are only in the journal count too.
             _check_guard(path, owner._replace(write_count=owner.write_count + len(frames)), guard)
-            # The opening is a write too, and gets a number above all frames of the journal. Frames after a gap were
-            # ignored, and must not come to count as later writes if a crash keeps the journal as it is.
+            # Opening counts as a write, with a number above all frames in the journal. Frames after a gap were ignored,
+            # and must not be mistaken for later writes if a crash leaves the journal unchanged.
             write_count = max(last, owner.write_count) + 1
             records = [record for frame in frames for record in _decode(frame.payload)]
             database.check(before, records)
@@ -102,7 +104,7 @@ def open_database(
             if before is None or before.ids is not database.ids:
                 load_ids(database)
             _convert(database, journal_bytes)
-            # A file shrinks only at the first opening in a process, not at a restart within it.
+            # A file shrinks only when a process first opens it, not on a restart within the process.
             if before is None:
                 database.shrink()
             guard.write(owner.store_id, write_count)
@@ -126,7 +128,7 @@ def _log_of(path: Path) -> Path:
 
 
 def _convert(database: Database, journal_bytes: int) -> None:
-    """Give the store a journal, or take it away if `journal_bytes` is 0. Checkpoint the database in any case."""
+    """Add a journal to the store, or remove it if `journal_bytes` is 0. Always checkpoint the database."""
     journal = journal_of(database.path)
     is_journaled = database.has_journal
     wants_journal = bool(journal_bytes)
@@ -155,7 +157,7 @@ def _prepare_directory(path: Path) -> None:
 
 
 def _create_if_missing(path: Path, cluster: str, node: str, guard: Guard, page_bytes: int) -> None:
-    """Create an empty database, unless there is or was one."""
+    """Create an empty database, unless one exists or has existed."""
     if path.exists():
         return
     record = guard.read()
@@ -170,10 +172,11 @@ def _create_if_missing(path: Path, cluster: str, node: str, guard: Guard, page_b
 
 
 def _check_log(path: Path, guard: Guard) -> None:
-    """Raise StoreDamagedError if the write-ahead log is older than the database, and leave both files as they are.
+    """Raise StoreDamagedError if the write-ahead log is older than the database, leaving both files unchanged.
 
-    Such a log has lost its end, or is left from an earlier copy of the directory. Its pages hide newer ones of the
-    database. This comes before the real connection, because closing that would write them into the database for good.
+    Such a log was truncated, or is left over from an earlier copy of the directory. Its pages hide newer pages of the
+    database. This check runs before the real connection is opened, because closing that would permanently write the old
+    pages into the database.
     """
     if not _log_of(path).exists():
         return
@@ -184,7 +187,7 @@ def _check_log(path: Path, guard: Guard) -> None:
     logged = _peek_at_owner(path, _WITH_LOG)
     if logged is not None and logged.store_id == alone.store_id and logged.write_count >= alone.write_count:
         return
-    # A store that lacks writes without its log too is damaged or old, and no other copy of its log would mend it.
+    # If the store also lacks writes without its log, it is damaged or stale, and no other copy of the log would fix it.
     journal = journal_of(path)
     frames, _ = read_journal(journal, alone.store_id, alone.write_count) if journal.exists() else ([], 0)
     _check_guard(path, alone._replace(write_count=alone.write_count + len(frames)), guard)
@@ -192,7 +195,7 @@ def _check_log(path: Path, guard: Guard) -> None:
 
 
 def _peek_at_owner(path: Path, mode: str) -> Owner | None:
-    """Return the store's owner through a connection that cannot change the database; None if that finds damage."""
+    """Read the store's owner through a read-only connection. Return None if that finds damage."""
     try:
         with contextlib.closing(_connect(path, mode)) as connection:
             # This keeps the log's index in memory, and so leaves no file behind.
@@ -216,14 +219,14 @@ def _connect_to_existing(path: Path, checkpoint_bytes: int) -> sqlite3.Connectio
         connection.execute("BEGIN IMMEDIATE")
         connection.execute("COMMIT")
     except BaseException:
-        # Whatever has interrupted this, the caller gets no connection that it could close.
+        # The caller gets no connection to close, so close it on any exception.
         connection.close()
         raise
     return connection
 
 
 def _read_owner(connection: sqlite3.Connection, path: Path) -> Owner:
-    """Return the row that names the store's owner."""
+    """Return the owner row of the store."""
     found = dict(connection.execute("SELECT name, sql FROM sqlite_master"))
     # The write-ahead log may have a later format than the header of the file.
     tables = schema.tables_of(_known_release(path, connection.execute("PRAGMA user_version").fetchone()[0]))
@@ -268,18 +271,18 @@ def _check_guard(path: Path, owner: Owner, guard: Guard) -> None:
 
 
 def _connect(path: Path, mode: str) -> sqlite3.Connection:
-    """Connect without waiting for locks, and without implicit transactions. `mode` is that of SQLite's URIs."""
+    """Connect without waiting for locks, and without implicit transactions. `mode` is an SQLite URI mode."""
     address = f"{path.absolute().as_uri()}?mode={mode}"
     return sqlite3.connect(address, uri=True, timeout=0, isolation_level=None, check_same_thread=False)
 
 
 def _build(path: Path, owner: Owner, page_bytes: int) -> None:
-    """Create a complete database without records. Remove what an earlier attempt has left."""
+    """Create a complete, empty database. Remove any files left by an earlier attempt."""
     for suffix in ("", "-wal", "-journal"):
         beside(path, suffix).unlink(missing_ok=True)
     script = "; ".join(
         (
-            # No sync is needed here, because the whole file is synced before it gets its name.
+            # No sync is needed here, because the whole file is synced before it is renamed.
             "PRAGMA locking_mode = EXCLUSIVE",
             "PRAGMA synchronous = OFF",
             f"PRAGMA page_size = {page_bytes}",
@@ -300,12 +303,12 @@ def _build(path: Path, owner: Owner, page_bytes: int) -> None:
 
 def _check_header(path: Path) -> None:
     """Check the file's header before SQLite may change the file. Only its format number ever changes."""
-    # SQLite would open a read-only file too, and blame the disk later.
+    # SQLite would also open a read-only file, and report a disk error later.
     with path.open("r+b") as file:
         header = file.read(_HEADER_BYTES)
     if len(header) < _HEADER_BYTES:
         raise damaged(path, f"{len(header)} bytes", "an SQLite database")
-    # SQLite's file format fixes these places.
+    # These offsets are defined by SQLite's file format.
     is_sqlite = header.startswith(b"SQLite format 3\0")
     has_write_ahead_log = header[18:20] == b"\2\2"
     format_number = int.from_bytes(header[60:64], "big")

@@ -1,4 +1,4 @@
-"""Keep decoded slots of the log, so that a burst of repeated proposals reads and decodes each slot only once."""
+"""Cache decoded log slots, so that a burst of duplicate proposals reads and decodes each slot only once."""
 
 from bisect import bisect_left, bisect_right, insort
 from collections import OrderedDict
@@ -7,16 +7,16 @@ from redpaxos.paxos.storage.reader import DecodedSlot
 
 # About how much memory the cache may take: enough for 100,000 small entries.
 _LIMIT_BYTES = 32 * 1024 * 1024
-# What the objects of a slot and of a command take, beside their content.
+# The memory overhead of a slot and of a command, in addition to their content.
 _SLOT_BYTES = 500
 _COMMAND_BYTES = 110
 
 
 class SlotCache:
-    """The slots that were added last."""
+    """A size-bounded cache of the most recently added slots."""
 
     def __init__(self) -> None:
-        # Each slot and its size by its first revision, the oldest addition first.
+        # Each slot and its size, keyed by first revision, in insertion order.
         self._slots: OrderedDict[int, tuple[DecodedSlot, int]] = OrderedDict()
         self._first_revisions: list[int] = []
         self._bytes = 0

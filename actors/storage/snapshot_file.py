@@ -1,10 +1,10 @@
-"""Keep a replica's snapshot in a file beside its store.
+"""Store a replica's snapshot in a file next to its store.
 
 Parts are numbered from 0, and only the last one has a digest.
 
-Parts are appended to a draft. After the last one, a separate thread tests and syncs the draft, because that may take
-long. Then the draft replaces the snapshot in one step. So there is always a snapshot that survives a power failure, and
-the log below it may be truncated.
+Parts are appended to a draft. After the last part, a separate thread tests and syncs the draft, because that can be
+slow. The draft then replaces the snapshot atomically. So there is always a snapshot that survives a power failure, and
+the log below it can be truncated.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ from redpaxos.actors.storage.files import move_durably, private
 from redpaxos.actors.storage.worker import Worker
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 
-# In the file, each part follows its length.
+# In the file, each part is prefixed with its length.
 _LENGTH_BYTES = 4
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -29,7 +29,7 @@ _decode = msgspec.msgpack.Decoder(SnapshotPart).decode
 
 
 class MemorySnapshotFile:
-    """A snapshot that lives as long as the object."""
+    """A snapshot that is kept in memory."""
 
     is_syncing = False
 
@@ -64,7 +64,7 @@ class MemorySnapshotFile:
 
 
 class DiskSnapshotFile:
-    """A snapshot on disk, beside the store at this path."""
+    """A snapshot on disk, next to the store at this path."""
 
     def __init__(self, path: Path) -> None:
         self._path = path.with_name(path.name + "-snapshot")
@@ -91,7 +91,7 @@ class DiskSnapshotFile:
     def save(self, part: SnapshotPart, can_restore: RestoreCheck | None = None) -> None:
         """Add a part to the draft.
 
-        After the last part, the draft replaces the snapshot, unless `can_restore` returns False. All drafts have the
+        After the last part, the draft replaces the snapshot, unless `can_restore` returns False. All drafts use the
         same file, so this first waits until a complete one is installed.
         """
         self._finish()
@@ -110,11 +110,11 @@ class DiskSnapshotFile:
         return _Parts(self._path)
 
     def read_back(self) -> Iterable[SnapshotPart]:
-        """Return the parts as the disk has them. A read error counts as damage."""
+        """Return the parts as read from the disk, bypassing the cache. A read error counts as damage."""
         return _PartsOnDisk(self._path)
 
     def close(self) -> None:
-        """Wait until the last snapshot is on disk, and end the thread; idempotent."""
+        """Wait until the last snapshot is on disk, and stop the thread; idempotent."""
         try:
             self._finish()
         finally:
@@ -126,7 +126,7 @@ class DiskSnapshotFile:
                 self._draft.unlink()
 
     def _install_draft(self, can_restore: RestoreCheck | None) -> bool:
-        """Replace the snapshot by the draft, unless the draft cannot be restored. Return whether it was replaced."""
+        """Replace the snapshot with the draft, unless the draft cannot be restored. Return whether it was replaced."""
         if can_restore is not None:
             # Only pages that are on disk can be dropped from the cache, and so be read back.
             with self._draft.open("ab") as draft:
@@ -171,11 +171,11 @@ class _Parts:
         except FileNotFoundError:
             return
         except OSError as error:
-            # The log may lack what this snapshot has. Once the file can be read again, nothing is lost.
+            # The log may lack what this snapshot contains. If the file becomes readable again, nothing is lost.
             raise as_storage_error(self._path, error) from error
 
     def _read(self) -> Iterator[SnapshotPart]:
-        """Yield the parts. At any damage, yield one invalid part and stop, so that the snapshot's check fails."""
+        """Yield the parts. On damage, yield one invalid part and stop, so that the snapshot's check fails."""
         with self._path.open("rb") as file:
             left = os.fstat(file.fileno()).st_size
             while left:
@@ -193,7 +193,7 @@ class _Parts:
 
 
 class _PartsOnDisk(_Parts):
-    """The parts as the disk has them, which may differ from the operating system's cache. A read error is damage."""
+    """The parts as stored on disk, which may differ from the page cache. A read error counts as damage."""
 
     def __iter__(self) -> Iterator[SnapshotPart]:
         try:

@@ -1,4 +1,4 @@
-"""Provide the file locks that stores on disk need, and refuse such stores on Windows, which has none."""
+"""Provide the file locks that disk stores need, and reject disk stores on Windows, which lacks these locks."""
 
 import errno
 from typing import IO

@@ -1,13 +1,14 @@
-"""Keep the sum of each table's row checksums, by which a store notices a page that the disk has not written.
+"""Maintain the sum of each table's row checksums, so that a store can detect a page whose write the disk lost.
 
-Such a stale page has rows with valid checksums, but not the rows that the sum was made of. Since release 7 each
-transaction stores the sums in the owner's row, and the guard shows if that row is stale itself.
+Such a stale page has rows with valid checksums, but they are not the rows in the sum. Since release 7, each transaction
+stores the sums in the owner row, and the guard reveals if that row is itself stale.
 
-Temporary triggers keep the sums, so no statement can forget to, and a rollback restores them. They are kept for older
-formats too, so the upgrade need not read any row. The triggers also keep the sum of the rows that the background check
-has passed, which can therefore compare a table that changes between its steps.
+Temporary triggers maintain the sums, so no statement can miss an update, and a rollback restores them. They are also
+maintained for older formats, so the upgrade does not need to read any rows. The triggers also maintain the sum of the
+rows that the background check has scanned, so it can verify a table that changes between its steps.
 
-The learned slots of the retained log are in no sum, so that opening need not read them (actors/storage/checks.py).
+The learned slots of the retained log are excluded from the sums, so that opening a store does not need to read them
+(actors/storage/checks.py).
 """
 
 import sqlite3
@@ -21,18 +22,18 @@ TRUNCATED = f"coalesce((SELECT slot FROM truncated WHERE group_name = '{LOG}'), 
 
 SLOT_MODULUS = 2**20
 SLOT_SUM = "id_slots"
-"""The name of one more sum: of slot % SLOT_MODULUS + 1 over every row that was ever added to `slot_ids` for the log.
+"""The name of an additional sum: slot % SLOT_MODULUS + 1 over every log row ever added to `slot_ids`.
 
-An id file has this sum as of its last slot, so opening can tell that it has read all later rows without reading earlier
-ones.
+An id file stores this sum as of its last slot. When the store is opened, it can therefore verify that it has read all
+later rows without reading the earlier ones.
 """
 
-# The sum also vouches for these columns of a damaged row, so that the store knows which slot it is, and where the log
-# ends. Damage to them or to the checksum cannot be told from a lost write.
+# The sum also covers these columns, so that the store knows the slot of a damaged row, and where the log ends. Damage
+# to these columns or to the checksum is indistinguishable from a lost write.
 _VOUCHED = {"voted": ("slot",), "learned": ("slot", "first_revision", "command_count")}
 # A prime, which keeps the sums from overflowing.
 _MODULUS = 2**31 - 1
-# The key of the last row that the background check has passed, or NULL.
+# The key of the last row that the background check has scanned, or NULL.
 _POSITION = ("key_1", "key_2", "key_3")
 
 
@@ -45,7 +46,7 @@ def term(table: str, row: str = "") -> str:
 
 
 def _is_passed(table: str, row: str = "") -> str:
-    """Return the SQL condition that the background check has passed a row."""
+    """Return the SQL condition that the background check has scanned a row."""
     keys = KEYS[table]
     return f"({', '.join(row + key for key in keys)}) <= ({', '.join(_POSITION[: len(keys)])})"
 
@@ -57,19 +58,19 @@ def _change(table: str, sign: str, row: str) -> str:
 
 
 def parse(text: str) -> dict[str, int]:
-    """Return the numbers in a text such as "voted=17 peer=0". Leave out what damage has made something else."""
+    """Parse a text such as "voted=17 peer=0". Omit values that are damaged and no longer numbers."""
     pairs = (pair.partition("=") for pair in text.split())
     return {name: int(number) for name, _, number in pairs if number.removeprefix("-").isdecimal()}
 
 
 class Totals:
-    """The sums of one connection."""
+    """Maintains the table sums for one connection."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
 
     def start(self, tables: Iterable[str], sums: Mapping[str, int]) -> None:
-        """Keep the sums of these tables from now on. A table without a sum is empty."""
+        """Start maintaining the sums of these tables. A table without an entry in `sums` must be empty."""
         execute = self._connection.execute
         # Without this, a row that is replaced would not count as deleted.
         execute("PRAGMA recursive_triggers = ON")
@@ -90,11 +91,11 @@ class Totals:
                 )
 
     def text(self) -> str:
-        """Return the sums, for parse()."""
+        """Return the sums as text for parse()."""
         return str(self._connection.execute("SELECT group_concat(name || '=' || total, ' ') FROM totals").fetchone()[0])
 
     def retain(self, end_slot: int) -> None:
-        """Take the log's slots below this one out of the sum, just before the log is truncated there."""
+        """Subtract the log's slots below `end_slot` from the sum, just before the log is truncated there."""
         rows = (
             f"SELECT coalesce(sum({term('learned')}), 0) FROM learned"
             f" WHERE group_name = '{LOG}' AND slot >= {TRUNCATED} AND slot < ?1"
@@ -106,13 +107,13 @@ class Totals:
         )
 
     def note_passed(self, table: str, key: Row, added: int) -> None:
-        """Note that the background check has passed the rows up to this key, which add so much to the sum."""
+        """Record that the background check has scanned the rows up to this key, which contribute `added` to the sum."""
         position = ", ".join(f"{column} = ?" for column in _POSITION[: len(key)])
         statement = f"UPDATE totals SET {position}, passed = passed + ? WHERE name = ?"
         self._connection.execute(statement, (*key, added, table))
 
     def end_pass(self, table: str) -> bool:
-        """Return whether the rows that the background check has passed make up the table's sum, and forget them."""
+        """Return whether the scanned rows add up to the table's sum, and reset the scan."""
         (is_equal,) = self._connection.execute("SELECT total = passed FROM totals WHERE name = ?", (table,)).fetchone()
         self._connection.execute("UPDATE totals SET passed = 0, key_1 = NULL WHERE name = ?", (table,))
         return bool(is_equal)

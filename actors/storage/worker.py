@@ -1,7 +1,7 @@
-"""Do a store's slow work on a thread of its own.
+"""Run a store's slow work on a background thread.
 
-A ThreadPoolExecutor refuses work once the main thread has ended, but a node inside an application has to go on until
-the process ends.
+A ThreadPoolExecutor rejects work once the main thread has exited, but a node embedded in an application must keep
+running until the process exits.
 """
 
 import queue
@@ -21,16 +21,16 @@ class Worker:
     """One thread that calls functions in order."""
 
     def __init__(self, name: str) -> None:
-        self._queue: queue.SimpleQueue[_Call | None] = queue.SimpleQueue()  # None ends the thread.
+        self._queue: queue.SimpleQueue[_Call | None] = queue.SimpleQueue()  # None stops the thread.
         self._thread = make_thread(name, self._run)
 
     def submit(self, work: Callable[..., T], *arguments: Any) -> Future[T]:
-        """Return the future of a call. The first call starts the thread."""
+        """Queue a call and return its future. The first call starts the thread."""
         done = Future[T]()
         try:
             if self._thread.ident is None:
                 self._thread.start()
-        except RuntimeError:  # Python 3.12 starts no thread at exit, when a node saves its last snapshot.
+        except RuntimeError:  # Python 3.12 cannot start threads at exit, when a node saves its last snapshot.
             # Without the thread, the caller does the work itself.
             _call(done, work, arguments)
         else:
@@ -38,7 +38,7 @@ class Worker:
         return done
 
     def shutdown(self) -> None:
-        """Wait until all calls are done, and end the thread; idempotent."""
+        """Wait until all calls are done, and stop the thread; idempotent."""
         if self._thread.is_alive():
             self._queue.put(None)
             self._thread.join()
@@ -46,12 +46,12 @@ class Worker:
     def _run(self) -> None:
         for done, work, arguments in iter(self._queue.get, None):
             _call(done, work, arguments)
-            del arguments  # They may be megabytes.
+            del arguments  # They can be megabytes in size.
 
 
 def _call(done: Future[T], work: Callable[..., T], arguments: tuple[Any, ...]) -> None:
     try:
         done.set_result(work(*arguments))
     except BaseException as error:
-        # The caller gets every exception, because it would wait for ever for a future without an outcome.
+        # Pass on every exception. Otherwise the caller would wait forever for the future.
         done.set_exception(error)

@@ -1,7 +1,7 @@
-"""Move records from the journal into the database on a separate thread, in order, while the store's owner continues.
+"""Move records from the journal into the database in order, on a background thread, while the store keeps working.
 
-SQLite works without the interpreter's lock. Its syncs can take tens of milliseconds, and an acceptor that waited could
-not vote. The connection has one user at a time: the owner reads only after finish(), and only the owner begins a move.
+SQLite releases the GIL. Its syncs can take tens of milliseconds, during which a blocked acceptor could not vote. The
+connection has one user at a time: the store's owner reads only after finish(), and only the owner starts a move.
 """
 
 from collections import deque
@@ -22,8 +22,8 @@ class WriteBehind:
     def __init__(self, database: Database) -> None:
         self._database = database
         self._thread = Worker("redpaxos-store")
-        # The moves under way, in order.
-        # Each has the number up to which all writes are on disk when it is done, or 0 if it is not synced.
+        # The moves in progress, in order. Each has the write number that is durable once it is done, or 0 if it is not
+        # synced.
         self._under_way: deque[tuple[Future[None], int]] = deque()
         # The first error.
         self._error: BaseException | None = None
@@ -52,18 +52,18 @@ class WriteBehind:
         return self._durable
 
     def finish(self) -> int:
-        """Wait until everything is moved, then do the same as durable()."""
+        """Wait until all moves are done, then return durable()."""
         if self._under_way:
-            # The only thread works in order, so all moves are done when the last is.
+            # The single thread works in order, so all moves are done when the last one is.
             self._under_way[-1][0].result()
         return self.durable()
 
     def close(self) -> None:
-        """Wait until everything is moved, and end the thread. durable() still raises an error."""
+        """Wait until all moves are done, and stop the thread. durable() still raises any error."""
         self._thread.shutdown()
 
     def _move(self, records: Sequence[Record], number: int, sync: bool) -> None:
-        """Commit the records, on the worker's thread. After a failed move do nothing, as writes would be missing."""
+        """Commit the records on the worker thread. After a failed move, do nothing, because it would leave a gap."""
         if self._error is not None:
             return
         try:

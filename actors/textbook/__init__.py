@@ -1,11 +1,11 @@
 """The acceptor, proposer and learner that an application starts, subclasses and calls as Pykka actors.
 
 roles         Acceptor, Proposer and Learner
-member        what they share: start, on_receive, stop
+member        their base class: start, on_receive, stop
 messages      Prepare, Accept and the other messages that arrive in on_receive
 inbox         Pykka's inbox, with a limit for messages from the network
-interception  diverts the Paxos messages of a node's cycle to that inbox, and takes them back
-feed          tells an application's actor the chosen values
+interception  diverts the Paxos messages of a node's cycle to that inbox, and dispatches them afterwards
+feed          sends the chosen values to an application's actor
 reference     the ActorRef that start() returns
 runtime       what a member needs from the layers above
 

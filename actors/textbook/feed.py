@@ -1,4 +1,4 @@
-"""Tell an application's actor the chosen values, no faster than it handles them."""
+"""Send the chosen values to an application's actor, no faster than it handles them."""
 
 import logging
 import threading
@@ -17,12 +17,12 @@ _log = logging.getLogger("redpaxos")
 # After this many values or bytes, a feed waits until its receiver has handled them.
 WINDOW_COUNT = 100
 _WINDOW_BYTES = 1024 * 1024
-# How often a feed that waits checks whether either actor has stopped.
+# How often a waiting feed checks whether either actor has stopped.
 _CHECK_SECONDS = 0.05
 
 
 class Feed:
-    """A thread that passes decisions to one receiver. Those that it has not read yet stay in the learner's store."""
+    """A thread that passes decisions to one receiver. Unread decisions stay in the learner's store."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class Feed:
                 told_bytes = 0
 
     def _await_receiver(self) -> None:
-        """Wait until the receiver has handled all that it was told. Pykka answers this request without on_receive()."""
+        """Wait until the receiver has handled all sent messages. Pykka answers this request without on_receive()."""
         answer = self._receiver.ask(ProxyGetAttr(attr_path=("actor_urn",)), block=False)
         while self._receiver.is_alive() and not self._closing.is_set():
             with suppress(pykka.Timeout):

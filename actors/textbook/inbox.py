@@ -1,4 +1,4 @@
-"""Hold a member's messages in place of Pykka's queue, which has no limit and can only be read in order."""
+"""Queue a member's messages. This replaces Pykka's queue, which is unbounded and can only be read in order."""
 
 import logging
 import threading
@@ -15,7 +15,7 @@ LIMIT_BYTES = 16 * 1024 * 1024
 
 
 class _Envelope(NamedTuple):
-    """The fields of the envelope that Pykka makes for tell()."""
+    """The fields of the envelope that Pykka creates for tell()."""
 
     message: Message
     reply_to: None = None
@@ -31,7 +31,7 @@ class Inbox:
         self.dropped_count = 0
         self._name = name
         self._changed = threading.Condition()
-        # Each envelope has a number, by which get() keeps the order across the two queues.
+        # Each envelope has a sequence number, which get() uses to preserve the order across the two queues.
         self._numbers = count()
         self._paxos: deque[tuple[int, Any]] = deque()
         self._others: deque[tuple[int, Any]] = deque()
@@ -62,7 +62,7 @@ class Inbox:
             return self._take_paxos() if is_paxos_first else self._others.popleft()[1]
 
     def empty(self) -> bool:
-        """Return whether nothing waits."""
+        """Return whether the inbox is empty."""
         return not self._paxos and not self._others
 
     def qsize(self) -> int:
@@ -76,7 +76,7 @@ class Inbox:
             return None if is_done() else self._take_paxos().message
 
     def wake(self) -> None:
-        """Let next_paxos_message() check its condition again."""
+        """Make next_paxos_message() check its condition again."""
         with self._changed:
             self._changed.notify()
 

@@ -1,8 +1,7 @@
 """Divert the Paxos messages of a node's cycle to a member, and dispatch those that the member passes on.
 
-The diversion comes after the checks of the sender, and before the roles. To the roles it is one more stretch of a
-network that may lose, delay, reorder and duplicate messages. Heartbeats, admission, catch-up and client requests are
-not diverted.
+Messages are diverted after the sender checks and before the roles. To the roles, this is just another network hop that
+may lose, delay, reorder and duplicate messages. Heartbeats, admission, catch-up and client requests are not diverted.
 """
 
 import threading
@@ -21,15 +20,15 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_name
 from redpaxos.paxos.messages.local import Message, Suspected
 
-# What a waiting message counts as, beside its values.
+# The size charged for a queued message, in addition to its values.
 _MESSAGE_BYTES = 1024
 
 
 class Interceptor:
-    """Connects a member to its node, through all restarts of that node."""
+    """Connects a member to its node, across restarts of that node."""
 
     def __init__(self, receive: Callable[[messages.Message], None], fail: Callable[[Exception], None]) -> None:
-        """Both functions are called on threads of the node, and must not block."""
+        """Both functions are called on the node's threads, and must not block."""
         self.receive = receive
         self.fail = fail
         self.diverts_log = False
@@ -37,7 +36,7 @@ class Interceptor:
         self.thread: threading.Thread | None = None
 
     def join(self) -> None:
-        """Wait for the end of the cycle's thread. Call it after the node has stopped."""
+        """Wait for the cycle's thread to exit. Call this after the node has stopped."""
         if self.thread is not None:
             self.thread.join()
 
@@ -47,7 +46,10 @@ class Interceptor:
 
 
 class _DivertingCycle(Cycle):
-    """The changes to a cycle. A message returns to the cycle that checked it, so it does not outlive a restart."""
+    """A mixin that diverts a cycle's messages.
+
+    Each returns to the cycle that checked it, so none survives a restart.
+    """
 
     def __init__(self, wiring: Wiring, interceptor: Interceptor) -> None:
         super().__init__(wiring)
@@ -85,7 +87,7 @@ class _DivertingCycle(Cycle):
         # These come first, so that a report includes every message that was passed on before it was requested.
         for _ in range(len(self._returned)):
             group, source, message, suspicion_count = self._returned.popleft()
-            # The roles have discarded the answers of a suspected acceptor. A delayed one must not count after that.
+            # The roles have discarded a suspected acceptor's responses, so a delayed response must not count either.
             if suspicion_count != self._suspicions[source]:
                 continue
             self._current = message

@@ -25,17 +25,17 @@ T = TypeVar("T")
 _log = logging.getLogger("redpaxos")
 
 _OMITTED: Any = object()
-# What the running start() has to undo if it fails. Pykka gives it no access to the actor in that case.
+# The cleanup for the running start() if it fails. Pykka gives it no access to the actor in that case.
 _undo: ContextVar[ExitStack] = ContextVar("undo")
 
 
 def _shows_arguments_of(method: Any) -> Callable[[T], T]:
-    """Return a decorator by which help() shows the parameters of this class method in place of `*args`."""
+    """Return a decorator that makes help() show the parameters of this class method instead of `*args`."""
     return cast("Callable[[T], T]", wraps(method.__func__, assigned=()))
 
 
 class Member(pykka.ThreadingActor):
-    """A Pykka actor with one role. Private names are mangled or long, to stay clear of a subclass's."""
+    """A Pykka actor with one role. Private names are mangled or long, to avoid collisions with subclasses."""
 
     role = ""
     use_daemon_thread = True
@@ -43,7 +43,7 @@ class Member(pykka.ThreadingActor):
     # ---- start -------------------------------------------------------------------------------------------------------
 
     def __init__(self, node: Any = _OMITTED, network: Any = _OMITTED, *args: Any, **kwargs: Any) -> None:
-        """Take the arguments of start(), or else `(node, network)`, which subclasses for release 0.6 pass."""
+        """Accept the arguments of start(), or `(node, network)` as passed by subclasses written for release 0.6."""
         super().__init__()
         if not hasattr(network, "make_runtime") or node is _OMITTED:
             args = (*(each for each in (node, network) if each is not _OMITTED), *args)
@@ -81,7 +81,7 @@ class Member(pykka.ThreadingActor):
     def start(cls, *args: Any, **kwargs: Any) -> MemberRef[Any]:
         """Start the actor `name`, and return its ActorRef. As in Pykka, the arguments go to the constructor.
 
-        `acceptors` has all acceptors, or their names. With `data_dir` the actor keeps its state on disk, and can be
+        `acceptors` lists all acceptors or their names. With `data_dir` the actor keeps its state on disk, and can be
         started again. Raises AddressError if an argument is invalid, and NodeFailedError if the directory is in use.
         """
         with ExitStack() as undo:
@@ -107,7 +107,7 @@ class Member(pykka.ThreadingActor):
     # ---- messages ----------------------------------------------------------------------------------------------------
 
     def on_receive(self, message: Any) -> Any:
-        """Pass a Paxos message to the role, which persists its state and then answers.
+        """Pass a Paxos message to the role, which persists its state and then replies.
 
         An override drops a message by not calling this method. It may call it later, repeatedly, and from any thread.
         """
@@ -126,7 +126,7 @@ class Member(pykka.ThreadingActor):
     def _call_while_receiving(self, call: Callable[[], T], *, may_nest: bool = True) -> T:
         """Make a blocking call. The actor's own thread keeps receiving Paxos messages, which the call may need.
 
-        Unless the call `may_nest`, it receives none if on_receive() has made it during another such call.
+        If `may_nest` is False, no messages are received when on_receive() makes this call during another such call.
         """
         if threading.current_thread() is not self.__thread or (self.__waiting_count and not may_nest):
             return call()
@@ -155,7 +155,7 @@ class Member(pykka.ThreadingActor):
         self.stop()
 
     def stop(self) -> None:
-        """Stop the actor after the messages in its inbox; idempotent. Any thread but its own waits for that."""
+        """Stop the actor after the messages in its inbox; idempotent. Blocks unless called on the actor's thread."""
         if not self.__is_actor:
             self._close_runtime()
             return
@@ -189,11 +189,11 @@ class Member(pykka.ThreadingActor):
             thread.join()
 
     def _join_at_close(self, thread: threading.Thread) -> None:
-        """Wait for this thread when the actor stops. It has to end once the runtime is closed."""
+        """Join this thread when the actor stops. The thread must exit once the runtime is closed."""
         self.__helpers.append(thread)
 
     def __guard_hooks(self) -> None:
-        """Close the node when the actor ends. A subclass's hooks need not call super(), and may raise."""
+        """Close the node when the actor stops. A subclass's hooks need not call super(), and may raise."""
         on_start = self.on_start
 
         def start_or_close() -> None:

@@ -1,6 +1,6 @@
-"""The messages of Paxos as on_receive() gets them.
+"""The Paxos messages that on_receive() is called with.
 
-Each is a read-only view of a message that the cycle has decoded and authenticated. The roles get the original, so a
+Each is a read-only view of a message that the cycle has decoded and authenticated. The roles receive the original, so a
 subclass can decide whether and when a message arrives, but cannot change it or its sender.
 """
 
@@ -20,7 +20,7 @@ WirePaxos = wire.Prepare | wire.Promise | wire.Accept | wire.Accepted | wire.Nac
 
 
 class Receipt(NamedTuple):
-    """Shows that a message came from the network, and leads back to the cycle that received it."""
+    """Proves that a message came from the network, and refers to the cycle that received it."""
 
     recipient: object
     size_bytes: int
@@ -65,7 +65,7 @@ class Prepare(Message):
 
 @dataclass(frozen=True)
 class Promise(Message):
-    """Phase 1b: an acceptor promises to refuse lower ballots. Each of its `votes` has `slot`, `ballot` and `value`.
+    """Phase 1b: an acceptor promises to reject lower ballots. Each of its `votes` has `slot`, `ballot` and `value`.
 
     For example::
 
@@ -102,7 +102,7 @@ class Accepted(Message):
 
 @dataclass(frozen=True)
 class Nack(Message):
-    """An acceptor refuses the ballot, because it has promised a higher one.
+    """An acceptor rejects the ballot, because it has promised a higher one.
 
     For example::
 
@@ -165,7 +165,7 @@ def _view(sender: str, decree: str, original: WirePaxos) -> Message:
 
 
 def _decoded(batch: bytes, decree: str) -> Any:
-    """Return a decree's value, or a list of a slot's values. What Python cannot decode stays bytes."""
+    """Return a decree's value, or a list of a slot's values. Undecodable input is returned as bytes."""
     try:
         commands = [action for action in decode_batch(batch).actions if isinstance(action, LogCommand)]
         values = [json.loads(text) for command in commands for text in command.values]

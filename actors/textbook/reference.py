@@ -13,7 +13,7 @@ from redpaxos.support.signatures import signature_of
 A = TypeVar("A", bound=pykka.Actor)
 
 _REFERENCE_METHODS = ("ask", "tell", "proxy", "is_alive")
-# These special methods concern the member's own object, or work through a reference already.
+# These special methods belong to the member object itself, or already work through a reference.
 _NOT_FORWARDED = re.compile(r"__(init|del|enter|exit|getattr|getattribute|setattr|delattr|annotate\w*)__")
 
 

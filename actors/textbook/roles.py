@@ -12,7 +12,7 @@ from redpaxos.decisions import Decision
 
 
 class Acceptor(Member):
-    """An acceptor: it votes for a proposal unless it has promised to refuse its ballot.
+    """An acceptor: it votes for a proposal unless it has promised to reject its ballot.
 
     It receives Prepare and Accept::
 
@@ -23,9 +23,9 @@ class Acceptor(Member):
 
 
 class Proposer(Member):
-    """A proposer: it gets a value chosen, its own or an earlier one.
+    """A proposer: it runs Paxos until a value is chosen, either its own or an earlier one.
 
-    It receives Promise, Accepted, Nack and Decided, also while it waits in one of its methods::
+    It receives Promise, Accepted, Nack and Decided, even while it is blocked in one of its methods::
 
         proposer = Proposer.start(network, 1, acceptors=[1, 2, 3])
         future = proposer.proxy().propose("blue")
@@ -34,15 +34,16 @@ class Proposer(Member):
     role = "proposer"
 
     def propose(self, value: Any, *, id: str | None = None, timeout: float | timedelta = 10.0) -> Decision:
-        """Propose a JSON value, and return the value that was chosen. `mine` of the result says whether it is this one.
+        """Propose a JSON value, and return the chosen value. The result's `mine` is true if this proposal won.
 
-        Raises NotDoneError if the proposal failed, mostly for lack of a quorum, and OutcomeUnknownError if the value
-        may still be chosen. Then retry with the error's `request_id` as `id`, so that the value counts once.
+        Raises NotDoneError if the proposal failed, usually for lack of a quorum, and OutcomeUnknownError if the value
+        may still be chosen. In that case, retry with the error's `request_id` as `id`, so that the value counts only
+        once.
         """
         return self._call_while_receiving(partial(self._paxos_runtime.decide, value, id, timeout))
 
     def append(self, value: Any, *, id: str | None = None, timeout: float | timedelta = 10.0) -> Decision:
-        """Append a JSON value to the log, through the proposer that leads. `id` and errors are as in propose()."""
+        """Append a JSON value to the log, through the leader. `id` and errors are as in propose()."""
         return self._call_while_receiving(partial(self._paxos_runtime.append, value, id, timeout))
 
 
@@ -70,11 +71,11 @@ class Learner(Member):
         return self._call_while_receiving(partial(self._paxos_runtime.decision, timeout), may_nest=False)
 
     def subscribe(self, receiver: pykka.ActorRef[Any], *, from_revision: int | None = None) -> None:
-        """Tell an actor a Decision for each chosen value, past and future, until either actor stops.
+        """Send a Decision to an actor for each chosen value, past and future, until either actor stops.
 
-        The log's entries come once and in order, from `from_revision` or else from the oldest one. The value of
-        propose() is not part of the log, and has the revision 0. About 100 values or 1 MiB wait in the receiver's
-        inbox at most. If the log is trimmed past a slow receiver, the learner fails with TrimmedError.
+        Log entries are delivered once and in order, starting at `from_revision` or else at the oldest entry. The value
+        of propose() is not part of the log, and has revision 0. At most about 100 values or 1 MiB are queued in the
+        receiver's inbox. If the log is trimmed past a slow receiver, the learner fails with TrimmedError.
         """
         if not isinstance(receiver, pykka.ActorRef):
             raise TypeError(f"the receiver must be an ActorRef, found {type(receiver).__name__}")

@@ -26,26 +26,26 @@ class Runtime(Protocol):
         """Return the state of the roles."""
 
     def decide(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
-        """Propose the network's one value, and return the one that was chosen."""
+        """Propose a value for the network's single decree, and return the chosen value."""
 
     def append(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
         """Append a value to the log."""
 
     def decision(self, timeout: float | timedelta) -> Decision:
-        """Return the network's one value. Raises UndecidedError if the node learns none in time."""
+        """Return the chosen value of the network's decree. Raises UndecidedError if the node learns none in time."""
 
     def follow_decision(self) -> Iterator[Decision]:
-        """Yield the network's one value as soon as the node has learned it."""
+        """Yield the chosen value of the network's decree as soon as the node has learned it."""
 
     def follow_log(self, from_revision: int | None) -> Iterator[Decision]:
         """Yield the entries of the log as the node learns them, reading one page at a time."""
 
 
 class Network(Protocol):
-    """Makes the runtimes of its members."""
+    """Creates the nodes and runtimes of its members."""
 
     def make_node(self, role: str, name: str, acceptors: Sequence[str], data_dir: Directory | None) -> Any:
         """Return a node that has not started. Raises AddressError if an argument is invalid."""
 
     def make_runtime(self, node: Any) -> Runtime:
-        """Return the runtime for a node of make_node()."""
+        """Return the runtime for a node from make_node()."""

@@ -1,4 +1,4 @@
-"""One actor of a founded cluster, whose fast path is open: the other stores have marks, and answer its checks."""
+"""A test harness for one actor whose fast path is enabled: peers have write positions and reply to its checks."""
 
 from collections import Counter
 
@@ -29,7 +29,7 @@ OWN, OTHER = Ballot(1, "n1"), Ballot(1, "n2")
 
 
 class FastPathStage(Stage):
-    """An actor of n1, with another beside it. What it hands over is in the journal."""
+    """An actor on n1, which also has a second actor. Handed-over frames are recorded in the journal."""
 
     def __init__(
         self, kind, members=MEMBERS, settings=None, *, release=RELEASE, offer=RELEASE, machines=STANDARD_MACHINES
@@ -43,7 +43,7 @@ class FastPathStage(Stage):
         self._offer = offer
         self._frame_counts = Counter()
         self._write_counts = Counter()
-        # How many acts of the journal were searched for checks.
+        # How many journal entries have been searched for checks.
         self._searched_count = 0
         # The actor's thread would release this lock while it waits.
         self.mailbox.running.release()
@@ -67,7 +67,7 @@ class FastPathStage(Stage):
         return channel, self._node_envelope(source, store, number, message)
 
     def offer(self, source, target, message):
-        """Give the actor a frame that the transport has read alone. Return whether the fast path has taken it."""
+        """Offer the actor a frame as the only one in a read. Return whether the fast path handled it."""
         channel, envelope = self.next_frame(source, target, message)
         return self.offer_payload(channel, CODEC.encode(envelope, channel))
 
@@ -81,12 +81,12 @@ class FastPathStage(Stage):
         return not woken
 
     def tell(self, message):
-        """Give a local message to the log's roles."""
+        """Send a local message to the log's roles."""
         self.mailbox.put_local(LocalDelivery(LOG, message))
         self.run_cycles()
 
     def run_cycles(self):
-        """Let the actor handle what waits, and answer each check that it sends meanwhile."""
+        """Run the actor until its mailbox is empty, and reply to each check that it sends."""
         self.drain()
         while self._searched_count < len(self.journal):
             act, what = self.journal[self._searched_count]
@@ -107,9 +107,7 @@ class FastPathStage(Stage):
         self._searched_count = 0
 
     def messages(self):
-        """Return each message that was published or handed over: how it has left, its channel's target, and the
-        message.
-        """
+        """Return each published or handed-over message as a tuple of delivery method, channel target and message."""
         frames = [(act, *what) for act, what in self.journal if act != "write" and ":from:" in what[0]]
         return [
             (act, channel.partition(":from:")[0].rpartition(":")[2], group_message.message)
@@ -148,7 +146,7 @@ def voting_acceptor():
 
 
 class LeaderStage(FastPathStage):
-    """A leader of three with one session, whose next put fits its fast path and goes to n2 and itself."""
+    """The leader of three nodes, with one session whose next put takes the fast path and goes to n2 and itself."""
 
     def __init__(self):
         super().__init__(ProposerCycle)
@@ -164,7 +162,7 @@ class LeaderStage(FastPathStage):
         self.forget_acts()
 
     def call(self, action):
-        """Offer a call of the client. Return whether the fast path has taken it."""
+        """Offer a client call. Return whether the fast path handled it."""
         return self.offer(CLIENT, LEARNER_CHANNEL, Call((action,), 1, self.context.incarnation))
 
     def next_operation(self, value=b"v"):
@@ -172,11 +170,11 @@ class LeaderStage(FastPathStage):
         return Operations(1, self._put_count, self._put_count, KEY_VALUE, (encode(Put("k", value)),))
 
     def put_next(self, value=b"v"):
-        """Offer the session's next put. Return whether the fast path has taken it."""
+        """Offer the session's next put. Return whether the fast path handled it."""
         return self.call(self.next_operation(value))
 
     def vote(self, *members):
-        """Offer the votes of these members for the last put. Return whether the fast path has taken each."""
+        """Offer the votes of these members for the last put. Return whether the fast path handled each."""
         return [
             self.offer(member, LEARNER_CHANNEL, Accepted(OWN, self._put_count, self._put_count)) for member in members
         ]

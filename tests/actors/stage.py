@@ -1,4 +1,4 @@
-"""Test one actor without starting it: a test gives it messages, and reads in one journal what the actor did."""
+"""Test one actor without starting it. A test feeds it messages, and reads its actions from a journal."""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -52,7 +52,7 @@ class JournalStorage(MemoryStorage):
         if self.fails:
             raise StorageError("no space left on device")
         super().write(records, sync=sync)
-        # These tests are not about the peers' stores that an actor remembers.
+        # These tests ignore the records of peers' store ids.
         if kept := tuple(record for record in records if not isinstance(record, PeerStore)):
             self.journal.append(("write", kept))
             self.syncs.append(sync)
@@ -87,7 +87,7 @@ class JournalTransport:
 
 
 class HandTimers:
-    """Timers that expire when a test calls them."""
+    """Timers that a test fires manually."""
 
     def __init__(self) -> None:
         self.waiting: list[tuple[float, Callable[[], None]]] = []
@@ -97,7 +97,7 @@ class HandTimers:
 
 
 class Stage(Host):
-    """One actor and everything that it is wired to."""
+    """A test harness with one actor and all its dependencies."""
 
     def __init__(
         self,
@@ -184,7 +184,7 @@ class Stage(Host):
         group: str = LOG,
         store: str = "log",
     ) -> bytes:
-        """Return the next frame of a sender, about one group."""
+        """Return a sender's next frame for one group."""
         return self._enclose(source, target, store, tuple(GroupMessage(group, message) for message in messages))
 
     def store_frame(self, source: str, store: str, *messages: WireMessage) -> tuple[bytes, int]:
@@ -195,7 +195,7 @@ class Stage(Host):
         return CODEC.encode(envelope), number
 
     def put_letters(self, source: str, *messages: GroupMessage, target: str = "acceptors", store: str = "log") -> None:
-        """Put one frame about any groups into the mailbox."""
+        """Put one frame with messages for any groups into the mailbox."""
         self.put_frame(CHANNELS.outgoing(target, source), self._enclose(source, target, store, messages))
 
     def _enclose(self, source: str, target: str, store: str, messages: tuple[GroupMessage, ...]) -> bytes:
@@ -226,7 +226,7 @@ class Stage(Host):
             self.mailbox.deliver(channel, payload)
 
     def drain(self) -> None:
-        """Let the actor handle everything that waits, in as many cycles as it needs."""
+        """Run as many cycles as needed to empty the mailbox."""
         woken = ["first"]
         self.mailbox.attach(lambda: woken.append("again"))
         while woken:
@@ -243,7 +243,7 @@ class Stage(Host):
 
     @property
     def acts(self) -> list[str]:
-        """Return the kinds of the actor's acts, in order."""
+        """Return the kinds of the actor's actions, in order."""
         return [kind for kind, _ in self.journal]
 
     @property

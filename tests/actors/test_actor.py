@@ -55,7 +55,7 @@ class RecordingCycle:
         return thread
 
 
-def test_an_actor_runs_and_stops_on_a_daemon_thread_of_the_library():
+def test_an_actor_runs_and_stops_on_a_daemon_thread_started_by_the_library():
     cycle = RecordingCycle()
     thread = cycle.run_as_actor()
     assert cycle.calls == ["run", "stop"]
@@ -65,7 +65,7 @@ def test_an_actor_runs_and_stops_on_a_daemon_thread_of_the_library():
 @pytest.mark.parametrize(
     ("raised", "told"), [(OSError, OSError), (MemoryError, MemoryError), (SystemExit, RuntimeError)]
 )
-def test_an_actor_fails_once_and_makes_no_orderly_stop(raised, told):
+def test_an_actor_fails_once_and_does_not_stop_cleanly(raised, told):
     cycle = RecordingCycle(raised())
     cycle.run_as_actor()
     assert cycle.calls == ["run", told]

@@ -13,7 +13,7 @@ from tests.actors.stage import Stage
 
 
 class Cook(Flushing):
-    """Starts a timer for a Probe, cancels it for a FindLeader, and notes what expires."""
+    """Starts a timer for a Probe, cancels it for a FindLeader, and records expired timers."""
 
     handles = (Begin, Probe, FindLeader, Heartbeat, Expired)
 
@@ -37,7 +37,7 @@ class Cook(Flushing):
 
 
 class Kitchen(Cycle):
-    """An actor whose only role is a cook."""
+    """A cycle whose only role is TimerRole."""
 
     store = "acceptor"
 
@@ -51,18 +51,18 @@ class Kitchen(Cycle):
 
 @pytest.fixture
 def stage() -> Stage:
-    """Return a kitchen."""
+    """Return a stage with a TimerCycle."""
     return Stage(Kitchen)
 
 
 def expired(stage: Stage) -> list[str]:
-    """Return the timers that the cook saw expire."""
+    """Return the timers whose expiry the role has seen."""
     assert isinstance(stage.actor, Kitchen)
     return stage.actor.cook.expired
 
 
 def expire(stage: Stage, index: int) -> None:
-    """Let a started timer expire."""
+    """Fire a started timer."""
     stage.timers.waiting[index][1]()
 
 
@@ -115,7 +115,7 @@ def test_a_timer_that_is_restarted_while_its_expiry_waits_is_not_seen_before_it_
     assert expired(stage) == ["egg"]
 
 
-def test_a_timer_of_another_name_is_not_touched(stage: Stage) -> None:
+def test_a_timer_with_another_name_is_not_affected(stage: Stage) -> None:
     stage.play("n2", START, Heartbeat(Ballot(1, "n2"), 0), CANCEL)
     expire(stage, 0)
     expire(stage, 1)
@@ -141,7 +141,7 @@ def test_jitter_is_drawn_from_the_whole_range_and_only_added(stage: Stage) -> No
     assert 2.9 < max(times) <= 3.0
 
 
-def test_an_expiry_gets_into_a_full_mailbox(stage: Stage) -> None:
+def test_an_expiry_is_queued_even_in_a_full_mailbox(stage: Stage) -> None:
     stage.play("n2", START)
     stage.put_frame("x", bytes(60 * 1024 * 1024))
     stage.put_frame("x", bytes(60 * 1024 * 1024))

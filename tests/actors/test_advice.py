@@ -1,4 +1,4 @@
-"""The advice of a node that refuses its stores can be followed, and does no harm."""
+"""When a node rejects its stores, the advice in the error message works and is safe."""
 
 from pathlib import Path
 
@@ -22,9 +22,7 @@ REMOVE = "or if those were a mistake, remove this node's data directory"
 
 
 def advice(*records: Record, store: str = "acceptor") -> str:
-    """Return what a node is told that has written these records, and then gets other members than at its
-    first start.
-    """
+    """Return the error message for a node that wrote these records and is restarted with different members."""
     stores = {name: MemoryStorage("demo", "n1", f"{name}-of-n1") for name in ("acceptor", "log")}
     check_members("n1", stores, TYPO)
     stores[store].write(records, sync=True)
@@ -52,7 +50,7 @@ def test_a_typo_in_the_members_can_be_corrected_before_the_node_has_taken_part()
     ],
     ids=["promise", "vote", "round", "value", "member"],
 )
-def test_nobody_is_told_to_remove_a_directory_on_which_others_rely(store: str, record: Record) -> None:
+def test_the_advice_never_says_to_remove_a_directory_that_others_rely_on(store: str, record: Record) -> None:
     assert REMOVE not in advice(record, store=store)
 
 
@@ -66,7 +64,7 @@ def test_nobody_is_told_to_remove_a_directory_on_which_others_rely(store: str, r
     ],
     ids=["lost", "copied", "old", "damaged"],
 )
-def test_whoever_is_told_to_replace_a_node_learns_when_that_cannot_work(told: str) -> None:
+def test_the_advice_to_replace_a_node_says_when_that_cannot_work(told: str) -> None:
     assert (
         "with --waits, and run redpaxos member replace NAME; if a majority of the members is lost, "
         "restore a backup into a new cluster" in told

@@ -1,6 +1,4 @@
-"""The way of a lone request stays short: how many of our functions three nodes and a client call for it, and in how
-many files.
-"""
+"""A single request has a short code path, measured in the functions and files that three nodes and a client use."""
 
 import sys
 import threading
@@ -38,10 +36,10 @@ SETTINGS = Settings(
 
 @pytest.fixture(scope="module")
 def count():
-    """Return a function that gives the calls and files of a request. The network, in memory, is not counted.
+    """Return a function that counts the calls and files of a request, excluding the in-memory network.
 
-    They are the lower quartile of many requests. Some requests count more, because an actor takes a further cycle for
-    each vote that arrives alone. A few count less, because a late actor's calls fall to the next request.
+    The result is the lower quartile of many requests. Some requests count more, because an actor runs another cycle for
+    each vote that arrives alone. A few count less, because a late actor's calls are attributed to the next request.
     """
     files = []
 
@@ -68,7 +66,7 @@ def count():
 
     network = memory_network()
     with ExitStack() as stack:
-        # On a busy machine the leader would take its partner for silent, and propose to all.
+        # On a busy machine the leader would time out its thrifty quorum, and propose to all acceptors.
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         patch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.THRIFTY_TIMEOUT, 60.0),))
         # It would also sample the latency of every request.
@@ -84,7 +82,8 @@ def count():
             wait_until(lambda node=node: node.is_ready, f"{name} is ready")
         client = stack.enter_context(Client(network(), "count"))
         client.kv.put("key", b"value", timeout=60)
-        # Until each store has made 16 synced writes, its marks are short, and checking them takes more calls.
+        # Until each store has made 16 synced writes, its write positions have few stamps, and checking them takes more
+        # calls.
         for number in range(16):
             client.decide(f"first decree {number}", 1, timeout=60)
         yield count_many
@@ -108,7 +107,7 @@ def take_lock(client, _):
         pytest.param(lambda client, number: client.decide(f"decree {number}", 1), 504, 46, id="decree"),
     ],
 )
-def test_a_lone_request_calls_few_functions(count, act, call_count, file_count):
+def test_a_single_request_calls_few_functions(count, act, call_count, file_count):
     calls, files = count(act)
     assert call_count / 2 < calls <= call_count * ROOM
     assert files <= file_count * ROOM

@@ -1,4 +1,4 @@
-"""A learner that has lost only the leader learns from other nodes."""
+"""A learner that is cut off only from the leader learns from other nodes."""
 
 from redpaxos.actors.learner import LearnerCycle
 from redpaxos.channels.names import LEARNER_SUFFIX
@@ -13,7 +13,7 @@ VALUE = encode_batch(BALLOT, (Command("id-blue", b'"blue"'),))
 
 
 def expire_last_timer(stage: Stage) -> None:
-    """Let the last started timer expire."""
+    """Fire the most recently started timer."""
     _, expire = stage.timers.waiting[-1]
     expire()
     stage.drain()

@@ -1,4 +1,4 @@
-"""The fast paths in their actors: what they take, what they decline, and what a failure in them does."""
+"""The fast paths inside their actors: what they accept, what they decline, and how they fail."""
 
 import pytest
 from msgspec.structs import replace
@@ -31,7 +31,7 @@ def expire_last_timer(stage):
 # ---- the acceptor ----------------------------------------------------------------------------------------------------
 
 
-def test_the_acceptors_fast_path_syncs_the_vote_and_then_sends_it_with_the_mark_of_that_write():
+def test_the_acceptors_fast_path_syncs_the_vote_and_then_sends_it_with_the_new_write_position():
     stage = voting_acceptor()
     assert stage.offer("n2", AS_PARTNER, NEXT)
     assert (stage.acts, stage.storage.syncs[-1]) == (["write", "publish"], True)
@@ -116,7 +116,7 @@ def test_no_frame_overtakes_one_that_waits_in_the_mailbox():
 # ---- the leader ------------------------------------------------------------------------------------------------------
 
 
-def test_a_lone_put_needs_no_cycle_and_is_answered_after_a_quorum():
+def test_a_single_put_needs_no_cycle_and_is_answered_after_a_quorum():
     stage = LeaderStage()
     stage.wiring.vote_inline = lambda *_: stage.next_frame("n1", LEARNER_CHANNEL, Accepted(OWN, 4, 4))
     assert stage.put_next()
@@ -126,7 +126,7 @@ def test_a_lone_put_needs_no_cycle_and_is_answered_after_a_quorum():
     assert kinds_sent(stage) == [("publish", CLIENT, Results)]
 
 
-def test_a_vote_that_comes_twice_counts_once():
+def test_a_duplicate_vote_counts_once():
     stage = LeaderStage()
     assert stage.put_next()
     stage.forget_acts()
@@ -148,7 +148,7 @@ def test_a_call_that_the_leaders_fast_path_declines_is_still_new_to_the_cycle():
     assert kinds_sent(stage) == [("publish", OTHER_ACCEPTORS, Accept), ("hand over", OTHER_ACCEPTORS, Accept)]
 
 
-def test_a_vote_that_the_fast_path_has_counted_is_taken_back_when_its_store_is_doubted():
+def test_a_vote_counted_by_the_fast_path_is_discarded_when_its_store_is_suspected():
     stage = LeaderStage()
     assert stage.put_next()
     stage.vote("n2")
@@ -157,7 +157,7 @@ def test_a_vote_that_the_fast_path_has_counted_is_taken_back_when_its_store_is_d
     assert Results not in map(type, stage.said)
 
 
-def test_the_proposal_of_the_fast_path_goes_to_all_when_the_partner_is_silent():
+def test_a_fast_path_proposal_goes_to_all_acceptors_when_the_thrifty_quorum_is_silent():
     stage = LeaderStage()
     assert stage.put_next()
     stage.vote("n1")
@@ -179,15 +179,15 @@ def test_a_proposal_that_cannot_be_published_is_counted_and_sent_again():
     assert ("publish", OTHER_ACCEPTORS, Accept) in kinds_sent(stage)
 
 
-def test_a_refusal_of_the_own_acceptor_ends_the_fast_path_and_the_term():
+def test_a_nack_from_the_local_acceptor_ends_the_fast_path_and_the_term():
     stage = LeaderStage()
     stage.wiring.vote_inline = lambda *_: stage.next_frame("n1", LEARNER_CHANNEL, Nack(OWN, Ballot(2, "n3")))
     stage.put_next()
     assert stage.actor.report()["phase"] == "idle"
 
 
-def test_each_put_is_answered_whose_frame_is_near_the_limit_of_the_fast_path():
-    """The replica puts a large value off, which the fast path must never meet."""
+def test_every_put_near_the_size_limit_of_the_fast_path_is_answered():
+    """The replica defers a large value, which must never happen on the fast path."""
     stage = LeaderStage()
     are_taken = set()
     for size in range(3880, 4120, 10):
@@ -198,7 +198,7 @@ def test_each_put_is_answered_whose_frame_is_near_the_limit_of_the_fast_path():
     assert are_taken == {True, False}
 
 
-def test_a_put_does_not_wait_for_the_retry_timer_after_a_partners_vote_is_taken_back():
+def test_a_put_does_not_wait_for_the_retry_timer_after_a_thrifty_quorum_vote_is_discarded():
     stage = LeaderStage()
     assert stage.put_next()
     stage.vote("n2")
@@ -225,7 +225,7 @@ def test_a_known_client_is_answered_in_its_release_after_it_has_asked_for_a_repo
 
 
 class Interrupted:
-    """The lock of a waiting actor. Another thread does something just before the first one takes it."""
+    """The lock of a waiting actor. It runs another thread's action just before the first thread acquires it."""
 
     def __init__(self, meanwhile):
         self._meanwhile = [meanwhile]
@@ -240,7 +240,7 @@ class Interrupted:
 
 
 @pytest.mark.parametrize("has_ended", [False, True])
-def test_no_thread_enters_an_actor_whose_fast_path_has_failed_while_that_thread_was_on_its_way(has_ended):
+def test_no_thread_enters_an_actor_whose_fast_path_failed_while_that_thread_was_acquiring_the_lock(has_ended):
     def fail(channel, payload):
         raise StorageError("no space left on device")
 

@@ -1,6 +1,4 @@
-"""What a lone put costs on a real server and a real journal: bytecode instructions, calls of Python functions, and
-syncs.
-"""
+"""The cost of a single put with a real server and journal: bytecode instructions, function calls and syncs."""
 
 import sys
 import threading
@@ -77,7 +75,7 @@ class Meter:
         return note_instruction
 
     def put(self, client):
-        """Return the cost of one put for each thread, once they all rest again."""
+        """Return the cost of one put for each thread, once they are all idle again."""
         self._costs = costs = defaultdict(Cost)
         client.kv.put("key", b"value", timeout=60)
         totals = [-1, 0]
@@ -89,10 +87,10 @@ class Meter:
 
 @pytest.fixture(scope="module")
 def puts(redis_server, tmp_path_factory):
-    """Return the costs of each of many lone puts."""
+    """Return the costs of each of many single puts."""
     meter = Meter()
     with ExitStack() as stack:
-        # Counting makes a node so slow that it would take its disk for slow, and its partner for silent.
+        # Counting slows a node down so much that it would consider its disk slow, and time out its thrifty quorum.
         patch = stack.enter_context(pytest.MonkeyPatch.context())
         patch.setattr(acceptor, "_INLINE_MILLISECONDS", 60_000)
         patch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.THRIFTY_TIMEOUT, 60.0),))
@@ -108,14 +106,14 @@ def puts(redis_server, tmp_path_factory):
             stack.callback(node.stop)
             wait_until(lambda node=node: node.is_ready, f"{name} is ready")
         client = stack.enter_context(Client(open_transport(redis_server.url), "budgets"))
-        # A store's mark is compared most quickly once its trail is full.
+        # Write positions are compared fastest once their list of stamps is full.
         for _ in range(20):
             client.kv.put("key", b"value", timeout=60)
         return [meter.put(client) for _ in range(PUT_COUNT)]
 
 
 def assert_within(costs, *, instruction_count, call_count):
-    """Assert that the median put keeps the budget. A much lower count would mean that the wrong thread was counted."""
+    """Assert that the median put is within budget. A much lower count would mean that the wrong thread was counted."""
     median = median_low(cost.instruction_count for cost in costs)
     functions = next(cost.by_function for cost in costs if cost.instruction_count == median).most_common()
     # Each version of Python has other instructions.
@@ -125,12 +123,12 @@ def assert_within(costs, *, instruction_count, call_count):
 
 
 @pytest.mark.slow
-def test_the_leaders_thread_keeps_its_budget(puts):
+def test_the_leaders_thread_stays_within_its_budget(puts):
     assert_within([put[LEADER] for put in puts], instruction_count=5600, call_count=145)
 
 
 @pytest.mark.slow
-def test_a_voting_follower_keeps_its_budget(puts):
+def test_a_voting_follower_stays_within_its_budget(puts):
     voters = [put[thread] for put in puts for thread in FOLLOWERS if put[thread].sync_count]
     assert_within(voters, instruction_count=1650, call_count=43)
 

@@ -1,4 +1,4 @@
-"""A new acceptor writes down that it has heard a founded cluster, however its run ends."""
+"""A new acceptor records that it has detected a foreign cluster, however its run ends."""
 
 import pytest
 
@@ -19,7 +19,7 @@ def new_acceptor_with(message, cluster_id="0123456789abcdef"):
     return stage
 
 
-def test_a_new_acceptor_writes_down_a_founded_cluster_and_warns_once_when_that_is_silent():
+def test_a_new_acceptor_records_a_foreign_cluster_and_warns_once_when_it_goes_silent():
     stage = new_acceptor_with(AskReport())
     stage.drain()
     assert StoreFacts(stage.storage).has_seen_cluster
@@ -30,7 +30,7 @@ def test_a_new_acceptor_writes_down_a_founded_cluster_and_warns_once_when_that_i
 
 
 @pytest.mark.parametrize("cluster_id", ["0123456789abcdef", ""])
-def test_a_new_acceptor_that_is_refused_at_once_writes_that_down_before_it_stops(cluster_id):
+def test_a_new_acceptor_that_is_rejected_immediately_records_that_before_it_stops(cluster_id):
     stage = new_acceptor_with(StoreMismatch("acceptor", "the member's", "store-of-n1"), cluster_id)
     with pytest.raises(PeerStoreMismatchError) as raised:
         stage.drain()

@@ -11,7 +11,7 @@ SECOND = Ballot(2, "p1")
 
 
 def accepted(first_slot: int, last_slot: int, ballot: Ballot = FIRST, group: str = LOG) -> GroupMessage:
-    """Return a letter with an acknowledgement."""
+    """Return a group message with an acknowledgement."""
     return GroupMessage(group, Accepted(ballot, first_slot, last_slot))
 
 
@@ -19,7 +19,7 @@ def test_acknowledgements_of_consecutive_slots_become_one_range() -> None:
     assert merge_accepted([accepted(3, 3), accepted(4, 6), accepted(7, 7)]) == [accepted(3, 7)]
 
 
-def test_acknowledgements_are_not_merged_over_gaps_ballots_groups_and_other_letters() -> None:
+def test_acknowledgements_are_not_merged_across_gaps_ballots_groups_and_other_messages() -> None:
     nack = GroupMessage(LOG, Nack(FIRST, SECOND))
     messages = [
         accepted(0, 0),
@@ -33,6 +33,6 @@ def test_acknowledgements_are_not_merged_over_gaps_ballots_groups_and_other_lett
     assert merge_accepted([]) == []
 
 
-def test_acknowledgements_that_name_their_values_are_not_merged() -> None:
+def test_acknowledgements_with_value_digests_are_not_merged() -> None:
     messages = [GroupMessage(LOG, Accepted(FIRST, slot, slot, digest)) for slot, digest in enumerate((0, 7, 0, 8, 9))]
     assert merge_accepted(messages) == messages

@@ -1,4 +1,4 @@
-"""A burst of proposals on the JSON channel delays nobody else, and its publisher is told what found no room."""
+"""A burst of proposals on the JSON channel delays no other client, and its publisher is notified of rejections."""
 
 import json
 
@@ -23,13 +23,13 @@ def publish(stage: Stage, count: int) -> None:
 
 
 def rejected(stage: Stage) -> list[dict[str, str]]:
-    """What was announced on the channel `rejected`."""
+    """Return the announcements on the channel `rejected`."""
     published = [what for act, what in stage.journal if act == "publish" and isinstance(what, tuple)]
     return [json.loads(payload) for channel, payload in published if channel == CHANNELS.json_channel("rejected")]
 
 
 def queue_of(*payloads: bytes, limit_bytes: int = 1_000_000) -> JsonQueue:
-    """A queue with these proposals."""
+    """Return a queue with these proposals."""
     queue = JsonQueue(limit_bytes, lambda: None)
     for payload in payloads:
         queue.put(payload)
@@ -46,7 +46,7 @@ def test_other_requests_are_answered_in_the_first_cycle_of_a_burst() -> None:
     assert sum(len(decode_batch(message.value).actions) for message in stage.said if isinstance(message, Accept)) < 500
 
 
-def test_the_leader_proposes_a_burst_bit_by_bit_and_in_order() -> None:
+def test_the_leader_proposes_a_burst_in_batches_and_in_order() -> None:
     stage = leading()
     stage.journal.clear()
     publish(stage, 700)
@@ -60,7 +60,7 @@ def test_the_leader_proposes_a_burst_bit_by_bit_and_in_order() -> None:
     assert [getattr(action, "id", "") for action in actions] == [f"id-{number}" for number in range(700)]
 
 
-def test_each_proposal_without_room_is_refused_by_its_id_and_counted_and_the_overload_is_logged_once() -> None:
+def test_each_excess_proposal_is_rejected_by_id_and_counted_and_the_overload_is_logged_once() -> None:
     stage = Stage(ProposerCycle, settings=Settings(waiting_bytes=100_000))
     publish(stage, 5000)
     stage.drain()
@@ -84,7 +84,7 @@ def test_a_proposal_that_waited_in_one_term_is_stale_in_the_next() -> None:
     queue = queue_of(b"1", b"2", b"3")
     assert queue.take_proposals(TERM, 1) == ([b"1"], 0)
     queue.put(b"4")
-    # Another leader may have got 2 and 3 chosen.
+    # Another leader may have committed 2 and 3.
     assert queue.take_proposals(NEXT_TERM, 1) == ([b"2"], 1)
     assert queue.take_proposals(NEXT_TERM, 10) == ([b"3", b"4"], 1)
 
@@ -97,7 +97,7 @@ def test_large_proposals_are_bounded_by_their_bytes_and_refused_by_id() -> None:
     assert queue.take_proposals(None, 0) == ([b"small again"], 0)
 
 
-def test_a_flood_of_reads_takes_no_room_from_proposals(monkeypatch) -> None:
+def test_a_flood_of_reads_takes_no_capacity_from_proposals(monkeypatch) -> None:
     monkeypatch.setattr("redpaxos.actors.published.queue._READ_QUEUE_BYTES", 100 * 226)
     proposal = b'{"value": {"read": 1}}'
     queue = queue_of(*[b'{"read": 1, "reply": "me"}'] * 105, proposal, limit_bytes=1000)

@@ -1,6 +1,4 @@
-"""A frame skips the checks only if the last one on its channel has passed them, and it differs by its number and mark
-alone.
-"""
+"""A frame skips the checks only if it directly continues a fully checked frame with the same header."""
 
 import pytest
 from msgspec.structs import replace
@@ -27,7 +25,7 @@ NEXT = replace(FIRST, sequence=2, mark=mark_after(21))
 
 
 class Receiver:
-    """Has let one frame pass every check."""
+    """A receiver at which one frame has passed every check."""
 
     def __init__(self, first=FIRST):
         self.known, self.duplicates, self.witness = KnownSenders(), DuplicateFilter(), None
@@ -41,7 +39,7 @@ class Receiver:
         return self.known.lets_pass(CHANNEL, envelope)
 
 
-def test_the_next_frame_passes_once_and_is_noted_as_the_checks_would():
+def test_the_next_frame_passes_once_and_is_recorded_as_the_full_checks_would():
     receiver = Receiver()
     assert receiver.lets_pass(NEXT)
     assert not receiver.lets_pass(NEXT)
@@ -63,13 +61,13 @@ def test_a_frame_with_another_header_gets_all_checks(field):
     [None, mark_after(19), mark_after(21, stamps=bytes(100)), replace(mark_after(21), incarnation=8), mark_after(40)],
     ids=["none", "earlier", "after other writes", "of another life", "too far ahead to tell"],
 )
-def test_a_frame_whose_mark_does_not_continue_the_last_gets_all_checks(mark):
+def test_a_frame_whose_write_position_does_not_continue_the_last_gets_all_checks(mark):
     receiver = Receiver()
     assert not receiver.lets_pass(replace(NEXT, mark=mark))
     assert receiver.lets_pass(NEXT)
 
 
-def test_no_frame_of_a_doubted_store_passes():
+def test_no_frame_from_a_suspected_store_passes():
     receiver = Receiver()
     receiver.witness.doubt("n3", (mark_after(30),))
     assert not receiver.lets_pass(NEXT)
@@ -83,7 +81,7 @@ def test_a_known_client_may_send_only_what_clients_may():
     assert receiver.lets_pass(replace(first, sequence=2))
 
 
-def test_senders_without_end_take_bounded_memory():
+def test_memory_is_bounded_for_any_number_of_senders():
     receiver = Receiver()
     for number in range(5000):
         receiver.known.add(f"channel {number}", FIRST, receiver.duplicates.seen(CHANNEL), None)

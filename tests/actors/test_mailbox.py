@@ -1,4 +1,4 @@
-"""The mailbox is bounded, hands over many items at a time, and sends one wake-up for many arrivals."""
+"""The mailbox is bounded, returns items in batches, and sends one wake-up for many arrivals."""
 
 import threading
 import time
@@ -20,7 +20,7 @@ def take(mailbox, count):
     return [int(channel) for channel, _ in mailbox.take(count)]
 
 
-def test_everything_that_waits_is_taken_at_once_oldest_first() -> None:
+def test_all_queued_items_are_taken_together_oldest_first() -> None:
     mailbox = Mailbox()
     for item in range(5):
         put(mailbox, item)
@@ -28,7 +28,7 @@ def test_everything_that_waits_is_taken_at_once_oldest_first() -> None:
     assert take(mailbox, 100) == []
 
 
-def test_the_actor_is_woken_once_until_it_takes() -> None:
+def test_the_actor_is_woken_only_once_until_it_takes_its_items() -> None:
     mailbox = Mailbox()
     wakes: list[str] = []
     mailbox.attach(lambda: wakes.append("wake"))
@@ -41,7 +41,7 @@ def test_the_actor_is_woken_once_until_it_takes() -> None:
     assert len(wakes) == 2
 
 
-def test_what_arrived_before_the_actor_was_attached_is_announced() -> None:
+def test_items_that_arrived_before_the_actor_was_attached_wake_it() -> None:
     mailbox = Mailbox()
     put(mailbox, 1)
     wakes: list[str] = []
@@ -70,7 +70,7 @@ def test_local_items_are_never_dropped() -> None:
     assert mailbox.dropped_count == 1
 
 
-def test_the_actor_is_woken_again_for_what_is_over_the_limit() -> None:
+def test_the_actor_is_woken_again_for_items_over_the_limit() -> None:
     mailbox = Mailbox()
     wakes: list[str] = []
     mailbox.attach(lambda: wakes.append("wake"))
@@ -126,7 +126,7 @@ def test_no_item_is_lost_between_many_threads_and_one_actor() -> None:
 
 
 class Socket:
-    """A transport that notes its polls, and delivers what waits in it at once."""
+    """A transport that records its polls, and delivers its queued payloads immediately."""
 
     def __init__(self):
         self.mailbox = Mailbox(self)
@@ -153,7 +153,7 @@ def socket():
         yield socket
 
 
-def test_a_cycle_that_is_due_comes_before_a_later_order_to_stop(socket):
+def test_a_due_cycle_runs_before_a_later_stop_command(socket):
     put(socket.mailbox, 1)
     socket.mailbox.stop()
     assert socket.mailbox.wait()

@@ -1,6 +1,4 @@
-"""Thousands of decrees at once: a proposer opens as many as it can decide quickly, and the others wait for
-their turn.
-"""
+"""With thousands of concurrent decrees, a proposer opens as many as it can decide quickly, and queues the rest."""
 
 import pytest
 
@@ -47,12 +45,12 @@ def vote(stage: Stage) -> int:
 
 
 def outcomes(stage: Stage) -> list[Outcome]:
-    """What the client was answered since the last call of vote()."""
+    """Return the replies to the client since the last call of vote()."""
     return [message for message in stage.said if isinstance(message, Outcome)]
 
 
 def experienced() -> Stage:
-    """A leader that has won phase 1 for a decree, and needs none for others."""
+    """Return a leader that has won phase 1 for one decree, and can skip it for others."""
     stage = leading()
     ask(stage, decree_group("first"))
     while not outcomes(stage):
@@ -61,7 +59,7 @@ def experienced() -> Stage:
     return stage
 
 
-def test_a_thousand_decrees_are_decided_some_at_a_time_in_order() -> None:
+def test_a_thousand_decrees_are_decided_in_batches_and_in_order() -> None:
     stage = experienced()
     ask(stage, *(decree_group(f"{number}") for number in range(1000)))
     decided: list[str] = []
@@ -83,7 +81,7 @@ def test_a_request_that_is_repeated_while_it_waits_is_answered_once() -> None:
     assert [outcome.attempts for outcome in answered if outcome.id == f"id-{groups[-1]}"] == [(2,)]
 
 
-def test_a_change_of_the_members_waits_for_no_decree() -> None:
+def test_a_membership_change_does_not_wait_for_decrees() -> None:
     stage = experienced()
     ask(stage, *(decree_group(f"{number}") for number in range(500)))
     stage.journal.clear()

@@ -76,7 +76,7 @@ def test_a_member_that_was_replaced_stops() -> None:
         latest_members("n3", stores_of("n3", admitted("n3")), LATER)
 
 
-def test_after_a_change_only_the_named_store_can_become_a_members() -> None:
+def test_after_a_change_only_the_named_store_can_join_as_a_member() -> None:
     assert latest_members("n4", stores_of("n4"), LATER) == LATER
     with pytest.raises(StoreMismatchError, match="If its disk is gone"):
         latest_members("n4", {"acceptor": MemoryStorage("demo", "n4", "another")}, LATER)
@@ -91,7 +91,7 @@ def test_a_new_member_knows_after_a_restart_that_it_is_one() -> None:
     assert joined_membership("n4", stores["acceptor"]) == LATER
 
 
-def test_first_members_are_corrected_again_and_again_until_the_node_is_admitted() -> None:
+def test_the_initial_members_can_be_corrected_repeatedly_until_the_node_is_admitted() -> None:
     stores = stores_of("n1", PeerStore("n2/introduced", "acceptor-of-n2"))
     for members in (("n1", "n2", "n33"), ("n1", "n22", "n3"), ("n1", "n2", "n33"), MEMBERS):
         check_members("n1", stores, members)
@@ -111,12 +111,12 @@ def test_a_member_that_was_removed_stops() -> None:
 @pytest.mark.parametrize(
     "named", ["new-acceptor", "acceptor-of-n3"], ids=["another store is named", "this store is named"]
 )
-def test_a_store_that_has_voted_takes_no_later_seat_of_its_name(named: str) -> None:
+def test_a_store_that_has_voted_does_not_take_a_later_member_id_of_its_name(named: str) -> None:
     with pytest.raises(StoreMismatchError, match="n3 has rejoined with a new disk, and this is the old one"):
         latest_members("n3", stores_of("n3", admitted("n3")), FOUNDERS.joined("n3", named, 1, lost="n3"))
 
 
-def test_a_new_disk_keeps_the_seat_of_its_name_until_the_next_one_comes() -> None:
+def test_a_new_disk_keeps_the_member_id_of_its_name_until_it_is_replaced() -> None:
     stores = stores_of("n3")
     latest_members("n3", stores, RETURNED)
     stores["acceptor"].write((admitted("n3"),), sync=True)
@@ -127,8 +127,8 @@ def test_a_new_disk_keeps_the_seat_of_its_name_until_the_next_one_comes() -> Non
         latest_members("n3", {"log": stores_of("n3")["log"]}, RETURNED)
 
 
-def test_a_node_tells_of_a_returned_name_only_in_frames_that_its_old_disk_cannot_misread() -> None:
-    """A node of release 2 on the old disk would take the seat for its own."""
+def test_a_node_reports_a_rejoined_name_only_in_frames_that_its_old_disk_cannot_misread() -> None:
+    """A release 2 node on the old disk would mistake the member id for its own."""
     stores = stores_of("n3")
     latest_members("n3", stores, RETURNED)
     assert [recorded_release(store.peer_stores()) for store in stores.values()] == [3, 3]
@@ -140,7 +140,7 @@ def test_a_node_starts_with_the_members_whose_decree_it_has_learned() -> None:
     assert latest_members("n1", stores, FOUNDERS) == LATER
 
 
-# ---- what actors hear ------------------------------------------------------------------------------------------------
+# ---- what actors receive ---------------------------------------------------------------------------------------------
 
 
 def frame(members: Membership, message: WireMessage, source: str = "n2") -> tuple[str, bytes]:
@@ -218,7 +218,7 @@ _numbers = itertools.count(1)
 
 
 def hear(stage: Stage, *messages: tuple[str, str, WireMessage], store_id: str = "") -> list[WireMessage]:
-    """Give the actor one cycle with these messages, each with its sender and group. Return what it says."""
+    """Run one cycle with these messages, each with its sender and group. Return the messages that the actor sends."""
     stage.journal.clear()
     for source, group, message in messages:
         sender = "demo", source, "log", store_id or f"store-of-{source}", 1, next(_numbers)
@@ -229,13 +229,13 @@ def hear(stage: Stage, *messages: tuple[str, str, WireMessage], store_id: str = 
 
 
 @pytest.mark.parametrize(("node", "restarts"), [("n1", True), ("n3", False)])
-def test_a_node_that_learns_of_a_change_restarts_unless_it_leaves(node: str, restarts: bool) -> None:
+def test_a_node_that_learns_of_a_change_restarts_unless_it_is_removed(node: str, restarts: bool) -> None:
     stage, two = Stage(ProposerCycle, node), FOUNDERS.without("n3", 1)
     hear(stage, ("n2", members_group(1), Decided(Ballot(1, "n2"), 0, decided(two))))
     assert stage.restarts == [two] * restarts
 
 
-def test_an_acceptor_remembers_one_log_store_for_each_seat_of_a_name() -> None:
+def test_an_acceptor_remembers_one_log_store_for_each_member_id_of_a_name() -> None:
     prepare, storage = ("n3", LOG, Prepare(Ballot(1, "n3"), 0)), JournalStorage("n1", [])
     asking = ((FOUNDERS, "old"), (FOUNDERS, "new"), (RETURNED, "new"), (RETURNED, "old"), (RETURNED, "new"))
     answers = [
@@ -245,7 +245,7 @@ def test_an_acceptor_remembers_one_log_store_for_each_seat_of_a_name() -> None:
     assert answers == [Promise, StoreMismatch, Promise, StoreMismatch, Promise]
 
 
-def test_a_returned_name_campaigns_above_every_round_of_its_old_disk() -> None:
+def test_a_rejoined_name_campaigns_above_every_round_of_its_old_disk() -> None:
     stage = Stage(ProposerCycle, "n3", membership=RETURNED)
     stage.put("client-1", Query("id", 1, stage.storage.identity.incarnation), group="decree:colour", store="")
     stage.drain()

@@ -102,7 +102,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 @pytest.fixture
 def soon_outranks(monkeypatch):
-    """Let a node of a higher priority take over after its leader's first heartbeat, instead of ten seconds later."""
+    """Let a higher-priority node take over after the leader's first heartbeat, instead of ten seconds later."""
     monkeypatch.setattr("redpaxos.paxos.election.transferee._INITIAL_HEARTBEATS", 1)
 
 
@@ -111,7 +111,7 @@ def open_threads() -> set[str]:
     return {thread.name for thread in threading.enumerate() if "redpaxos" in thread.name or "Actor" in thread.name}
 
 
-def test_a_store_is_refused_with_other_members_than_it_was_admitted_among(cluster: Cluster) -> None:
+def test_a_store_is_rejected_if_the_members_differ_from_those_at_its_admission(cluster: Cluster) -> None:
     store = MemoryStorage("demo", "n1", "acceptor-of-n1")
     closed: list[str] = []
     store.close = lambda: closed.append("acceptor")  # type: ignore[method-assign]
@@ -123,7 +123,7 @@ def test_a_store_is_refused_with_other_members_than_it_was_admitted_among(cluste
     cluster.start("n1", ("n3", "n2", "n1"), make_storage=lambda _: store, roles=("acceptor",))
 
 
-def test_a_node_warns_while_its_members_alone_could_begin_another_cluster(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_node_warns_while_its_members_alone_could_bootstrap_another_cluster(caplog: pytest.LogCaptureFixture) -> None:
     grown = first_members(("n1",)).joined("n2", "store-2", 1).joined("n3", "store-3", 2)
     for members, count in ((("n1", "n2", "n3"), 0), (("n1",), 1)):
         config = NodeConfig("n1", "grown", members, roles=("learner",))
@@ -152,7 +152,7 @@ def test_three_nodes_choose_what_is_published_on_the_json_channel(cluster: Clust
     assert (announced["value"], announced["revision"], announced["group"]) == ("Hello, Paxos!", 1, "log")
 
 
-def test_a_majority_goes_on_when_a_node_stops(cluster: Cluster) -> None:
+def test_a_majority_continues_when_a_node_stops(cluster: Cluster) -> None:
     for name in MEMBERS:
         cluster.start(name)
     cluster.propose(1)
@@ -170,7 +170,7 @@ def test_garbage_on_every_channel_does_no_harm(cluster: Cluster) -> None:
     assert cluster.propose("still here")["value"] == "still here"
 
 
-def test_a_node_stops_without_a_wait_and_closes_its_stores(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_stops_without_delay_and_closes_its_stores(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.node.incarnation._STOP_SECONDS", DEADLINE_SECONDS)
     stores: list[MemoryStorage] = []
 
@@ -199,7 +199,7 @@ def test_a_node_may_play_any_subset_of_the_roles(cluster: Cluster) -> None:
 
 
 def failing(after: Callable[[Sequence[Record]], bool]) -> MakeStorage:
-    """Return stores in which a write fails if `after` says so."""
+    """Return stores in which a write fails if `after` returns True."""
 
     class Failing(MemoryStorage):
         def write(self, records: Sequence[Record], *, sync: bool) -> None:
@@ -285,7 +285,7 @@ def node_ends_within(node: Node, seconds: float) -> bool:
 
 
 def full(name: str, store: str, is_full: threading.Event) -> MakeStorage:
-    """Return stores of which one has no room left once the event is set."""
+    """Return stores of which one runs out of space once the event is set."""
 
     class Full(MemoryStorage):
         def write(self, records: Sequence[Record], *, sync: bool) -> None:

@@ -1,4 +1,4 @@
-"""A node's actors answer questions through Pykka, and cannot be disturbed that way."""
+"""A node's actors answer queries through Pykka, but cannot be disrupted through it."""
 
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,4 +1,4 @@
-"""An actor rejects messages from another store than it remembers under a node's name, and tells that node."""
+"""An actor rejects messages whose store differs from the one recorded for that node, and notifies the node."""
 
 import pytest
 from msgspec.structs import replace
@@ -59,7 +59,7 @@ def unknown_store_frame(incarnation: int = 1) -> bytes:
 
 
 @pytest.mark.parametrize("known_frames", [1, 300])
-def test_a_node_that_lost_its_disk_is_rejected_and_told(stage: Stage, known_frames: int) -> None:
+def test_a_node_that_lost_its_disk_is_rejected_and_notified(stage: Stage, known_frames: int) -> None:
     for round_ in range(1, known_frames + 1):
         stage.put("n2", Prepare(Ballot(round_, "n2"), 0))
     stage.drain()
@@ -175,7 +175,7 @@ def test_an_acceptor_remembers_a_proposers_store_when_it_promises_and_not_before
     assert stage.refused["stranger"] == 1
 
 
-def test_frames_of_two_disks_are_no_duplicates_of_each_other() -> None:
+def test_frames_from_two_disks_are_not_duplicates_of_each_other() -> None:
     stage = Stage(LearnerCycle)
     stage.put_frame(ACCEPTORS_FROM_N2, n2_frame("acceptor", EMPTY, RegisterStore(EMPTY), incarnation=7))
     stage.put_frame(ACCEPTORS_FROM_N2, n2_frame("acceptor", ORIGINAL, Accepted(BALLOT, 0, 0), incarnation=2))
@@ -197,7 +197,7 @@ def test_a_proposer_that_few_acceptors_reject_continues_and_logs_it_once() -> No
 
 
 def other_store_frame(source: str, message: WireMessage, number: int) -> bytes:
-    """Return a frame of a node from another store than the one that is remembered."""
+    """Return a node's frame from a store other than the recorded one."""
     return CODEC.encode(
         Envelope("demo", source, "log", "another", 1, number, (GroupMessage(LOG, message),), FINGERPRINT)
     )
@@ -264,7 +264,7 @@ def own_frame(
     return CHANNELS.outgoing(target, stage.node), CODEC.encode(envelope)
 
 
-def test_a_nodes_own_messages_of_any_incarnation_are_no_sign_of_a_copy() -> None:
+def test_a_nodes_own_messages_of_any_incarnation_do_not_indicate_a_clone() -> None:
     stage = Stage(ProposerCycle, storage=JournalStorage("n1", [], boot_count=2))
     stage.put_frame(*own_frame(stage, 1, 99))
     stage.drain()
@@ -275,21 +275,21 @@ def test_a_nodes_own_messages_of_any_incarnation_are_no_sign_of_a_copy() -> None
     assert not stage.failures
 
 
-def test_a_nodes_own_message_is_no_sign_of_a_copy_after_answers_to_very_many_clients(
+def test_a_nodes_own_message_does_not_indicate_a_clone_after_replies_to_very_many_clients(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("redpaxos.channels.sequence_numbers._CHANNEL_COUNT", 3)
     stage = Stage(ProposerCycle)
     for number in range(10):
         stage.play(f"c{number}", AskReport(), target="n1", store="")
-    # The question that it sent to itself at its start arrives once more.
+    # The request that it sent to itself at startup arrives again.
     stage.put_frame(*own_frame(stage, 1, 1, target="n1"))
     stage.drain()
     assert [type(message) for message in stage.said] == [Report] * 10
     assert not stage.refused
 
 
-def test_a_copy_is_noticed_by_its_decisions_although_these_do_not_wake_the_actor() -> None:
+def test_a_clone_is_detected_by_its_decisions_although_they_do_not_wake_the_actor() -> None:
     stage = Stage(ProposerCycle)
     deliver = stage.transport.subscriptions[CHANNELS.incoming("learners")]
     channel, former_message = own_frame(stage, 0, 7, "learners")
@@ -301,7 +301,7 @@ def test_a_copy_is_noticed_by_its_decisions_although_these_do_not_wake_the_actor
 
 
 @pytest.mark.parametrize(("boot_count", "number", "nonce"), [(1, 1000, None), (2, 1, None), (1, 1, 7)])
-def test_a_message_in_a_nodes_name_that_it_never_sent_shows_a_copy_of_its_store(
+def test_a_message_in_a_nodes_name_that_it_never_sent_reveals_a_clone(
     boot_count: int, number: int, nonce: int | None
 ) -> None:
     stage = Stage(ProposerCycle)
@@ -310,7 +310,7 @@ def test_a_message_in_a_nodes_name_that_it_never_sent_shows_a_copy_of_its_store(
         stage.drain()
 
 
-def test_before_the_turn_neither_a_store_nor_its_copy_is_used_again_once_both_have_sent_messages() -> None:
+def test_before_finalization_neither_a_store_nor_its_clone_is_used_again_once_both_have_sent_messages() -> None:
     original, copy = Stage(ProposerCycle), Stage(ProposerCycle, storage=JournalStorage("n1", [], boot_count=2))
     original.put_frame(*own_frame(original, 2, 1))
     with pytest.raises(StoreBehindError) as found:
@@ -379,7 +379,7 @@ def test_messages_that_only_nodes_may_send_are_rejected_from_clients(kind: type[
 
 
 @pytest.mark.parametrize(("asker_has_id", "answer_count"), [(False, 1), (True, 0)])
-def test_the_acceptor_tells_the_clusters_id_to_the_actor_beside_it_that_asks_for_it(asker_has_id, answer_count):
+def test_the_acceptor_sends_the_cluster_id_to_the_other_local_actor_on_request(asker_has_id, answer_count):
     cluster_id = "0123456789abcdef"
     stage = Stage()
     stage.wiring.context.cluster_id.adopt(cluster_id)

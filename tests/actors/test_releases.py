@@ -1,4 +1,4 @@
-"""An actor speaks as its cluster's release to nodes, and to each client as that client spoke."""
+"""An actor uses the cluster's release for nodes, and each client's own release for that client."""
 
 from msgspec.structs import replace
 
@@ -12,7 +12,7 @@ PREPARE = Prepare(Ballot(1, "n2"), 0)
 
 
 def answer(stage, source, message, **spoken):
-    """Return as which release the actor answers, and what it offers."""
+    """Return the release of the actor's reply, and the release that it offers."""
     envelope = CODEC.decode(stage.frame(source, message, store="log" if source == "n2" else ""))
     stage.put_frame(CHANNELS.outgoing("acceptors", source), CODEC.encode(replace(envelope, **spoken)))
     stage.drain()
@@ -26,17 +26,17 @@ def turned():
     return stage
 
 
-def test_an_actor_notes_what_each_node_offers():
+def test_an_actor_records_what_each_node_offers():
     stage = Stage()
     answer(stage, "n2", PREPARE)
     assert stage.wiring.context.releases.offered == {"n2": 1}
 
 
-def test_an_actor_that_has_turned_still_reads_release_1_and_does_not_turn_back_after_a_restart():
+def test_after_finalization_an_actor_still_reads_release_1_and_does_not_revert_on_restart():
     assert answer(Stage(storage=turned().storage), "n2", PREPARE) == (2, RELEASE)
 
 
-def test_each_client_is_answered_as_it_spoke_and_offered_the_release_of_the_cluster():
+def test_each_client_is_answered_in_its_own_release_and_offered_the_clusters_release():
     stage = turned()
     assert [answer(stage, "client-1", AskReport(), release=release) for release in (1, 2, 1)] == [
         (1, 2),
@@ -46,7 +46,7 @@ def test_each_client_is_answered_as_it_spoke_and_offered_the_release_of_the_clus
     assert answer(Stage(), "client-1", AskReport(), release=2) == (2, 1), "no client turns a cluster"
 
 
-def test_decrees_are_forgotten_only_after_the_turn_and_on_disk_before_the_answer():
+def test_decrees_are_forgotten_only_after_finalization_and_on_disk_before_the_reply():
     before, after = Stage(), turned()
     for stage in (before, after):
         stage.journal.clear()

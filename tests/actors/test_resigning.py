@@ -23,7 +23,7 @@ BALLOT = Ballot(1, "n1")
 
 
 def leading() -> Stage:
-    """Return the proposer of n1, which leads. n2 and n3 could lead too, and n3 has answered its heartbeat."""
+    """Return the proposer of the leader n1. n2 and n3 are also eligible, and n3 has answered its heartbeat."""
     stage = Stage(ProposerCycle)
     for _, expire in list(stage.timers.waiting):
         expire()

@@ -1,6 +1,4 @@
-"""What an actor does for its lineage: marks in writes and frames, silence during the search for a twin, doubts, and a
-revert.
-"""
+"""Rollback detection in an actor: write positions, silence during clone detection, suspicion, and VM reverts."""
 
 import pytest
 from msgspec.structs import replace
@@ -52,7 +50,7 @@ def meet(stage, source, store="log"):
     stage.journal.clear()
 
 
-def test_a_promise_and_its_mark_share_one_sync_and_the_answer_carries_that_mark():
+def test_a_promise_and_its_write_position_share_one_sync_and_the_reply_carries_that_position():
     meet(stage := turned(), "n2")
     play(stage, "n2", Prepare(BALLOT, 0), 1)
     ((promised, marked),), ((_, answer),) = stage.writes, stage.sent
@@ -60,7 +58,7 @@ def test_a_promise_and_its_mark_share_one_sync_and_the_answer_carries_that_mark(
     assert (promised, marked) == (Promised(LOG, BALLOT), Marked("", (answer.mark,)))
 
 
-def test_the_mark_of_a_write_that_failed_is_never_announced():
+def test_the_position_of_a_failed_write_is_never_announced():
     meet(stage := turned(), "n2")
     stage.storage.fails = True
     with pytest.raises(StorageError):
@@ -70,7 +68,7 @@ def test_the_mark_of_a_write_that_failed_is_never_announced():
     assert stage.storage.marks()[""] == (stage.sent[-1][1].mark,)
 
 
-def test_the_roles_of_an_actor_that_may_be_a_clone_are_not_heard():
+def test_the_roles_of_an_actor_that_may_be_a_clone_send_nothing():
     stage = turned(PeerStore("n2/log", "store-of-n2"))
     stage.drain()
     for _ in range(4):
@@ -83,7 +81,7 @@ def test_the_roles_of_an_actor_that_may_be_a_clone_are_not_heard():
     assert {type(message).__name__ for message in stage.said} == {"LookForTwin", "RegisterStore", "AskReport"}
 
 
-def test_an_open_decree_takes_back_the_promise_of_a_store_of_which_another_member_has_news():
+def test_an_open_decree_discards_the_promise_of_a_store_that_another_member_knows_more_about():
     stage, group = turned(kind=ProposerCycle), decree_group("who")
     meet(stage, "n2", "acceptor"), meet(stage, "n3", "acceptor")
     submit = Submit(commands=(Command("id", b"1"),), attempt=1, incarnation=stage.storage.identity.incarnation)
@@ -96,7 +94,7 @@ def test_an_open_decree_takes_back_the_promise_of_a_store_of_which_another_membe
     assert stage.said[-1] == Prepare(promise.ballot, 0)
 
 
-def test_a_store_that_is_behind_says_so_and_never_starts_again():
+def test_a_stale_store_reports_that_and_never_starts_again():
     stage = turned()
     with pytest.raises(StoreBehindError) as found:
         play(stage, "n2", Marks((Marked("n1/acceptor/store-of-n1", (MARK,)),)))
@@ -106,7 +104,7 @@ def test_a_store_that_is_behind_says_so_and_never_starts_again():
         check_peer_stores("n1", {"acceptor": stage.storage})
 
 
-def test_a_sender_is_told_when_its_numbers_go_back():
+def test_a_sender_is_notified_when_its_sequence_numbers_go_back():
     meet(stage := turned(), "n2")
     for sequence in (500, 3):
         play(stage, "n2", Prepare(BALLOT, 0), sequence)
@@ -114,7 +112,7 @@ def test_a_sender_is_told_when_its_numbers_go_back():
 
 
 @pytest.mark.parametrize(("sequence", "restart_count"), [(1, 0), (2, 1)])
-def test_a_node_restarts_if_another_has_heard_more_than_it_has_sent(sequence, restart_count):
+def test_a_node_restarts_if_a_peer_has_received_more_than_it_has_sent(sequence, restart_count):
     stage = turned()
     play(
         stage,

@@ -30,7 +30,7 @@ def executed(settings: Settings) -> Stage:
 
 
 def expire_last_timer(stage: Stage) -> None:
-    """Let the last started timer expire."""
+    """Fire the most recently started timer."""
     _, expire = stage.timers.waiting[-1]
     expire()
     stage.drain()
@@ -85,7 +85,7 @@ def test_an_actor_that_stops_on_a_store_that_failed_just_stops() -> None:
     assert stage.storage.closed
 
 
-def test_a_snapshot_with_another_state_than_the_majority_is_not_used_twice() -> None:
+def test_a_snapshot_that_differs_from_the_majority_is_not_used_again() -> None:
     storage = JournalStorage("n1", [])
     values = [encode_batch(BALLOT, (DigestRequest(),)), encode_batch(BALLOT, (MajorityDigest(0, 1 << 60),))]
     storage.write([Learned(LOG, slot, BALLOT, value, 1, 0, ()) for slot, value in enumerate(values)], sync=True)

@@ -24,7 +24,7 @@ def test_frames_out_of_order_are_fresh_and_close_their_gap() -> None:
     assert sequences.gap_count == 0
 
 
-def test_frames_from_before_the_first_received_one_are_no_gap() -> None:
+def test_frames_before_the_first_received_one_do_not_count_as_a_gap() -> None:
     sequences = DuplicateFilter()
     assert fresh(sequences, 10, 9, 8) == [True, True, True]
     assert sequences.gap_count == 0
@@ -50,7 +50,7 @@ def test_a_new_incarnation_starts_at_one_and_ends_the_previous_one() -> None:
     assert fresh(sequences, 3, incarnation=1) == [False]
 
 
-def test_channels_are_numbered_apart() -> None:
+def test_channels_are_numbered_separately() -> None:
     sequences = DuplicateFilter()
     assert fresh(sequences, 1) + fresh(sequences, 1, channel="d") == [True, True]
 
@@ -61,7 +61,7 @@ def test_each_channel_is_numbered_from_one() -> None:
     assert [sequence_counter.last(channel) for channel in "abc"] == [3, 2, 0]
 
 
-def test_no_number_is_given_twice_on_a_channel_that_was_forgotten_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_number_is_reused_on_a_channel_that_was_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.channels.sequence_numbers._CHANNEL_COUNT", 2)
     sequence_counter = SequenceCounter()
     assert [sequence_counter.next(channel) for channel in "aaabb"] == [1, 2, 3, 1, 2]
@@ -75,7 +75,7 @@ def test_no_number_is_given_twice_on_a_channel_that_was_forgotten_meanwhile(monk
     assert min(number for channel, number in given if channel == "a") > 4
 
 
-def test_memory_is_bounded_and_the_longest_silent_is_forgotten() -> None:
+def test_memory_is_bounded_and_the_least_recent_sender_is_evicted() -> None:
     sequences = DuplicateFilter()
     fresh(sequences, 1, channel="silent")
     for number in range(20_000):
@@ -84,7 +84,7 @@ def test_memory_is_bounded_and_the_longest_silent_is_forgotten() -> None:
     assert fresh(sequences, 1, channel="19999") == [False]
 
 
-def test_a_sender_that_goes_on_in_order_is_not_forgotten() -> None:
+def test_a_sender_that_continues_in_order_is_not_evicted() -> None:
     sequences = DuplicateFilter()
     fresh(sequences, 1, 2, channel="busy")
     for number in range(20_000):

@@ -1,4 +1,4 @@
-"""The actor writes once a cycle and sends only after that. It counts what it rejects, and takes no harm from it."""
+"""The actor writes once per cycle, and sends only afterwards. Rejected messages are counted and do no harm."""
 
 import pytest
 
@@ -144,7 +144,7 @@ def test_nothing_is_sent_when_the_write_fails(stage: Stage) -> None:
     assert stage.journal == []
 
 
-def test_a_message_that_cannot_be_published_is_lost_like_any_message_may_be(stage: Stage) -> None:
+def test_a_message_that_cannot_be_published_is_treated_as_lost(stage: Stage) -> None:
     stage.transport.is_down = True
     stage.play("n2", Prepare(BALLOT, 0))
     assert stage.acts == ["write"]
@@ -188,7 +188,7 @@ def test_frames_are_numbered_by_channel_and_name_their_sender_and_its_store(stag
     )
 
 
-def test_large_answers_travel_in_several_frames_of_moderate_size(stage: Stage) -> None:
+def test_large_replies_are_split_into_frames_of_moderate_size(stage: Stage) -> None:
     for slot in range(4):
         stage.play("n2", Accept(BALLOT, slot, b"x" * 200_000, 0))
     stage.journal.clear()
@@ -294,7 +294,7 @@ def test_a_channel_with_a_very_long_name_fills_neither_the_log_nor_the_mailbox()
     assert stage.mailbox.dropped_count > before
 
 
-def test_a_proposal_that_is_far_too_long_is_not_looked_at(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_proposal_that_is_far_too_long_is_not_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
     parsed: list[bytes] = []
     monkeypatch.setattr("redpaxos.paxos.published.channels.parse_request", parsed.append)
     stage = Stage(ProposerCycle)
@@ -391,7 +391,7 @@ def test_every_actor_sends_one_report_a_cycle_to_each_client_that_asks(
     stage = Stage(kind)
     stage.play(
         "n1", target="n1", store="log" if kind is AcceptorCycle else "acceptor"
-    )  # It hears its own node, so it is not mute.
+    )  # It receives its own messages, so it is not mute.
     stage.play("c1", *[AskReport()] * 100, store="")
     (report,) = stage.said
     assert isinstance(report, Report)
@@ -408,7 +408,7 @@ def test_a_delivered_frame_only_waits_in_the_mailbox(stage: Stage) -> None:
     assert stage.acts == ["write", "publish"]
 
 
-def test_an_actor_that_cannot_start_tells_its_node() -> None:
+def test_an_actor_that_cannot_start_notifies_its_node() -> None:
     class Refused(AcceptorCycle):
         def subscribe(self) -> None:
             raise TransportError("no permission to subscribe")
@@ -419,7 +419,7 @@ def test_an_actor_that_cannot_start_tells_its_node() -> None:
     assert [str(failure) for failure in stage.failures] == ["no permission to subscribe"]
 
 
-def test_thousands_of_groups_take_turns_in_memory_and_none_forgets() -> None:
+def test_thousands_of_groups_are_evicted_and_reloaded_without_losing_state() -> None:
     stage = Stage()
     for number in range(4200):
         stage.put("n2", Prepare(BALLOT, 0), group=f"decree:{number}")
@@ -467,7 +467,7 @@ def test_a_store_is_closed_when_the_actor_stops(stage: Stage) -> None:
     assert stage.storage.closed
 
 
-def test_a_vote_that_is_delivered_twice_convinces_nobody() -> None:
+def test_a_vote_that_is_delivered_twice_does_not_make_a_quorum() -> None:
     stage = Stage(LearnerCycle)
     vote = stage.frame(
         "n3", VotesPage((Vote(0, BALLOT, encode_batch(BALLOT, ())),)), target="learners", store="acceptor"

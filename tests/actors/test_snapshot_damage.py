@@ -47,7 +47,7 @@ def test_the_background_check_replaces_a_damaged_snapshot(tmp_path, damage):
     stop(started(tmp_path))
     stage = started(tmp_path, is_truncated=True)
     damage(tmp_path / "log-snapshot")
-    # The stage has turned the timer of the background check off.
+    # The stage has disabled the background check's timer.
     stage.actor._scrub_driver.expired("scrub")  # noqa: SLF001
     for _ in range(8):
         waiting = stage.timers.waiting[:]

@@ -38,7 +38,7 @@ TO_OTHERS = CHANNELS.outgoing(OTHER_ACCEPTORS, "n1")
 
 
 def beside_another(kind, release=4):
-    """Return the stage of an actor that has another beside it. What it hands over is in the journal."""
+    """Return the stage of an actor on a node with two actors. Handed-over frames are recorded in the journal."""
     stage = Stage(kind)
     stage.wiring.hand_over = lambda channel, payload: stage.journal.append(("hand over", (channel, payload)))
     stage.wiring.context.releases.cluster = release
@@ -48,7 +48,7 @@ def beside_another(kind, release=4):
 
 
 def ways_of(stage, kind):
-    """Return how each message of this type has left the actor, and on which channel."""
+    """Return how each message of this type was sent, and on which channel."""
     frames = [(act, *what) for act, what in stage.journal if act != "write"]
     return [
         (act, channel)
@@ -73,12 +73,12 @@ def propose(stage):
 
 
 def own_accept(stage, slot, value=b"v"):
-    """Return the channel and the frame of a proposal of the acceptor's own node."""
+    """Return the channel and the frame of a proposal from the acceptor's own node."""
     return TO_OTHERS, stage.frame("n1", Accept(OWN, slot, value, 0), target=OTHER_ACCEPTORS)
 
 
 def timed_acceptor():
-    """Return the stage of an acceptor that has declined its first handler, and has then voted quickly by itself."""
+    """Return the stage of an acceptor that declined its first inline call, and then voted quickly on its own thread."""
     stage = beside_another(AcceptorCycle, release=3)
     assert not stage.actor.entrance.inline_cycle(*own_accept(stage, 0))
     stage.put_frame(*own_accept(stage, 0))
@@ -87,26 +87,26 @@ def timed_acceptor():
     return stage
 
 
-# ---- frames between the own actors -----------------------------------------------------------------------------------
+# ---- frames between a node's actors ----------------------------------------------------------------------------------
 
 
-def test_a_proposal_is_handed_to_the_own_acceptor_after_it_is_published_for_the_others():
+def test_a_proposal_is_handed_to_the_local_acceptor_after_it_is_published_for_the_others():
     propose(stage := beside_another(ProposerCycle))
     assert ways_of(stage, Accept) == [("publish", TO_OTHERS), ("hand over", TO_OTHERS)]
     assert ways_of(stage, Prepare) == [("publish", CHANNELS.outgoing("acceptors", "n1"))]
 
 
-def test_before_the_turn_a_proposal_goes_where_release_3_hears_it():
+def test_before_finalization_a_proposal_is_published_where_release_3_receives_it():
     propose(stage := beside_another(ProposerCycle, release=3))
     assert ways_of(stage, Accept) == [("publish", CHANNELS.outgoing("acceptors", "n1"))]
 
 
-def test_an_acceptor_hears_what_other_members_send_to_all_but_their_own():
+def test_an_acceptor_receives_what_other_members_send_to_their_remote_acceptors():
     heard = {channel for channel in Stage().transport.subscriptions if OTHER_ACCEPTORS in channel}
     assert heard == {CHANNELS.outgoing(OTHER_ACCEPTORS, member) for member in ("n2", "n3")}
 
 
-def test_only_the_vote_for_the_own_node_is_handed_over_and_only_after_its_sync():
+def test_only_the_vote_for_the_local_node_is_handed_over_and_only_after_its_sync():
     stage = beside_another(AcceptorCycle)
     stage.put_frame(*own_accept(stage, 0))
     stage.play("n2", Accept(OTHER, 1, b"w", 0))
@@ -117,7 +117,7 @@ def test_only_the_vote_for_the_own_node_is_handed_over_and_only_after_its_sync()
     ]
 
 
-def test_an_acceptor_that_hands_over_its_votes_hands_over_its_marks_too():
+def test_an_acceptor_that_hands_over_its_votes_also_hands_over_its_write_positions():
     stage = beside_another(AcceptorCycle)
     stage.put_frame(*own_accept(stage, 0))
     stage.drain()
@@ -174,7 +174,7 @@ def test_an_actor_fails_with_what_its_inline_call_has_raised_and_sends_nothing()
 
 
 class Waiting:
-    """A mailbox whose actor does something else at the moment when its thread would wait for the transport."""
+    """A mailbox that runs an action at the point where the actor's thread would wait for the transport."""
 
     def __init__(self, handler):
         self.mailbox = Mailbox(self)

@@ -156,7 +156,7 @@ def test_proposers_agree_while_every_actor_drops_duplicates_and_replays(network,
     assert sum(decision.mine for decision in decisions) == 1
 
 
-def test_a_repeated_promise_is_no_majority(network):
+def test_a_repeated_promise_does_not_make_a_majority(network):
     received = SimpleQueue()
     repeating = scripted(Proposer, lambda message, pass_on: (pass_on(message), pass_on(message)))
     logging_to(received, Acceptor).start(network, 1, THREE)
@@ -280,7 +280,7 @@ def test_an_exception_anywhere_in_a_subclass_frees_the_directory(network, tmp_pa
     assert Acceptor.start(network, 1, [1], data_dir=tmp_path).is_alive()
 
 
-def test_a_directory_keeps_the_vote_and_has_one_user(network, tmp_path):
+def test_a_directory_keeps_the_vote_and_allows_one_user_at_a_time(network, tmp_path):
     with Acceptor.start(network, 1, [1], data_dir=tmp_path), Proposer.start(network, 1, [1]) as proposer:
         proposer.propose("blue", timeout=SECONDS)
         with pytest.raises(redpaxos.NodeFailedError, match="cannot start"):
@@ -316,7 +316,7 @@ def test_a_subclass_for_release_6_keeps_its_constructor_attributes_and_stop(netw
 
 
 @pytest.mark.parametrize("name", ["ask", "tell", "proxy", "is_alive"])
-def test_a_subclass_keeps_a_method_that_has_the_name_of_an_actor_refs(network, name):
+def test_a_subclass_keeps_a_method_whose_name_actor_ref_also_uses(network, name):
     kind = type("Own", (Proposer,), {name: lambda self, value: self.propose(value, timeout=SECONDS).value})
     Acceptor.start(network, 1, [1])
     with kind.start(network, 1, [1]) as proposer:

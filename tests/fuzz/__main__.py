@@ -10,7 +10,7 @@ _SHOTS_A_PART = 40 * BLOCK_COUNT
 
 
 def shoot(seed: int, first: int, end: int) -> Ended:
-    """Shoot these shots, and describe the first that was taken wrongly."""
+    """Run these fuzz cases, and describe the first failure."""
     finding = run(end, seed, first).finding
     if finding is None:
         return Ended("each was taken as it should be")

@@ -1,7 +1,7 @@
-"""Shoot many shots. Each is a function of the seed and its number, so it can be replayed.
+"""Run many fuzz cases. Each is determined by the seed and its number, so it can be replayed.
 
-Shots come in blocks. A block has a target of its own, so a shot depends on those before it in its block alone, and
-blocks can be shot side by side.
+Cases run in blocks. Each block has its own target, so a case depends only on the earlier cases in its block, and blocks
+can run in parallel.
 """
 
 from collections import Counter
@@ -17,9 +17,7 @@ BLOCK_COUNT = 250
 
 
 class Finding(Struct, frozen=True):
-    """A shot that was taken wrongly: what was wrong, the shot as it was drawn, and the least payload that shows the
-    same.
-    """
+    """A failed case: the problem, the original payload, and the shrunk payload that shows the same problem."""
 
     number: int
     target: str
@@ -31,7 +29,7 @@ class Finding(Struct, frozen=True):
 
 
 class Result(Struct):
-    """How often each way and each target was shot, and the first shot that was taken wrongly."""
+    """The number of cases per kind of corruption and per target, and the first failure."""
 
     ways: Counter[str] = field(default_factory=Counter)
     targets: Counter[str] = field(default_factory=Counter)
@@ -39,7 +37,7 @@ class Result(Struct):
 
 
 def run(end: int, seed: int, first: int = 0) -> Result:
-    """Shoot whole blocks from the first shot to the end, or until a shot is taken wrongly."""
+    """Run whole blocks from `first` to `end`, or until a case fails."""
     result = Result()
     for start in range(first, end, BLOCK_COUNT):
         name, draw, shoot = _block(seed, start // BLOCK_COUNT)
@@ -55,7 +53,7 @@ def run(end: int, seed: int, first: int = 0) -> Result:
 
 
 def _block(seed: int, block: int) -> tuple[str, Callable[[], Shot], Callable[[Shot], str]]:
-    """The target of a block, how its shots are drawn, and how it takes them."""
+    """Return the name of a block's target, and its functions to generate and to run a case."""
     names = sorted(TARGETS)
     name = names[block % len(names)]
     target = TARGETS[name](Random(f"{seed}/{block}"))
@@ -63,9 +61,7 @@ def _block(seed: int, block: int) -> tuple[str, Callable[[], Shot], Callable[[Sh
 
 
 def replay(seed: int, number: int, payload: bytes | None = None) -> tuple[Shot, str]:
-    """Shoot the shots of its block up to this one, it with another payload where one is given; what was wrong with the
-    last.
-    """
+    """Replay a block up to this case, optionally replacing its payload. Return the case and its problem, if any."""
     _, draw, shoot = _block(seed, number // BLOCK_COUNT)
     for _ in range(number % BLOCK_COUNT):
         shoot(draw())
@@ -74,7 +70,7 @@ def replay(seed: int, number: int, payload: bytes | None = None) -> tuple[Shot, 
 
 
 def _shrink(seed: int, number: int, shot: Shot, wrong: str) -> bytes:
-    """Leave out parts of the payload as long as the same is wrong with it."""
+    """Remove parts of the payload as long as it still causes the same problem."""
     payload, length, tries = shot.payload, max(1, len(shot.payload) // 2), 0
     while length and tries < 60:
         for start in range(0, len(payload), length):

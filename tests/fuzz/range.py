@@ -1,8 +1,7 @@
-"""The range: the actors of a real node, built and never started, each shot at on a stage of its own; and a client's
-line.
+"""The fuzz targets: a real node's actors, each on its own stage and never started, and a client's connection.
 
-Every shot is judged at once: what must be refused is counted once, as what it is, and changes, writes and sends
-nothing.
+Each case is checked immediately. Input that must be rejected has to be counted once, under the right kind, and must not
+change, write or send anything.
 """
 
 from collections import Counter
@@ -32,7 +31,7 @@ _BALLOT = Ballot(1, "n2")
 
 
 class Target:
-    """One actor that knows n2 and has something to lose."""
+    """One actor that knows n2 and has state that bad input could corrupt."""
 
     def __init__(self, kind: type[Cycle], chance: Random) -> None:
         self._kind = kind
@@ -50,7 +49,7 @@ class Target:
         self._report = self._actor.report()
 
     def _introduce(self, store: str) -> None:
-        """n2 leads, and proposes; its acceptor says that it hears so."""
+        """Deliver a proposal from n2 as the leader, or a heartbeat response from its acceptor."""
         value = encode_batch(_BALLOT, (Command("id", b"1"),))
         messages = (
             (Prepare(_BALLOT, 0), Accept(_BALLOT, 0, value, 0), Heartbeat(_BALLOT, 0))
@@ -63,17 +62,18 @@ class Target:
         self.stage.drain()
 
     def draw(self) -> Shot:
-        """The next shot."""
+        """Generate the next case."""
         return self._gunner.draw()
 
     def shoot(self, shot: Shot) -> str:
-        """Let the actor have it; what is wrong with how it took it, or nothing."""
+        """Deliver the case to the actor. Return what it did wrong, or an empty string."""
         before = self._report
         self.stage.put_frame(shot.channel, shot.payload)
         try:
             self.stage.drain()
         except InvariantViolation:
-            # A member that lies, as sound frames with anything in them do, may stop a node; it may not make it go on.
+            # A valid frame with arbitrary content acts like a lying member. It may stop a node, which must then not
+            # continue.
             self._set_up()
             return "" if shot.expected == ANYTHING else "an invariant was violated"
         except Exception as error:
@@ -87,7 +87,7 @@ class Target:
         return wrong or ("" if _state(self._report) == _state(before) else f"its state changed to {self._report}")
 
     def _consequences(self, shot: Shot) -> str:
-        """What was written or said, that should not have been."""
+        """Describe anything that the actor wrongly wrote or sent."""
         writes, said = self.stage.writes, self.stage.said
         announced = len(self.stage.journal) - len(writes) - len(said)
         self.stage.journal.clear()
@@ -96,7 +96,7 @@ class Target:
         if shot.expected == "stranger":
             said = [message for message in said if not isinstance(message, StoreMismatch)]
         if shot.expected == "other members":
-            # It may have missed a change, and asks.
+            # It may have missed a membership change, and asks about it.
             said = [message for message in said if not isinstance(message, Members)]
         if said:
             return f"it said {said}"
@@ -104,7 +104,7 @@ class Target:
 
 
 class ClientTarget:
-    """A client's line, which hears what it did not ask for."""
+    """A client's connection, which receives unsolicited frames."""
 
     def __init__(self, chance: Random) -> None:
         self._connection = Connection(
@@ -115,13 +115,13 @@ class ClientTarget:
         self._heard: list[object] = []
 
     def draw(self) -> Shot:
-        """The next shot that a client can know to be one: it counts no members, and remembers no stores."""
+        """Generate the next case that a client can detect. A client tracks neither members nor stores."""
         while (shot := self._gunner.draw()).way in _NOT_FOR_CLIENTS:
             pass
         return shot
 
     def shoot(self, shot: Shot) -> str:
-        """Let the line have it; what is wrong with how it took it, or nothing."""
+        """Deliver the case to the connection. Return what it did wrong, or an empty string."""
         refused = Counter(self._connection.refused)
         try:
             self._connection.hear(shot.channel, shot.payload)
@@ -147,7 +147,7 @@ TARGETS: dict[str, Callable[[Random], "Target | ClientTarget"]] = {
 
 
 def _state(report: dict[str, Any]) -> dict[str, Any]:
-    """What an actor reports of itself, without what it counts."""
+    """Return an actor's report without its counters."""
     return {
         name: value
         for name, value in report.items()
@@ -156,7 +156,7 @@ def _state(report: dict[str, Any]) -> dict[str, Any]:
 
 
 def _misjudged(shot: Shot, counted: Counter[str], repeated: int) -> str:
-    """Whether the shot was counted as anything else than what it is."""
+    """Describe how the case was miscounted, or return an empty string."""
     if shot.expected == DUPLICATE:
         return (
             ""

@@ -1,7 +1,7 @@
-"""Shots: one payload at one actor, and what must become of it.
+"""Generate fuzz cases: a payload for one actor, and the expected result.
 
-Each way to spoil a frame is a method that says which refusal it must be counted as. A shot is a function of a seed and
-its number.
+Each kind of corruption is a method, which also specifies the kind of rejection that must be counted. A case is
+determined by a seed and its number.
 """
 
 from collections.abc import Callable
@@ -26,7 +26,7 @@ ANYTHING, DUPLICATE = "anything but a crash", "duplicate"
 STORES = ("acceptor", "log")
 BAD_JSON = "bad JSON"
 
-# A frame that is too large is costly to make, so each gunner has one such shot, with this number.
+# An oversized frame is expensive to build, so each generator produces only one, as the case with this number.
 _TOO_LARGE_SHOT = 200
 _ILLEGAL_NUMBERS: tuple[Any, ...] = (
     -1,
@@ -45,18 +45,18 @@ _ILLEGAL_NUMBERS: tuple[Any, ...] = (
 )
 _MARK = "\x01\x02mark\x03"
 _MARK_BYTES = msgspec.msgpack.encode(_MARK)
-# One MessagePack value each: what no field takes.
+# Single MessagePack values that no field accepts.
 _FOREIGN = (
     b"\xc1",  # A byte that MessagePack never uses.
     b"\xd4\x05\x00",  # An extension.
     b"\xc7\xff\x7f",  # An extension that says it is longer than the frame.
     b"\xa3\xff\xfe\xfd",  # A string that is not UTF-8.
-    b"\xa3\xed\xa0\x80",  # A lone surrogate.
+    b"\xa3\xed\xa0\x80",  # An unpaired surrogate.
     b"\xdb\xff\xff\xff\xff",  # A string of 4 GiB.
     b"\xdd\xff\xff\xff\xff",  # An array of 4 billion.
     b"\xdf\xff\xff\xff\xff",  # A map of 4 billion.
     b"\xc6\xff\xff\xff\xff",  # Bytes of 4 GiB.
-    b"\x82\xa1a\x01\xa1a\x02",  # A map with a key twice.
+    b"\x82\xa1a\x01\xa1a\x02",  # A map with a duplicate key.
     b"\xca\x7f\xc0\x00\x00",  # Not a number.
     b"\xcb\x7f\xf0\x00\x00\x00\x00\x00\x00",  # Infinity.
     b"\x91" * 5000 + b"\xc0",  # Nested too deep.
@@ -94,7 +94,7 @@ JSON_KINDS = ("not a proposal", "decree", "id", "value")
 
 
 class Shot(Struct, frozen=True):
-    """A payload on a channel; `way` names how it was spoiled, `expected` the kind of refusal that must be counted."""
+    """A payload on a channel. `way` names the corruption, and `expected` the kind of rejection to be counted."""
 
     way: str
     channel: str
@@ -103,14 +103,12 @@ class Shot(Struct, frozen=True):
 
 
 def _is_numbered(envelope: Envelope) -> bool:
-    """Whether the frame's number counts. Messages about the lineage may be repeated."""
+    """Return whether the frame's sequence number is checked. Rollback detection messages may be repeated."""
     return not isinstance(envelope.messages[0].message, RollbackMessage)
 
 
 class Gunner:
-    """Draws shots at one actor; the peer n2 is known to it by its stores, and has sent it frames with the numbers so
-    far.
-    """
+    """Generates cases for one actor, which knows the stores of n2 and has received its frames up to `sequences`."""
 
     def __init__(self, chance: Random, sequences: dict[str, int], *, takes_json: bool) -> None:
         self._chance = chance
@@ -139,14 +137,14 @@ class Gunner:
         )
 
     def draw(self) -> Shot:
-        """The next shot."""
+        """Generate the next case."""
         self._shot_count += 1
         if self._shot_count == _TOO_LARGE_SHOT:
             return self._too_large()
         return self._chance.choice(self._ways)()
 
     def _envelope(self, store: str = "") -> tuple[str, Envelope]:
-        """A sound frame from n2, as its channel and envelope."""
+        """Return the channel and envelope of a valid frame from n2."""
         store = store or self._chance.choice(STORES)
         messages = tuple(
             GroupMessage(self._group(), message(self._chance)) for _ in range(self._chance.choice((1, 1, 3)))
@@ -211,7 +209,10 @@ class Gunner:
         return self._refused_or_raw("two frames spliced", channel, spliced)
 
     def _refused_or_raw(self, way: str, channel: str, frame: bytes) -> Shot:
-        """Damage that leaves a sound frame is no damage that a frame can show: something else is shot then."""
+        """Return a case for the damaged frame.
+
+        If it is still valid, the damage is undetectable, so use random bytes.
+        """
         try:
             CODEC.decode(frame)
         except MalformedError as error:
@@ -259,7 +260,7 @@ class Gunner:
         return self._with_leaf("a number that is none", lambda leaf: type(leaf) is int, msgspec.msgpack.encode(illegal))
 
     def _foreign_part(self) -> Shot:
-        # Booleans and bytes take no part of these either, but empty ones of an absent field are not there to be
+        # Booleans and bytes do not accept these values either, but the empty ones of an absent field cannot be
         # replaced.
         return self._with_leaf(
             "a foreign part", lambda leaf: type(leaf) in (int, str, bytes, bool), self._chance.choice(_FOREIGN)
@@ -281,7 +282,7 @@ class Gunner:
         return Shot("a group that is none", channel, CODEC.encode(replace(envelope, messages=messages)), "undecodable")
 
     def _with_leaf(self, way: str, fits: Callable[[Any], bool], part: bytes) -> Shot:
-        """The frame with one of its leaves replaced by other MessagePack."""
+        """Return a case with one leaf of the frame replaced by other MessagePack."""
         channel, envelope = self._envelope()
         whole = msgspec.msgpack.decode(msgspec.msgpack.encode(envelope))
         places = [place for place in _leaves(whole) if fits(place[0][place[1]])]
@@ -290,7 +291,7 @@ class Gunner:
         return Shot(way, channel, HEADER + msgspec.msgpack.encode(whole).replace(_MARK_BYTES, part, 1), "undecodable")
 
     def _at_the_bounds(self) -> Shot:
-        """A sound frame whose fields are as large, as small and as strange as they may be."""
+        """Return a valid frame whose fields have extreme and unusual values."""
         store = self._chance.choice(STORES)
         channel, envelope = self._envelope(store)
         if _is_numbered(envelope):
@@ -307,7 +308,7 @@ class Gunner:
 
 
 def _leaves(whole: list[Any]) -> list[tuple[list[Any], int]]:
-    """Where each value that is no list stands: its list and index. The value of a slot, opaque bytes, is one."""
+    """Return the list and index of each value other than a list. A slot's value is opaque bytes, and counts as one."""
     found: list[tuple[list[Any], int]] = []
     waiting = [whole]
     while waiting:

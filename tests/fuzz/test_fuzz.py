@@ -1,8 +1,8 @@
-"""Spoiled frames and proposals: no crash, no change of state, and each is counted as what it is.
+"""Corrupted frames and proposals cause no crash and no state change, and each is counted under the right kind.
 
-And the judge can fail.
+Mutants show that these checks can fail.
 
-10,000 here; `make prove` shoots ten million.
+This runs 10,000 cases; `make prove` runs ten million.
 """
 
 from collections.abc import Callable
@@ -23,11 +23,11 @@ from tests.fuzz.campaign import BLOCK_COUNT, replay, run
 from tests.fuzz.range import TARGETS
 
 SEED = 1
-"""With it planted bugs are found early."""
+"""With this seed, the mutants are caught early."""
 
 
 @pytest.mark.slow
-def test_spoiled_frames_are_each_refused_and_counted() -> None:
+def test_every_corrupted_frame_is_rejected_and_counted() -> None:
     result = run(10_000, SEED)
     assert result.finding is None
     assert result.targets.total() == 10_000
@@ -35,23 +35,23 @@ def test_spoiled_frames_are_each_refused_and_counted() -> None:
     assert len(result.ways) == 21
 
 
-def test_a_shot_can_be_replayed_and_is_the_same() -> None:
+def test_a_replayed_case_is_identical() -> None:
     shot, wrong = replay(SEED, 777)
     assert wrong == ""
     assert replay(SEED, 777)[0] == shot
 
 
-# ---- planted bugs ----------------------------------------------------------------------------------------------------
+# ---- mutants ---------------------------------------------------------------------------------------------------------
 
 
 class _LooseEnvelope(Envelope, frozen=True, array_like=True):
-    """An envelope whose incarnation nobody bounds."""
+    """An envelope whose incarnation has no bounds."""
 
     incarnation: int
 
 
 def _uncounted(rejections: Rejections, kind: str, sender: str, reason: str) -> None:
-    """Say nothing of what was refused."""
+    """Do not count the rejection."""
 
 
 def _counted_as_one(rejections: Rejections, kind: str, sender: str, reason: str) -> None:
@@ -59,7 +59,7 @@ def _counted_as_one(rejections: Rejections, kind: str, sender: str, reason: str)
 
 
 class _HalfBelieving:
-    """Takes what could be read before the damage."""
+    """A decoder that returns an envelope even for a damaged frame."""
 
     def decode(self, body: bytes) -> Envelope:
         try:
@@ -74,7 +74,7 @@ def _hear_uncounted(connection: Connection, channel: str, payload: bytes, hear=C
 
 
 class _Surprising:
-    """Fails as nobody expects."""
+    """A decoder that raises an unexpected exception."""
 
     def decode(self, body: bytes) -> Envelope:
         try:
@@ -87,7 +87,7 @@ _decode = Codec.decode
 
 
 def _decode_signed(codec: Codec, frame: bytes, channel: str = "") -> Envelope:
-    """Take a signed frame for one that is not."""
+    """Treat a signed frame as unsigned."""
     return _decode(codec, frame[:3] + b"\0" + frame[4:], channel)
 
 
@@ -122,8 +122,8 @@ class _BodySource:
 
 @pytest.mark.parametrize("name", PLANTED)
 @pytest.mark.slow
-def test_a_planted_bug_is_found_and_shrunk_to_a_payload_that_shows_it(name: str) -> None:
-    """Shrinking feeds a node one smaller payload after the other."""
+def test_a_mutant_is_caught_and_shrunk_to_a_payload_that_reproduces_it(name: str) -> None:
+    """This is slow, because shrinking replays many smaller payloads."""
     with PLANTED[name]():
         finding = run(40 * BLOCK_COUNT, SEED).finding
         assert len(finding.shrunk_hex) <= len(finding.payload_hex)

@@ -1,4 +1,4 @@
-"""Messages at random, made from the types of the message structs, with a liking for the bounds of every field."""
+"""Generate random messages from the types of the message structs, biased towards the bounds of each field."""
 
 import types
 import typing
@@ -18,12 +18,12 @@ _TEXT = "".join(Random(0).choices("abn123:é\u0000\u2028😀", k=400))
 
 
 def message(chance: Random) -> Any:
-    """Any message that may cross the wire."""
+    """Return a random wire message."""
     return draw(chance.choice(_MESSAGES), chance)
 
 
 def draw(annotation: Any, chance: Random) -> Any:
-    """A value of a type that a field may have."""
+    """Return a random value for a field's type."""
     origin, arguments = _parts(annotation)
     if origin is Annotated:
         return _bounded(arguments[0], arguments[1], chance)

@@ -1,6 +1,6 @@
-"""What redpaxos offers to programs: modules, names, arguments and command-line options.
+"""The public API of redpaxos: modules, names, arguments and command-line options.
 
-`python -m tests.release_1.surface` prints it, as surface.json has it for release 1.
+`python -m tests.release_1.surface` prints it in the format of surface.json, which holds the API of release 1.
 """
 
 import importlib
@@ -38,7 +38,7 @@ _SPECIAL = ("__enter__", "__aenter__", "__iter__")
 
 
 def surface() -> dict[str, Any]:
-    """All of it, as JSON can hold it."""
+    """Return the whole API as JSON-compatible data."""
     modules = {}
     for name, offered in OFFERED.items():
         module = importlib.import_module(name)
@@ -51,9 +51,9 @@ def surface() -> dict[str, Any]:
 
 
 def missing(then: Any, now: Any, path: str) -> list[str]:
-    """What was offered and is gone.
+    """Return the parts of the former API that are gone.
 
-    An argument may be added if it has a default; none may go, move or lose its default.
+    An argument may be added if it has a default. No argument may be removed, move or lose its default.
     """
     if path.startswith("commands") and isinstance(then, list):
         return [f"{path}: {option}" for option in then if option not in now]
@@ -75,7 +75,7 @@ def missing(then: Any, now: Any, path: str) -> list[str]:
 
 
 def _arguments(of: Any) -> dict[str, Any] | None:
-    """Each argument: its kind, whether it has a default, and its place if it can be given by place."""
+    """Return each argument's kind, whether it has a default, and its position if it can be passed positionally."""
     try:
         parameters = inspect.signature(of).parameters
     except (TypeError, ValueError):
@@ -107,7 +107,7 @@ def _described(thing: Any) -> dict[str, Any]:
 
 
 def _commands(command: click.Command, path: str, context: click.Context) -> Any:
-    """Each command, with its options, arguments and environment variables."""
+    """Return each command with its options, arguments and environment variables."""
     options = {option for parameter in command.params for option in (*parameter.opts, *parameter.secondary_opts)}
     for parameter in command.params:
         variables = [parameter.envvar] if isinstance(parameter.envvar, str) else parameter.envvar or []

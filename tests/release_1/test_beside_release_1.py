@@ -1,4 +1,4 @@
-"""Release 1 and this one are one cluster: nodes and clients of both understand each other, and its stores open."""
+"""Release 1 and this release interoperate: their nodes and clients form one cluster, and old stores open."""
 
 import json
 from pathlib import Path
@@ -24,12 +24,12 @@ written, token, decided, proposed, {item.key: item.value.decode() for item in cl
 
 
 @pytest.mark.slow
-def test_nodes_and_clients_of_both_releases_are_one_cluster(
+def test_nodes_and_clients_of_both_releases_form_one_cluster(
     redis_server: RedisServer, tmp_path: Path, releases: dict[int, Release]
 ) -> None:
-    """Two nodes are of release 1, then one.
+    """First two nodes run release 1, then one.
 
-    Six programs of release 1 start. n3 prefers a server that they do not know.
+    This starts six release 1 programs. n3 prefers a server that they do not know.
     """
     with (
         RedisServer() as preferred,
@@ -64,7 +64,7 @@ def test_nodes_and_clients_of_both_releases_are_one_cluster(
 
 
 @pytest.mark.parametrize("archive", STORES, ids=lambda path: path.name.removesuffix(".tar.xz"))
-def test_a_store_of_release_1_opens_whole(
+def test_a_store_of_release_1_opens_with_all_its_data(
     redis_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, archive: Path
 ) -> None:
     """Three nodes start on stores that release 1 left, killed or stopped, on either kind of storage."""

@@ -29,14 +29,14 @@ CHANNELS = {
 
 
 @pytest.mark.parametrize("part", ["python", "commands"])
-def test_everything_that_programs_and_scripts_could_use_is_there(part: str) -> None:
+def test_the_whole_public_api_of_release_1_still_exists(part: str) -> None:
     then = json.loads((HERE / "surface.json").read_text())
     assert missing(then[part], json.loads(json.dumps(surface()))[part], part) == []
 
 
 @pytest.fixture(scope="module")
 def url(redis_server: RedisServer) -> Iterator[str]:
-    """The server of a cluster `out` that is one node."""
+    """Yield the server URL of the single-node cluster `out`."""
     node = Node(
         NodeConfig("n1", "out", ("n1",)),
         open_transport(redis_server.unix_url),
@@ -57,14 +57,14 @@ def run(command: str, url: str) -> Any:
 
 
 def keys(value: Any) -> Any:
-    """The keys of a JSON object, and of the objects in it."""
+    """Return the keys of a JSON object and of its nested objects."""
     if isinstance(value, dict):
         return {key: keys(inner) for key, inner in value.items()}
     return [keys(value[0])] if isinstance(value, list) and value and isinstance(value[0], dict) else ""
 
 
 def gone(then: Any, now: Any, path: str) -> list[str]:
-    """The keys that were there and are not."""
+    """Return the former keys that are missing now."""
     if isinstance(then, dict):
         return [
             line

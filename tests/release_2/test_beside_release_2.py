@@ -1,6 +1,4 @@
-"""Members change in a cluster with nodes of release 2, as far as those understand it, and in every way
-after the turn.
-"""
+"""With release 2 nodes, only the membership changes that they support work. After finalization, all do."""
 
 import pytest
 
@@ -10,7 +8,7 @@ from tests.integration.cluster import Cluster, eventually
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.prove, pytest.mark.timeout(300)]
 
 
-def test_members_change_before_and_after_the_turn_and_an_old_disk_with_old_code_takes_no_part(
+def test_members_change_before_and_after_finalization_and_an_old_disk_with_old_code_takes_no_part(
     redis_server, tmp_path, releases
 ):
     with Cluster(redis_server, tmp_path / "nodes", name="beside") as cluster:

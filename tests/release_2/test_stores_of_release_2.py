@@ -1,4 +1,4 @@
-"""Stores of formats 13 and 14, with snapshots of format 6, open whole. n1 and n2 were killed, and n3 was stopped."""
+"""Stores in formats 13 and 14, with format 6 snapshots, open intact. n1 and n2 were killed, and n3 was stopped."""
 
 from pathlib import Path
 
@@ -12,8 +12,8 @@ pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 
 @pytest.mark.parametrize("storage", ["journal", "sqlite"])
-def test_a_store_of_release_2_opens_whole(redis_server, tmp_path, monkeypatch, storage):
-    """Starts three nodes, and waits for the end of a key that had 1.5 s to live."""
+def test_a_store_of_release_2_opens_with_all_its_data(redis_server, tmp_path, monkeypatch, storage):
+    """Starts three nodes, and waits for a key with a TTL of 1.5 s to expire."""
     unpack(Path(__file__).with_name(f"{storage}.tar.xz"), tmp_path)
     monkeypatch.setenv("REDPAXOS_STORAGE", storage)
     with Cluster(redis_server, tmp_path, name="kept") as cluster, cluster.client() as client:

@@ -1,4 +1,4 @@
-"""Stores of formats 15 and 16 open whole. n4 was removed, and n3 came back on a new disk.
+"""Stores of formats 15 and 16 open intact. n4 was removed, and n3 came back on a new disk.
 
 Then n3 was stopped, and the others killed.
 """
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 
 @pytest.mark.parametrize("storage", ["journal", "sqlite"])
-def test_a_store_of_release_3_opens_whole(redis_server, tmp_path, monkeypatch, storage):
+def test_a_store_of_release_3_opens_with_all_its_data(redis_server, tmp_path, monkeypatch, storage):
     """Starts two nodes, so that the one that came back has to vote."""
     unpack(Path(__file__).with_name(f"{storage}.tar.xz"), tmp_path)
     monkeypatch.setenv("REDPAXOS_STORAGE", storage)

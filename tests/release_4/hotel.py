@@ -25,7 +25,7 @@ class Hotel:
 
 
 class ClosedHotel(Hotel):
-    """A later version, which would refuse every call that the hotel has had."""
+    """A later version, which would reject every call that the hotel has received."""
 
     __redpaxos_time_zones__ = True
 

@@ -24,7 +24,7 @@ class Ledger:
 
 
 class Mended(Ledger):
-    """Gives every old call another result."""
+    """A later version, which returns a different result for every old call."""
 
     def note(self, name: str) -> int:
         return -super().note(name)

@@ -1,4 +1,4 @@
-"""A new cluster is founded as the lowest release of its members, and turns from there."""
+"""A new cluster is bootstrapped at the lowest release of its members, and is upgraded from there."""
 
 import pytest
 import redis
@@ -16,7 +16,7 @@ def cluster_releases(client):
     return [report["cluster_release"] for report in client.status()]
 
 
-def test_a_new_cluster_is_founded_as_this_release_without_a_slot(redis_server, tmp_path):
+def test_a_new_cluster_bootstraps_at_this_release_without_using_a_slot(redis_server, tmp_path):
     with Cluster(redis_server, tmp_path, name="founded") as cluster, cluster.client() as client:
         cluster.start()
         eventually(lambda: cluster_releases(client) == [RELEASE] * 6)
@@ -25,7 +25,7 @@ def test_a_new_cluster_is_founded_as_this_release_without_a_slot(redis_server, t
 
 @pytest.mark.slow
 @pytest.mark.parametrize("founder", ["n1", "n3"], ids=["new founder", "old founder"])
-def test_a_cluster_that_was_founded_with_a_member_of_release_4_turns_after_its_first_write(
+def test_a_cluster_bootstrapped_with_a_member_of_release_4_is_finalized_after_its_first_write(
     redis_server, tmp_path, releases, founder
 ):
     """Starts a node of release 4, which takes seconds."""
@@ -60,7 +60,7 @@ def test_a_node_of_release_4_confirms_the_end_of_the_log(redis_server, tmp_path,
 
 @pytest.mark.slow
 def test_release_4_neither_reads_nor_keeps_a_time_and_still_extends_a_lock(redis_server, tmp_path, releases):
-    """Starts a node of release 4, and waits twice for a turn that does not come."""
+    """Starts a node of release 4, and waits twice to confirm that no upgrade is finalized."""
     with Cluster(redis_server, tmp_path, name="old-times") as cluster, cluster.client() as client:
         cluster.start("n1", release=releases[4])
         for node in ("n2", "n3"):

@@ -65,7 +65,7 @@ def receive_guests(hotel, first_room, guests):
         yield True
 
 
-def test_proxies_of_both_releases_work_while_nodes_are_upgraded_and_one_is_set_back(redis_server, tmp_path, releases):
+def test_proxies_of_both_releases_work_while_nodes_are_upgraded_and_one_is_downgraded(redis_server, tmp_path, releases):
     """Starts five programs of release 4, which takes seconds."""
     guests = {}
 
@@ -91,7 +91,7 @@ def test_proxies_of_both_releases_work_while_nodes_are_upgraded_and_one_is_set_b
             await_more(6)
             restart("n1")
             restart("n2")
-            # The node that goes back has led with the new code.
+            # The downgraded node was the leader while it ran the new code.
             restart("n1", releases[4])
             restart("n3")
             restart("n1")
@@ -107,7 +107,7 @@ def test_proxies_of_both_releases_work_while_nodes_are_upgraded_and_one_is_set_b
         assert zones == [("UTC", "UTC"), ("UTC", "UTC")]
         assert [hotel.guest_list() for hotel in hotels] == [guests, guests]
 
-        # No node runs a former call again, not even one from before the turn, so the rules may change now.
+        # No node re-executes an earlier call, not even one from before finalization, so the rules may change now.
         cluster.kill(*MEMBERS)
         cluster.start(options=("--machines", "hotel=tests.release_4.hotel:ClosedHotel"))
         assert [hotel.guest_list() for hotel in hotels] == [guests, guests]

@@ -67,7 +67,7 @@ def test_each_call_counts_once_and_a_new_member_with_other_code_runs_no_old_call
         try:
             upgrade(cluster, client, options())
             eventually(lambda: all(report.get("snapshot", 1) for report in client.status()))
-            # The nodes truncate as soon as they have heard of each other's snapshots.
+            # The nodes truncate as soon as they have learned of each other's snapshots.
             eventually(lambda: not has_old_calls(client))
             leader = cluster.leader(client)
             cluster.kill(leader)
@@ -84,7 +84,7 @@ def test_each_call_counts_once_and_a_new_member_with_other_code_runs_no_old_call
         assert cluster.ended() == {}
 
 
-def test_a_state_that_cannot_be_stored_goes_on_as_before_and_is_named(cluster):
+def test_a_state_that_cannot_be_stored_continues_as_before_and_is_reported(cluster):
     """Starts six nodes, one after the other."""
     with cluster.client() as client:
         twins = client.machine("twins").proxy(Twins, timeout=60)

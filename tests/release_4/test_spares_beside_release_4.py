@@ -8,7 +8,7 @@ from tests.integration.cluster import Cluster, eventually
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.prove, pytest.mark.timeout(240)]
 
 
-def test_a_spare_is_named_and_waits_through_an_outage_and_a_younger_cluster_stops_no_member(
+def test_a_spare_is_reported_and_waits_through_an_outage_and_a_younger_cluster_stops_no_member(
     redis_server, tmp_path, releases
 ):
     """Starts a node of release 4 twice, which takes seconds."""

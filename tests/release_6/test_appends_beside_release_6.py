@@ -41,7 +41,7 @@ def lead(cluster, client, node):
 
 
 def require_refusals(cluster, name, *, is_final):
-    """Publish each new field with and without an id. Only a node of 0.6.0 refuses it for good."""
+    """Publish each new field with and without an id. Only a node of 0.6.0 rejects it permanently."""
     for number, fields in enumerate(NEW_FIELDS):
         for request in (fields, fields | {"id": f"{name}-{number}"}):
             with published(cluster, request) as answers:
@@ -145,7 +145,7 @@ def test_an_old_client_reads_batches_and_conditional_appends(redis_server, tmp_p
         assert old("row(client.propose(2, id='batch', timeout=20))") == LOG[1]
 
 
-def test_backups_pass_between_the_releases_and_batches_need_the_new_one(redis_server, tmp_path, releases):
+def test_backups_are_compatible_between_the_releases_and_batches_need_the_new_one(redis_server, tmp_path, releases):
     old = releases[FORMER]
     with Cluster(redis_server, tmp_path / "new", ["n1"], name="new-source") as cluster, cluster.client() as client:
         cluster.start()

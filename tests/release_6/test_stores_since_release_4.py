@@ -1,4 +1,4 @@
-"""The stores and backups of 0.4.0 and later open whole. n3 was stopped, and the other nodes were killed."""
+"""The stores and backups of 0.4.0 and later open intact. n3 was stopped, and the other nodes were killed."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def require_whole(client):
 
 
 @pytest.mark.parametrize("storage", ["journal", "sqlite"])
-def test_a_store_opens_whole_and_keeps_its_id_through_the_upgrade(
+def test_a_store_opens_with_all_its_data_and_keeps_its_id_through_the_upgrade(
     redis_server, tmp_path, monkeypatch, storage, release
 ):
     """Starts three nodes. The upgrade waits for the last one."""
@@ -39,7 +39,7 @@ def test_a_store_opens_whole_and_keeps_its_id_through_the_upgrade(
         eventually(lambda: [(report["cluster_release"], report["cluster_id"]) for report in client.status()] == turned)
 
 
-def test_a_backup_is_restored_whole(redis_server, tmp_path, release):
+def test_a_backup_is_restored_completely(redis_server, tmp_path, release):
     """Starts a node."""
     unpack(wheel_of(release).with_name("sqlite.tar.xz"), tmp_path)
     with Cluster(redis_server, tmp_path / "new", ["n1"], name="restored") as cluster, cluster.client() as client:

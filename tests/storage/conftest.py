@@ -42,7 +42,7 @@ def open_store(tmp_path: Path, store_kind: str) -> Iterator[OpenStore]:
 
 @pytest.fixture
 def quick_path() -> Iterator[Path]:
-    """Yield a directory in memory, if there is one, for tests that open hundreds of stores and lose no power."""
+    """Yield a directory in memory, if there is one, for tests that open hundreds of stores without power failures."""
     memory = Path("/dev/shm")
     with TemporaryDirectory(prefix="storage-", dir=memory if memory.is_dir() else None) as name:
         yield Path(name)
@@ -50,7 +50,7 @@ def quick_path() -> Iterator[Path]:
 
 @pytest.fixture
 def let_permissions_count(quick_path: Path) -> Iterator[Callable[[], None]]:
-    """Yield a function after which file permissions hold in `quick_path`, even if root runs the tests."""
+    """Yield a function that enforces file permissions in `quick_path`, even if the tests run as root."""
     user = os.geteuid()
 
     def begin() -> None:

@@ -1,4 +1,4 @@
-"""Records for the tests of stores, and everything that a store can be asked about them."""
+"""Sample records for the storage tests, and all the queries that read them."""
 
 from typing import Any
 
@@ -57,7 +57,7 @@ def some_of_each(number: int) -> list[Record]:
 
 
 def contents(store: Storage, groups: tuple[str, ...] = ("log", "decree/Grüße", "unknown"), ids: int = 24) -> list[Any]:
-    """Return every answer of a store about these groups."""
+    """Return the results of all queries about these groups."""
     answers: list[Any] = [store.peer_stores()]
     for group in groups:
         answers += [store.acceptor_state(group), store.votes(group, 0, PAGE, PAGE), store.round_used(group)]

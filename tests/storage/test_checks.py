@@ -120,7 +120,7 @@ def test_a_damaged_vote_in_an_open_slot_is_refused(disk: Disk) -> None:
 
 
 @on_disk
-def test_an_open_vote_whose_slot_is_damaged_does_not_pass_for_a_chosen_one(disk: Disk) -> None:
+def test_an_open_vote_with_a_damaged_slot_number_is_not_mistaken_for_a_chosen_one(disk: Disk) -> None:
     with pytest.raises(StoreDamagedError):
         disk.restart(statement="UPDATE voted SET slot = 1 WHERE slot = 9")
 
@@ -148,7 +148,7 @@ def test_a_lost_row_of_the_retained_log_is_found_when_it_is_needed(disk: Disk, r
 
 @on_disk
 @pytest.mark.parametrize("read", [lambda store: store.learned_at_revision(LOG, 3), check_all])
-def test_a_lost_place_of_a_retained_slot_is_found_when_it_is_needed(disk: Disk, read) -> None:
+def test_a_lost_revision_row_of_a_retained_slot_is_found_when_it_is_needed(disk: Disk, read) -> None:
     store = disk.restart(statement="DELETE FROM revision WHERE slot = 2")
     with pytest.raises(StoreDamagedError):
         read(store)
@@ -161,7 +161,7 @@ def test_a_lost_end_of_a_log_that_is_all_truncated_is_refused_at_opening(disk: D
         disk.restart(lose=Damage("learned", LOG, 9))
 
 
-def test_a_slot_that_retention_has_removed_is_no_damage(disk: Disk) -> None:
+def test_a_slot_removed_by_retention_is_not_reported_as_damage(disk: Disk) -> None:
     disk.store.write([Removed(LOG, 2, 3, 4, ())], sync=True)
     store = disk.restart()
     assert [record.slot for record in store.learned(LOG, 0, PAGE)] == [0, 1, *range(3, 10)]
@@ -169,14 +169,14 @@ def test_a_slot_that_retention_has_removed_is_no_damage(disk: Disk) -> None:
     assert check_all(store) == []
 
 
-def test_writes_between_the_steps_of_a_check_are_no_damage(disk: Disk) -> None:
+def test_writes_between_the_steps_of_a_check_are_not_reported_as_damage(disk: Disk) -> None:
     pass_count = 0
     for slot in range(10, 200):
         records = [vote(slot), vote(slot - 2, at=2), learned(slot, 1 + slot, f"id {slot}"), Truncated(LOG, slot - 4)]
         disk.store.write(
             [*records, Purged(LOG, slot - 3, b""), Removed(LOG, slot - 9, slot - 8, slot - 7, ())], sync=False
         )
-        disk.store.votes(LOG, slot, slot, 0)  # This moves what waits in a journal.
+        disk.store.votes(LOG, slot, slot, 0)  # This moves any records buffered in a journal.
         step = disk.store.check_next(150)
         assert step.damaged == ()
         assert step.checked_bytes < 300
@@ -211,7 +211,7 @@ def test_an_older_store_refuses_a_damaged_learned_slot(open_store) -> None:
         open_store()
 
 
-def test_a_store_that_is_killed_at_any_statement_of_its_upgrade_opens_whole(store_kind: str, quick_path: Path) -> None:
+def test_a_store_that_is_killed_at_any_statement_of_its_upgrade_opens_intact(store_kind: str, quick_path: Path) -> None:
     path = quick_path / "running" / "store.sqlite3"
     copies: list[Path] = []
     statements: list[str] = []

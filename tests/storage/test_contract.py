@@ -1,4 +1,4 @@
-"""The contract of the storage port, checked for every implementation."""
+"""The contract of the storage interface, checked for every implementation."""
 
 from collections.abc import Callable
 
@@ -42,7 +42,7 @@ def put(store: Storage, *records: Record) -> None:
     store.write(records, sync=True)
 
 
-def test_an_unknown_group_has_nothing(store: Storage) -> None:
+def test_an_unknown_group_is_empty(store: Storage) -> None:
     assert store.acceptor_state("log") == AcceptorState(ZERO, 0, ())
     assert store.votes("log", 0, PAGE, PAGE) == []
     assert store.round_used("log") == 0
@@ -53,7 +53,7 @@ def test_an_unknown_group_has_nothing(store: Storage) -> None:
     assert store.peer_stores() == {}
 
 
-def test_a_store_says_whose_it_is(store: Storage) -> None:
+def test_a_store_reports_its_owner(store: Storage) -> None:
     assert (store.identity.cluster, store.identity.node, store.identity.boot_count) == ("demo", "n1", 1)
     assert len(store.identity.store_id) == 32
 
@@ -71,7 +71,7 @@ def test_records_are_read_back_whether_or_not_they_are_synced(store: Storage, sy
     assert store.peer_stores()["n7/log"] == f"{7:032x}"
 
 
-def test_a_batch_without_records_is_a_batch(store: Storage) -> None:
+def test_an_empty_batch_is_allowed(store: Storage) -> None:
     put(store)
     assert store.acceptor_state("log") == AcceptorState(ZERO, 0, ())
 
@@ -89,7 +89,7 @@ def test_a_vote_replaces_the_one_before_for_its_slot_only(store: Storage) -> Non
 
 
 @pytest.mark.parametrize(("promised", "voted", "found"), [((), 3, 3), ((2,), 3, 3), ((3,), 2, 3)])
-def test_a_vote_is_a_promise_and_takes_none_back(
+def test_a_vote_implies_a_promise_and_never_lowers_one(
     store: Storage, promised: tuple[int, ...], voted: int, found: int
 ) -> None:
     put(store, *(Promised("log", ballot(number)) for number in promised), vote(0, at=voted))
@@ -123,7 +123,7 @@ def test_the_state_of_an_acceptor_has_only_votes_from_its_watermark_on(store: St
     assert store.votes("log", 0, 2, PAGE) == [vote(0), vote(1), vote(2)]
 
 
-def test_a_watermark_and_a_round_never_fall(store: Storage) -> None:
+def test_a_watermark_and_a_round_never_decrease(store: Storage) -> None:
     put(store, KnownChosen("log", 5), RoundUsed("log", 6))
     put(store, KnownChosen("log", 4), RoundUsed("log", 5), KnownChosen("log", 0), RoundUsed("log", 0))
     assert store.acceptor_state("log").chosen_through == 5

@@ -1,6 +1,6 @@
 """Try some crash points of recorded runs, and some damage. `python -m tests.storage.crashes` tries all of both.
 
-Each mistake in tests/storage/crashes/mutations.py has to be found, which shows that the tests can fail.
+Each mutant in tests/storage/crashes/storage_mutants.py must be caught, which shows that the tests can fail.
 """
 
 from pathlib import Path
@@ -19,7 +19,7 @@ SEED = 1
 
 @pytest.mark.slow
 @pytest.mark.parametrize("run", ["journal", "converted"])
-def test_after_any_call_of_a_run_the_power_may_fail(quick_path: Path, run: str) -> None:
+def test_a_store_survives_a_power_failure_after_any_call(quick_path: Path, run: str) -> None:
     """This takes some seconds, because it starts four processes under strace and opens 200 stores."""
     report = enumerate_points(record(quick_path, run, SEED), run, SEED, quick_path / "store", stride=13)
     assert report.violations == []
@@ -28,7 +28,7 @@ def test_after_any_call_of_a_run_the_power_may_fail(quick_path: Path, run: str) 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("run", "stride"), [("small-journal", 2999), ("small-journal", 211), ("small-sqlite", 211)])
-def test_damage_is_refused_or_harmless_and_never_believed(quick_path: Path, run: str, stride: int) -> None:
+def test_damage_is_either_detected_or_harmless(quick_path: Path, run: str, stride: int) -> None:
     """This takes some seconds, because it opens hundreds of stores."""
     for moment in moments(record(quick_path, run, SEED), run):
         report = do_damage(moment, damages(moment.files, stride=stride), run, SEED, quick_path / "store")
@@ -38,8 +38,8 @@ def test_damage_is_refused_or_harmless_and_never_believed(quick_path: Path, run:
 
 
 @pytest.mark.slow
-def test_damage_is_believed_where_the_checksum_of_a_frame_is_not_checked(quick_path: Path) -> None:
-    """Opens one damaged store after the other, until one is believed."""
+def test_damage_goes_undetected_if_frame_checksums_are_not_verified(quick_path: Path) -> None:
+    """Opens damaged stores until the damage in one goes undetected."""
     run = "small-journal"
     moment = next(moments(record(quick_path, run, SEED), run))
     flips = [damage for damage in damages(moment.files, stride=31) if damage.name.endswith("-frames")]
@@ -49,10 +49,10 @@ def test_damage_is_believed_where_the_checksum_of_a_frame_is_not_checked(quick_p
 
 @pytest.mark.parametrize("mutant", MUTANTS)
 @pytest.mark.slow
-def test_a_mistake_is_found_at_a_crash_point(quick_path: Path, mutant: str) -> None:
-    """Stores crash at one call after the other, until the mistake shows."""
+def test_a_mutant_is_caught_at_a_crash_point(quick_path: Path, mutant: str) -> None:
+    """Crashes the store at each call in turn, until the mutant is caught."""
     run = "killed-once"
-    # A thread decides how far the database is behind the journal, and one mistake shows only if that is far.
+    # Thread timing determines how far the database lags behind the journal, and one mutant shows only with a large lag.
     for seed in range(SEED, SEED + 5):
         directory = quick_path / f"{seed}"
         directory.mkdir()

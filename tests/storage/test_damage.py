@@ -1,4 +1,4 @@
-"""A store finds damage or is not affected by it: it answers what was written, or it raises StoreDamagedError.
+"""A store detects damage or is unaffected by it: it returns what was written, or it raises StoreDamagedError.
 
 Each test damages a copy of a store's files, either after a clean close, or after the death of the process, with a
 write-ahead log.
@@ -34,7 +34,7 @@ def files_of(directory: Path) -> Files:
 
 
 class Sample:
-    """A store's files at three moments, and all its answers."""
+    """A store's files at three points in time, and all its query results."""
 
     def __init__(self, directory: Path) -> None:
         store = open_at(directory)
@@ -58,7 +58,7 @@ def directory(quick_path: Path) -> Path:
 
 
 def answers_of(directory: Path, files: Files) -> list[Any] | None:
-    """Return all answers of a store with these files, or None if it was found to be damaged."""
+    """Return all query results of a store with these files, or None if it was found to be damaged."""
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir()
     for name, content in files.items():
@@ -107,7 +107,7 @@ def test_a_flip_in_the_header_or_the_schema_is_found_or_harmless(
     assert check_flips(sample, directory, sample.closed, DATABASE, offsets) > 0
 
 
-def test_a_flip_in_the_format_is_taken_for_a_later_version(sample: Sample, directory: Path) -> None:
+def test_a_flip_in_the_format_number_is_reported_as_a_later_version(sample: Sample, directory: Path) -> None:
     for _, damaged in flips(sample.closed, DATABASE, range(60, 64)):
         with pytest.raises(StoreMismatchError):
             answers_of(directory, damaged)
@@ -122,15 +122,15 @@ def test_every_flip_in_a_synced_log_is_found(sample: Sample, directory: Path) ->
 def test_every_flip_in_the_guard_is_found(sample: Sample, directory: Path) -> None:
     offsets = range(len(sample.closed[GUARD]))
     assert check_flips(sample, directory, sample.closed, GUARD, offsets) == len(offsets)
-    # Those flips nearly always break the line's form. One of a digit's four low bits leaves a lower count in good form,
-    # which only the checksum finds.
+    # Those flips nearly always break the line's syntax. Flipping one of a digit's four low bits can leave a valid lower
+    # count, which only the checksum detects.
     for offset, bit in product(offsets[-len("0 checksum\n") :], range(4)):
         content = bytearray(sample.closed[GUARD])
         content[offset] ^= 1 << bit
         assert answers_of(directory, sample.closed | {GUARD: bytes(content)}) is None, f"bit {bit} of byte {offset}"
 
 
-def test_a_database_that_was_cut_is_found(sample: Sample, directory: Path) -> None:
+def test_a_truncated_database_is_detected(sample: Sample, directory: Path) -> None:
     content = sample.closed[DATABASE]
     for cut in (0, 1, 99, 100, 4095, *range(4096, len(content), 4096), len(content) - 4097):
         assert answers_of(directory, sample.closed | {DATABASE: content[:cut]}) is None, (
@@ -138,14 +138,14 @@ def test_a_database_that_was_cut_is_found(sample: Sample, directory: Path) -> No
         )
 
 
-def test_a_guard_that_was_cut_is_found(sample: Sample, directory: Path) -> None:
+def test_a_truncated_guard_is_detected(sample: Sample, directory: Path) -> None:
     for cut in range(len(sample.closed[GUARD])):
         assert answers_of(directory, sample.closed | {GUARD: sample.closed[GUARD][:cut]}) is None, (
             f"the guard cut to {cut} bytes"
         )
 
 
-def test_a_synced_log_that_was_cut_is_found(sample: Sample, directory: Path) -> None:
+def test_a_truncated_synced_log_is_detected(sample: Sample, directory: Path) -> None:
     log = sample.killed[LOG]
     for cut in [0, 1, 31, *range(32, len(log), 5 * FRAME_BYTES), len(log) - FRAME_BYTES, len(log) - 1]:
         assert answers_of(directory, sample.killed | {LOG: log[:cut]}) is None, f"the log cut to {cut} bytes"
@@ -154,13 +154,13 @@ def test_a_synced_log_that_was_cut_is_found(sample: Sample, directory: Path) -> 
 @pytest.mark.parametrize(
     "lost", [{DATABASE}, {GUARD}, {LOG}, {DATABASE, LOG}, {LOG, GUARD}, {DATABASE, GUARD}], ids=sorted
 )
-def test_a_file_that_is_gone_is_found(sample: Sample, directory: Path, lost: set[str]) -> None:
+def test_a_missing_file_is_detected(sample: Sample, directory: Path, lost: set[str]) -> None:
     files = {name: content for name, content in sample.killed.items() if name not in lost}
     assert answers_of(directory, files) is None
 
 
 @pytest.mark.parametrize("lost", [DATABASE, GUARD])
-def test_a_file_that_is_gone_after_a_clean_close_is_found(sample: Sample, directory: Path, lost: str) -> None:
+def test_a_missing_file_after_a_clean_close_is_detected(sample: Sample, directory: Path, lost: str) -> None:
     assert answers_of(directory, {name: content for name, content in sample.closed.items() if name != lost}) is None
 
 
@@ -183,7 +183,7 @@ def test_bytes_after_the_end_are_harmless(sample: Sample, directory: Path) -> No
     assert answers_of(directory, sample.killed | {LOG: sample.killed[LOG] + b"x" * 5000}) == sample.answers
 
 
-def test_unsynced_writes_that_were_cut_off_are_no_damage(directory: Path, tmp_path: Path) -> None:
+def test_truncated_unsynced_writes_are_not_reported_as_damage(directory: Path, tmp_path: Path) -> None:
     with contextlib.closing(open_at(tmp_path)) as store:
         store.write(some_of_each(1), sync=True)
         answers, synced_bytes = contents(store), (tmp_path / LOG).stat().st_size
@@ -201,7 +201,7 @@ def test_a_store_that_voted_before_its_first_close_never_comes_back_empty(direct
 
 
 @pytest.mark.parametrize("has_journal", [False, True])
-def test_a_log_that_was_cut_after_its_checkpoint_is_found_at_each_opening(
+def test_a_log_truncated_after_its_checkpoint_is_detected_on_every_open(
     directory: Path, tmp_path: Path, has_journal: bool
 ) -> None:
     """The rest of the log would hide newer pages of the database.

@@ -1,4 +1,4 @@
-"""A store stops once its files have lost their names, and a copy with a stale write-ahead log can be mended."""
+"""A store stops if its files are moved or deleted, and a copy with a stale write-ahead log can be fixed."""
 
 import os
 import shutil
@@ -43,7 +43,7 @@ def data(quick_path):
 
 @pytest.mark.parametrize("displace", [delete, move, replace_by_copy])
 @pytest.mark.parametrize("what", ["..", ".", NAME, f"{NAME}-wal", f"{NAME}-guard", f"{NAME}-frames"])
-def test_no_synced_write_succeeds_once_a_file_has_lost_its_name(open_store, data, what, displace):
+def test_no_synced_write_succeeds_after_a_file_is_moved_or_deleted(open_store, data, what, displace):
     store = open_store(data / NAME)
     store.write([vote(0)], sync=True)
     path = (data / what).resolve()
@@ -60,7 +60,7 @@ def test_a_write_that_is_larger_than_the_journal_is_checked_too(open_store, data
         store.write([vote(slot) for slot in range(5000)], sync=True)
 
 
-def test_a_directory_that_was_long_unchanged_is_looked_at_alone_until_it_changes(data, monkeypatch):
+def test_only_the_directory_is_examined_while_it_stays_unchanged(data, monkeypatch):
     data.mkdir(parents=True)
     (data / "held").touch()
     held = files.HeldFiles([data / "held"])
@@ -166,7 +166,7 @@ def test_a_restart_within_the_process_opens_no_store_in_another_directory(data, 
 
 @pytest.fixture(params=[1, 100], ids=["soon", "after checkpoints"])
 def copied_twice(request, open_store, data):
-    """Return a copy of the running store with one of the stopped store over it, and the store's answers."""
+    """Return a copy of the running store overwritten by a copy of the stopped store, and the store's query results."""
     copy = data.with_name("copy")
     store = open_store(data / NAME)
     store.write(some_of_each(0), sync=True)
@@ -180,7 +180,7 @@ def copied_twice(request, open_store, data):
     return copy, answers
 
 
-def test_a_stale_log_gets_the_advice_that_mends_it(open_store, copied_twice):
+def test_the_advice_for_a_stale_log_fixes_it(open_store, copied_twice):
     copy, answers = copied_twice
     before = files_of(copy)
     for _ in range(2):
@@ -203,7 +203,7 @@ def test_the_log_of_a_store_that_had_the_directory_before_gets_the_same_advice(o
         open_store(data / NAME)
 
 
-def test_an_old_database_with_a_stale_log_is_lost_all_the_same(open_store, data, copied_twice):
+def test_an_old_database_with_a_stale_log_is_still_reported_as_lost(open_store, data, copied_twice):
     copy, _ = copied_twice
     open_store(data / NAME).close()
     shutil.copy(data / f"{NAME}-guard", copy)

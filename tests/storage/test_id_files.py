@@ -1,4 +1,4 @@
-"""The files of the id index answer like a dictionary, whatever happens to them, and go when their ids expire."""
+"""The id index files behave like a dictionary under any fault, and are deleted when their ids expire."""
 
 import errno
 import os
@@ -60,7 +60,7 @@ def settle(store):
 
 
 def fill(store, slots, prefix="id"):
-    """Learn slots in which each id names its revision."""
+    """Learn slots in which each id contains its revision."""
     for slot in slots:
         assert not store.has_any_id(LOG, names(slot, prefix))
         store.write([learned(slot, slot * SLOT_ID_COUNT + 1, *names(slot, prefix))], sync=False)
@@ -270,7 +270,7 @@ def test_no_flipped_bit_and_no_block_of_an_earlier_file_hides_an_id(quick_path):
     assert unnoticed_count <= 2 * 8
 
 
-def test_damage_that_a_look_up_meets_stops_the_store_and_the_next_opening_repairs_it(log, path, open_store):
+def test_damage_found_by_a_lookup_stops_the_store_and_the_next_open_repairs_it(log, path, open_store):
     fill(log, range(4))
     (file,) = id_files(path)
     flip(file, 2 * 128)
@@ -394,7 +394,7 @@ def test_only_tombstones_repair_a_slot_whose_ids_were_in_its_tombstones(log, pat
         assert len(check_all(store)) == damaged_count
 
 
-def test_an_error_of_the_thread_stops_the_store(log, path, open_store):
+def test_an_error_on_the_background_thread_stops_the_store(log, path, open_store):
     full = OSError(errno.ENOSPC, "No space left on device")
     with patch.object(id_file, "move_durably", side_effect=full), pytest.raises(StorageError, match="no space left"):
         fill(log, range(2))
@@ -426,7 +426,7 @@ def test_expired_ids_leave_the_disk_and_an_id_that_is_used_again_has_its_latest_
 
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.slow
-def test_reuse_expiry_and_restarts_at_random_give_the_answers_of_a_dictionary(log, path, open_store, seed):
+def test_random_reuse_expiry_and_restarts_give_the_same_results_as_a_dictionary(log, path, open_store, seed):
     random, model, slots = Random(seed), {}, []
     revision, horizon = 1, 1
     pool = [str(number) for number in range(400)]

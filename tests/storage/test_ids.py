@@ -1,4 +1,4 @@
-"""Command ids keep their revisions across the change of format, and repeats are answered from memory."""
+"""Command ids keep their revisions across the format change, and duplicates are answered from memory."""
 
 import shutil
 import sqlite3

@@ -1,4 +1,4 @@
-"""Which frames of a journal are believed."""
+"""Which frames of a journal are accepted when it is read."""
 
 from pathlib import Path
 
@@ -59,7 +59,7 @@ def test_a_journal_that_misses_what_the_database_lacks_is_damaged(path: Path) ->
         read_journal(path, STORE, 2)
 
 
-def test_a_frame_of_an_earlier_incarnation_is_not_believed(path: Path) -> None:
+def test_a_frame_of_an_earlier_incarnation_is_ignored(path: Path) -> None:
     append(Journal.begin(path, STORE, 0), 1, 2, 3)
     journal = Journal.begin(path, STORE, 1)
     assert found(path, 1) == []
@@ -106,7 +106,7 @@ def test_a_missing_number_among_unsynced_frames_ends_them(path: Path) -> None:
         assert found(path, 0) == [1, 2, 3, 5]
 
 
-def test_a_write_that_was_never_in_the_journal_is_no_gap(path: Path) -> None:
+def test_a_write_that_bypassed_the_journal_leaves_no_gap(path: Path) -> None:
     journal = Journal.begin(path, STORE, 0)
     append(journal, 1)
     journal.skip(2)
@@ -114,7 +114,7 @@ def test_a_write_that_was_never_in_the_journal_is_no_gap(path: Path) -> None:
     assert found(path, 2) == [3]
 
 
-def test_a_frame_with_a_changed_byte_is_not_believed(path: Path) -> None:
+def test_a_frame_with_a_changed_byte_is_ignored(path: Path) -> None:
     append(Journal.begin(path, STORE, 0), 1, 2)
     content = path.read_bytes()
     place = content.rindex(b"2", 2 * SECTOR_BYTES, 3 * SECTOR_BYTES)
@@ -132,7 +132,7 @@ def test_a_missing_synced_frame_is_damage_if_a_later_one_shows_it(path: Path) ->
 @pytest.mark.parametrize(
     "size", [0, 1, 71, SECTOR_BYTES, (SECTOR_COUNT - 1) * SECTOR_BYTES, SECTOR_COUNT * SECTOR_BYTES - 1]
 )
-def test_a_journal_that_was_cut_is_damaged(path: Path, size: int) -> None:
+def test_a_truncated_journal_is_damaged(path: Path, size: int) -> None:
     with path.open("r+b") as file:
         file.truncate(size)
     with pytest.raises(StoreDamagedError, match=r"expected the complete journal of store 5+"):

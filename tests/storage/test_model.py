@@ -1,4 +1,4 @@
-"""After any writes, the store on disk answers like the one in memory, even if it was closed or killed."""
+"""After any writes, the store on disk behaves like the one in memory, even if it was closed or killed."""
 
 import shutil
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Opening a store on disk: it keeps its records, counts the opening, and refuses a store of another owner."""
+"""Opening a store on disk: it keeps its records, increments its boot count, and refuses a store of another owner."""
 
 import os
 import resource
@@ -68,7 +68,7 @@ def test_an_unsynced_write_is_lost_with_all_later_ones_even_if_openings_are_inte
         assert [record.slot for record in store.learned("log", 0, 1000)] == [0]
 
 
-def test_each_opening_counts_and_keeps_the_id(open_store: OpenStore) -> None:
+def test_each_open_increments_the_boot_count_and_keeps_the_id(open_store: OpenStore) -> None:
     ids = set()
     for boot_count in range(1, 5):
         store = open_store()
@@ -78,7 +78,7 @@ def test_each_opening_counts_and_keeps_the_id(open_store: OpenStore) -> None:
     assert len(ids) == 1
 
 
-def test_an_opening_counts_even_if_the_process_dies_at_once(open_store: OpenStore, tmp_path: Path) -> None:
+def test_an_open_is_counted_even_if_the_process_dies_immediately(open_store: OpenStore, tmp_path: Path) -> None:
     open_store()
     assert open_store(copy_as_left_by_a_kill(tmp_path / "acceptor.sqlite3", tmp_path / "copy")).identity.boot_count == 2
 
@@ -137,7 +137,7 @@ def test_the_format_of_a_later_version_is_refused(open_store: OpenStore, tmp_pat
 @pytest.mark.parametrize(
     "content", [b"", b"x", b"SQLite format 3\0", b"all my photographs" * 1000, bytes(8192)], ids=len
 )
-def test_a_file_that_is_no_store_is_refused_and_left_alone(
+def test_a_file_that_is_not_a_store_is_refused_and_left_alone(
     open_store: OpenStore, tmp_path: Path, content: bytes
 ) -> None:
     path = tmp_path / "acceptor.sqlite3"
@@ -252,7 +252,7 @@ def test_a_failed_opening_unlocks_the_store(tmp_path: Path) -> None:
     SqliteStorage.open(path, cluster="demo", node="n1").close()
 
 
-def test_an_incarnation_on_an_old_copy_equals_none_of_the_earlier_ones(open_store: OpenStore, tmp_path: Path) -> None:
+def test_an_incarnation_on_a_stale_store_equals_none_of_the_earlier_ones(open_store: OpenStore, tmp_path: Path) -> None:
     first = open_store()
     old_copy = copy_as_left_by_a_kill(tmp_path / "acceptor.sqlite3", tmp_path / "copy")
     first.close()

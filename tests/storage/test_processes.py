@@ -1,4 +1,4 @@
-"""Stores on disk in real processes: two at once, killed, out of room, and with failing syncs."""
+"""Disk stores in real processes: concurrent access, kills, a full disk, and failing syncs."""
 
 import functools
 import re
@@ -95,7 +95,7 @@ def test_every_acknowledged_write_survives_the_death_of_the_process(
     check_acknowledged(open_store, lines)
 
 
-def test_a_store_that_ran_out_of_room_refuses_all_writes_and_keeps_acknowledged_ones(
+def test_a_store_that_ran_out_of_space_refuses_all_writes_and_keeps_acknowledged_ones(
     start_writer: StartWriter, open_store: OpenStore
 ) -> None:
     lines = output_of(start_writer("loop", "400000")).read().splitlines()
@@ -108,7 +108,7 @@ def test_a_store_that_ran_out_of_room_refuses_all_writes_and_keeps_acknowledged_
 
 
 @pytest.mark.needs("user namespaces")
-def test_a_full_disk_is_called_a_full_disk(start_writer: StartWriter, path: Path) -> None:
+def test_a_full_disk_is_reported_as_such(start_writer: StartWriter, path: Path) -> None:
     mount = f'mount -t tmpfs -o size=1m tmpfs {path.parent} && exec "$@"'
     in_small_disk = ("unshare", "--map-root-user", "--mount", "sh", "-c", mount, "sh")
     lines = output_of(start_writer("loop", under=in_small_disk)).read().splitlines()
@@ -204,7 +204,7 @@ def between(calls: list[str], number: int) -> list[str]:
 
 
 @pytest.mark.needs("strace")
-def test_with_a_journal_a_synced_write_is_one_write_and_one_sync_and_then_marks_the_guard(
+def test_with_a_journal_a_synced_write_is_one_write_and_one_sync_and_then_updates_the_guard(
     trace_of: Callable[[str], list[str]],
 ) -> None:
     for number in (0, 3):
@@ -219,19 +219,19 @@ def test_with_a_journal_an_unsynced_write_is_one_write(trace_of: Callable[[str],
 
 
 @pytest.mark.needs("strace")
-def test_a_journal_is_whole_before_it_has_its_name_and_the_database_says_so_after(
+def test_a_journal_is_complete_before_it_is_renamed_and_the_database_refers_to_it_afterwards(
     trace_of: Callable[[str], list[str]],
 ) -> None:
     calls = trace_of("journal")
     place = calls.index("sync -frames-new")
     assert set(calls[:place]) & {"write -frames-new", "write -frames"} == {"write -frames-new"}
     assert [call for call in calls[place + 1 :] if call != "write -wal"][:2] == ["sync directory", "sync -wal"]
-    # The incarnation's mark is on disk before the first frame.
+    # The incarnation's nonce is on disk before the first frame.
     assert calls[calls.index("begin 0") - 2 : calls.index("begin 0")] == ["write -frames", "sync -frames"]
 
 
 @pytest.mark.needs("strace")
-def test_a_synced_write_syncs_the_log_before_it_marks_the_guard_and_returns(
+def test_a_synced_write_syncs_the_log_before_it_updates_the_guard_and_returns(
     trace_of: Callable[[str], list[str]],
 ) -> None:
     system_calls = trace_of("sqlite")
@@ -254,7 +254,7 @@ def test_an_unsynced_write_syncs_nothing_and_the_next_synced_one_covers_it(
 
 
 @pytest.mark.needs("strace")
-def test_a_store_is_complete_and_synced_before_it_has_its_name_and_the_guard_is_last(system_calls: list[str]) -> None:
+def test_a_store_is_complete_and_synced_before_it_is_renamed_and_the_guard_is_last(system_calls: list[str]) -> None:
     renamed = system_calls.index("rename -new")
     assert system_calls[renamed - 1 : renamed + 2] == ["sync -new", "rename -new", "sync directory"]
     assert "write -guard" not in system_calls[:renamed]

@@ -50,7 +50,7 @@ def test_a_snapshot_can_be_read_many_times_as_it_was_saved(snapshot_file: Snapsh
     assert list(saved) == list(saved) == parts
 
 
-def test_an_unfinished_draft_is_no_snapshot_and_the_next_one_replaces_it(snapshot_file: SnapshotFile) -> None:
+def test_an_unfinished_draft_is_not_used_and_the_next_one_replaces_it(snapshot_file: SnapshotFile) -> None:
     first, second = parts_of(SLOT, b"a"), parts_of(SLOT + 1, b"b")
     save(snapshot_file, first)
     save(snapshot_file, second[:-1])
@@ -132,7 +132,7 @@ def test_a_snapshot_that_cannot_be_synced_is_a_storage_error(tmp_path: Path, mon
 
 
 def truncated(content: bytes, place: int) -> bytes:
-    """Cut the file, as a power failure may do."""
+    """Truncate the file, as a power failure may do."""
     return content[:place]
 
 

@@ -1,4 +1,4 @@
-"""A store with a page that the disk has not written refuses to open, stops, or answers what was written."""
+"""A store with a lost page write refuses to open, stops, or still returns what was written."""
 
 import contextlib
 import shutil
@@ -46,7 +46,7 @@ def step(number: int, seed: int) -> list[list[Record]]:
 
 
 def questions(store: Storage, step_count: int) -> Iterator[Callable[[], Any]]:
-    """Yield the reads of a node. Those of slots that are trimmed are left out, since an older copy of them is right."""
+    """Yield a node's reads. Trimmed slots are omitted, because an older copy of them is still correct."""
     slots = range(step_count * STEP_SLOTS)
     groups = [LOG, *(f"decree:{index}-{number}" for index in range(5) for number in range(step_count))]
     for group in groups:
@@ -119,6 +119,6 @@ def try_each_page(directory: Path, kind: str, step_count: int, seed: int) -> lis
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step_count", [2, 4, 7])
-def test_no_stale_page_is_believed(quick_path: Path, store_kind: str, step_count: int) -> None:
+def test_no_stale_page_causes_a_wrong_result(quick_path: Path, store_kind: str, step_count: int) -> None:
     outcomes = try_each_page(quick_path, store_kind, step_count, seed=step_count)
     assert outcomes.count("opening") >= 8

@@ -1,6 +1,4 @@
-"""Every kind of store keeps how far the log is trimmed, lets slots go, and changes its format before it has such
-records.
-"""
+"""Every kind of store records the log's horizon, removes slots, and upgrades its format before such records."""
 
 import pytest
 
@@ -58,7 +56,7 @@ def test_slots_are_purged_and_removed_and_only_an_expired_id_is_used_again(reope
 
 
 @pytest.mark.parametrize(("kind", "formats"), [("sqlite", (11, 13)), ("journal", (12, 14))])
-def test_a_store_has_the_format_of_release_1_until_its_cluster_turns(reopen, path, formats):
+def test_a_store_has_the_format_of_release_1_until_an_upgrade_is_finalized(reopen, path, formats):
     store = reopen()
     store.write([slot(0, "a")], sync=True)
     before = path.read_bytes()[63]

@@ -35,7 +35,7 @@ def promised(database: Database) -> list[int]:
     return [row[1] for row in database.read("promised", "SELECT * FROM promised")]
 
 
-def test_only_what_was_synced_is_called_durable(database: Database) -> None:
+def test_only_synced_writes_are_reported_as_durable(database: Database) -> None:
     write_behind = WriteBehind(database)
     opened = database.owner.write_count
     write_behind.begin(promise(1), opened + 1, sync=False)

@@ -57,7 +57,7 @@ def sequence(store: SqliteStorage) -> None:
 
 
 def main() -> None:
-    """Do what the arguments ask for."""
+    """Run the command given by the arguments."""
     kind, what, path, *limit = sys.argv[1:]
     if limit:
         resource.setrlimit(resource.RLIMIT_FSIZE, (int(limit[0]), int(limit[0])))

@@ -3,6 +3,6 @@
     python -m tests.storage.crashes 6 FILE
 
 `workload` writes, and `recording` traces it with strace. `disk` separates what was synced from what was not. `points`
-lists the crash points, `damage` flips bytes and cuts files, and `opening` opens the result. `planted` has mistakes that
-must be found.
+lists the crash points, `damage` flips bytes and cuts files, and `opening` opens the result. `storage_mutants` has
+mutants that must be caught.
 """

@@ -15,9 +15,9 @@ from tests.storage.crashes.recording import record
 RUNS_FOR_POINTS = ("journal", "sqlite", "converted")
 RUNS_FOR_DAMAGE = ("small-journal", "small-sqlite")
 STRIDE = 99
-"""A part damages every 99th byte, so 99 parts damage all.
+"""Each part damages every 99th byte, so 99 parts cover all bytes.
 
-It is odd, because even and odd bytes are flipped differently.
+The stride is odd, because even and odd bytes are flipped differently.
 """
 
 
@@ -29,7 +29,7 @@ def crash(run: str, seed: int) -> Ended:
 
 
 def damage(run: str, seed: int, shift: int) -> Ended:
-    """Record a run, and open its stores with one byte after the other damaged."""
+    """Record a run, and open its stores with each byte damaged in turn."""
     said = []
     with _memory() as directory:
         for moment in moments(record(directory, run, seed), run):
@@ -53,7 +53,7 @@ def _memory() -> Iterator[Path]:
 
 
 def main() -> int:
-    """Do everything, and return 1 if anything was wrong."""
+    """Run all checks, and return 1 if any failed."""
     parser = ArgumentParser(prog="python -m tests.storage.crashes", description=__doc__)
     parser.add_argument("--percent", type=int, default=100, help="how many of a hundred bytes to damage (default: all)")
     given = parse_arguments(parser, 1)

@@ -1,11 +1,11 @@
-"""Damage a store by flipped bytes and cut files. It must answer what was written, or report the damage.
+"""Damage a store by flipping bytes and truncating files. It must return what was written, or report the damage.
 
-Each incarnation leaves one store to damage: with a write-ahead log after the death of the process, without one after a
-clean close. The guard then knows every synced write, so none may be missing.
+Each incarnation leaves one store to damage: with a write-ahead log after the process dies, or without one after a clean
+close. The guard has then counted every synced write, so none may be missing.
 
-A store with a journal whose process died is also tried with an old guard, because a power failure may lose the guard's
-last marks. Then the writes of the last sync may be lost, because they look like unsynced ones. SQLite treats any
-unreadable part of its log as unsynced, so this is not tried without a journal.
+A journaled store whose process died is also tested with an old guard, because a power failure may lose the guard's last
+records. The writes of the last sync may then be lost, because they look unsynced. SQLite treats any unreadable part of
+its log as unsynced, so this case is not tested without a journal.
 """
 
 from collections.abc import Iterable, Iterator
@@ -22,7 +22,7 @@ _GUARD = f"{NAME}-guard"
 
 
 class Moment(NamedTuple):
-    """A store's files, and the least and the most writes that its answers may show."""
+    """A store's files, and the minimum and maximum number of writes that its reads may reflect."""
 
     name: str
     kind: str
@@ -32,7 +32,7 @@ class Moment(NamedTuple):
 
 
 class Damage(NamedTuple):
-    """One change of a file: one byte has some bits flipped, or the file is cut or removed."""
+    """One change to a file: bits flipped in one byte, truncation, or removal."""
 
     name: str
     what: str
@@ -56,7 +56,7 @@ class Damage(NamedTuple):
 
 
 class DamageReport(NamedTuple):
-    """How many damages were refused or harmless, and which were believed, which must not happen."""
+    """How many corruptions were rejected or harmless, and which went undetected, which must not happen."""
 
     refused_count: int = 0
     harmless_count: int = 0
@@ -100,7 +100,7 @@ def moments(events: list[Event], run: str) -> Iterator[Moment]:
 
 
 def damages(files: Files, seed: int = 0, stride: int = 1) -> Iterator[Damage]:
-    """Yield the damages of each file: the file is missing, or it is flipped or cut at every `stride`th byte."""
+    """Yield the corruptions of each file: removal, and a flip or truncation at every `stride`th byte."""
     for name, content in files.items():
         yield Damage(name, "gone", 0)
         for offset in range(seed % stride, len(content), stride):
@@ -111,7 +111,7 @@ def damages(files: Files, seed: int = 0, stride: int = 1) -> Iterator[Damage]:
 def do_damage(
     moment: Moment, chosen: Iterable[Damage], run: str, seed: int, directory: Path, *, mistake: str = ""
 ) -> DamageReport:
-    """Open the store after each of these damages."""
+    """Open the store after each of these corruptions."""
     allowed = expected_answers(RUNS[run], seed)[moment.least : moment.most + 1]
     refused_count = harmless_count = 0
     believed: list[str] = []

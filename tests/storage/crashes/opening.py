@@ -30,7 +30,7 @@ class Found(NamedTuple):
 
 
 class Opener:
-    """Opens one store after the other in its own directory, optionally with a mistake of `planted`."""
+    """Opens stores one at a time in its own directory, optionally with a mutant from `storage_mutants`."""
 
     def __init__(self, directory: Path, run: Run, mistake: str = "") -> None:
         self._directory = directory
@@ -50,7 +50,7 @@ class Opener:
             return Found(f"refused: {error}", is_refused=True)
         except StorageError as error:
             return Found(f"stopped: {error}")
-        except Exception as error:  # A mistake or damage may raise any error.
+        except Exception as error:  # A mutant or damage may raise any error.
             return Found(f"failed: {error!r}")
 
     def _ask(self, kind: str) -> Found:

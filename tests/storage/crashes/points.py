@@ -1,10 +1,10 @@
-"""Let the power fail after every call of a recorded run, and open the store on what is left.
+"""Simulate a power failure after every call of a recorded run, and open the store on what is left.
 
 Each crash point is tried with four states of the disk: all unsynced changes are lost, or the last ones are lost, torn
 or reordered. A state that was opened before is not opened again.
 
-The store must then answer as after some number of writes: at least all that were synced before the failure, and at most
-all that had begun. It must not refuse to open, because nothing was damaged.
+The store must then reflect a prefix of the writes: at least all that were synced before the failure, and at most all
+that had started. It must not refuse to open, because nothing was damaged.
 """
 
 from collections.abc import Iterator
@@ -126,7 +126,7 @@ def points(events: list[Event], seed: int, stride: int) -> Iterator[Point]:
 
 
 def _key(files: Files, kind: str) -> bytes:
-    """Return a digest that is equal for equal disks that are opened alike."""
+    """Return a digest that is equal for equal disks that are opened as the same kind of store."""
     contents = sorted((name, sha256(content).digest()) for name, content in files.items())
     return sha256(repr((kind, contents)).encode()).digest()
 

@@ -1,6 +1,6 @@
-"""Mistakes in the stores that the crash points or the damage must show, by name."""
+"""Named mutants of the stores, which the crash point or damage tests must catch."""
 
-# The mistakes change private parts of the stores.
+# The mutants patch private parts of the stores.
 # ruff: noqa: SLF001
 
 from collections.abc import Callable, Iterator, Mapping
@@ -73,7 +73,7 @@ MUTANTS: dict[str, Patch] = {
 
 @contextmanager
 def made(mutant: str) -> Iterator[None]:
-    """Make the mistake of this name, if it is not empty, while the block runs."""
+    """Apply the named mutant, if any, while the block runs."""
     if not mutant:
         yield
         return

@@ -1,6 +1,6 @@
 """Write to a store for a recording, as one incarnation of a node with an acceptor and a learner.
 
-    python -m tests.storage.crashes.workload DIRECTORY RUN/INCARNATION SEED [MISTAKE]
+    python -m tests.storage.crashes.workload DIRECTORY RUN/INCARNATION SEED [MUTANT]
 
 It prints a line when the store is open, and before and after each write. The seed and the write's number determine the
 records, so that the reader of a recording knows them too.
@@ -45,7 +45,7 @@ _encode = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
 class Incarnation(NamedTuple):
-    """One opening, up to the death of the process or a clean close."""
+    """One run of a process, from opening the store to its death or a clean close."""
 
     kind: str
     first: int
@@ -62,7 +62,7 @@ class Run(NamedTuple):
     checkpoint_bytes: int = 256 * 1024
     # The sizes of the written values; one value in 25 is larger than a journal.
     value_bytes: tuple[int, ...] = (0, 10, 100, 700, 700, 3000)
-    # The database's page size, if it is not the usual one.
+    # The database's page size, if it is not the default.
     page_bytes: int | None = None
 
 
@@ -105,7 +105,7 @@ RUNS = {
 
 
 def batch(run: Run, seed: int, number: int) -> Batch:
-    """Return a run's write of this number. Slots and revisions grow from write to write, as a learner's do."""
+    """Return the run's write with this number. Slots and revisions increase with each write, as in a learner."""
     chance = Random(f"{seed}/{number}")
     value = chance.randbytes(chance.choice(run.value_bytes))
     if number % 25 == 24:
@@ -140,7 +140,7 @@ def open_store(directory: Path, run: Run, kind: str) -> SqliteStorage:
 
 
 def answers(store: Storage) -> bytes:
-    """Return a digest of the store's answers."""
+    """Return a digest of the store's query results."""
     found: list[Any] = [store.peer_stores(), store.horizon("log")]
     for group in GROUPS:
         found += [store.acceptor_state(group), store.votes(group, 0, END_SLOT, END_SLOT), store.round_used(group)]
@@ -154,7 +154,7 @@ def answers(store: Storage) -> bytes:
 
 
 def say(line: str) -> None:
-    """Print a line in one write, so that the recording has it in its place."""
+    """Print a line in one write, so that it appears at the right position in the recording."""
     os.write(1, line.encode() + b"\n")
 
 
