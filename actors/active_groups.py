@@ -11,7 +11,7 @@ from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Learned, Record, Voted
 
 # The record types that contain a value.
-_VALUED = (Voted, Learned)
+_RECORDS_WITH_VALUE = (Voted, Learned)
 # Eviction starts above this many role groups, or this many bytes of values.
 _ROLE_GROUP_COUNT = 1024
 _DECREE_BYTES = 64 * 1024 * 1024
@@ -48,7 +48,7 @@ class ActiveGroups:
     def count_bytes(self, group: str, records: Iterable[Record]) -> None:
         """Add the size of these records' values to the group's memory usage."""
         for record in records:
-            if isinstance(record, _VALUED):
+            if isinstance(record, _RECORDS_WITH_VALUE):
                 self._bytes[group] += len(record.value)
                 self._all_bytes += len(record.value)
 

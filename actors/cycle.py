@@ -293,7 +293,7 @@ class Cycle:
                     item.answer(copy.deepcopy(self.report() | {"requests": self._outbox.meter.report()}))
                     # Redis may have revoked the node's permission to publish. The actor checks again that its own
                     # messages arrive, and later reports show the result.
-                    self._frame_checks.loopback.is_heard = False
+                    self._frame_checks.loopback.is_confirmed = False
                 case Failure():
                     raise item.error
                 case _:
@@ -314,7 +314,7 @@ class Cycle:
             # A frame that directly follows its sender's last checked frame skips the sender checks. Only the loopback
             # check remains, which detects that the actor's own messages do not arrive.
             if self._known_senders.lets_pass(channel, envelope):
-                if not self._frame_checks.loopback.is_heard:
+                if not self._frame_checks.loopback.is_confirmed:
                     self._frame_checks.check_loopback(channel, envelope.source)
             elif not self._frame_checks.passes_all(channel, envelope):
                 return
@@ -343,10 +343,10 @@ class Cycle:
         # STEADY contains the message types of the steady state.
         if kind not in STEADY:
             # Outside the steady state a role may read the store, so write the deferred records first.
-            if self._outbox.put_off:
+            if self._outbox.deferred:
                 self._outbox.catch_up()
             if isinstance(message, _ActorMessage):
-                self._handle_itself(group, source, message)
+                self._handle_actor_message(group, source, message)
                 return
         role_group = self._log if group == LOG else self._decrees.find(group)
         if role_group is None:
@@ -368,7 +368,7 @@ class Cycle:
             self._touched[group] = role_group
         self._collect(group, effects)
 
-    def _handle_itself(self, group: str, source: str, message: _ActorMessage) -> None:
+    def _handle_actor_message(self, group: str, source: str, message: _ActorMessage) -> None:
         """Handle a message for the actor itself rather than for the roles of one group."""
         match message:
             case AskReport():

@@ -74,7 +74,7 @@ class FrameChecks:
         if not self._context.cluster_id.known:
             self._context.cluster_id.note_foreign_cluster(source, UNREAD_ID, self._context.time.milliseconds)
         # An actor that is not allowed to publish gets no reply, and must detect the cause.
-        if not self.loopback.is_heard:
+        if not self.loopback.is_confirmed:
             self.check_loopback(channel, source)
         return None
 
@@ -82,7 +82,7 @@ class FrameChecks:
         """Return whether the frame can be passed to the roles now. Errors from Peers and the detector propagate."""
         # The store is checked first. A new store numbers its frames from 1, and these must not count as duplicates.
         self._outbox.records += self._peers.check_envelope(channel, envelope)
-        if not self.loopback.is_heard:
+        if not self.loopback.is_confirmed:
             self.check_loopback(channel, envelope.source)
         if envelope.source == self._node and not envelope.cluster_id:
             self._prove_id(envelope)

@@ -33,20 +33,20 @@ def check_members(node: str, stores: Mapping[str, Storage], members: Iterable[st
 
     Once the node has participated, raise StoreMismatchError if the given members were never the cluster's members.
     """
-    asked = first_members(members)
+    given = first_members(members)
     for name, store in stores.items():
         facts = StoreFacts(store)
-        if facts.first_members == asked.shown:
+        if facts.first_members == given.shown:
             continue
         # The operator may also pass a later membership that the store already knows.
-        if facts.first_members and facts.later_members.follows(asked):
+        if facts.first_members and facts.later_members.follows(given):
             continue
         # The store is new, or the operator is correcting the initial members, which is allowed until the node
         # participates.
-        objection = objection_to_correction(node, name, stores, asked)
+        objection = objection_to_correction(node, name, stores, given)
         if objection:
             raise OptionMismatchError(objection)
-        store.write((facts.note_first_members(asked),), sync=True)
+        store.write((facts.note_first_members(given),), sync=True)
 
 
 def check_peer_stores(node: str, stores: Mapping[str, Storage]) -> None:
@@ -90,7 +90,7 @@ def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) 
         # The log store may have learned of later membership changes that no store has recorded as its membership yet.
         latest = learned_members(node, latest, stores["log"])
     if ACCEPTOR_STORE in stores:
-        _take_seat(node, stores[ACCEPTOR_STORE], facts[ACCEPTOR_STORE], latest)
+        _claim_member_id(node, stores[ACCEPTOR_STORE], facts[ACCEPTOR_STORE], latest)
     # The member id of a rejoined name belongs to one acceptor store, so a node without an acceptor cannot be that
     # member.
     elif node in latest.returned:
@@ -106,7 +106,7 @@ def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) 
     return latest
 
 
-def _take_seat(node: str, acceptor: Storage, facts: StoreFacts, members: Membership) -> None:
+def _claim_member_id(node: str, acceptor: Storage, facts: StoreFacts, members: Membership) -> None:
     """Raise NotAMemberError if this store does not belong to a member.
 
     If the node's name has rejoined, record its member id.
@@ -119,9 +119,9 @@ def _take_seat(node: str, acceptor: Storage, facts: StoreFacts, members: Members
         raise NotAMemberError(objection)
     # The store must record which of the name's member ids is its own.
     if node in members.returned:
-        seat = members.member_id_of(node)
-        if not facts.has_member_id(seat):
-            acceptor.write((facts.record_member_id(seat),), sync=True)
+        member_id = members.member_id_of(node)
+        if not facts.has_member_id(member_id):
+            acceptor.write((facts.record_member_id(member_id),), sync=True)
 
 
 def joined_membership(node: str, acceptor: Storage) -> Membership | None:

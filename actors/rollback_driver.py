@@ -56,10 +56,10 @@ class RollbackDriver:
         self._timers.change(ROLLBACK_GROUP, effects.timers)
         # Each local message from the detector names a member whose store may be stale. The roles first stop counting
         # that member's responses, so that they cannot complete a quorum together with a resumed frame.
-        for doubted in effects.send_local:
+        for suspected in effects.send_local:
             # Only the log and the decrees with a running timer count responses. A decree decides one named value.
             for group in sorted({LOG, *self._timers.groups()} - {ROLLBACK_GROUP}):
-                self._dispatch(group, self._node, doubted)
+                self._dispatch(group, self._node, suspected)
         # The detector is alive only after its search has found no clone.
         if self._detector.is_alive:
             self._wiring.host.found_no_clone()

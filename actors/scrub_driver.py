@@ -70,10 +70,10 @@ class ScrubDriver:
     def report(self) -> dict[str, Any]:
         """Return the fields for the actor's report. Fields that indicate problems are omitted if there are none."""
         age_seconds = self._scrubber.age_seconds
-        troubles = {
+        problems = {
             "damaged_rows": len(self._repair.damaged),
             "repaired_rows": self._repaired_count,
             "is_scrub_overdue": self._scrubber.is_overdue,
         }
         age = {} if age_seconds is None else {"scrub_age_seconds": round(age_seconds)}
-        return age | {key: value for key, value in troubles.items() if value}
+        return age | {key: value for key, value in problems.items() if value}

@@ -10,7 +10,7 @@ _LOOPBACK_MILLISECONDS = 3000
 
 
 class LoopbackCheck:
-    """Waits for an actor's message to itself, at startup and whenever `is_heard` is cleared."""
+    """Waits for an actor's message to itself, at startup and whenever `is_confirmed` is cleared."""
 
     def __init__(self, node: str, clock: Callable[[], int]) -> None:
         self._node = node
@@ -21,19 +21,19 @@ class LoopbackCheck:
         # How many times the message was overdue since one last arrived.
         self.missed_count = 0
         # The actor clears this after each report, because Redis may have revoked the permission to publish.
-        self.is_heard = False
-        self._was_ever_heard = False
+        self.is_confirmed = False
+        self._was_ever_confirmed = False
         # Whether other nodes' messages arrive while the first loopback message has not, or a later one stays overdue.
         self.is_mute = False
 
     def is_missed(self, source: str) -> bool:
         """Record a message from `source`. Return whether the loopback message is overdue and must be resent.
 
-        The actor calls this only while `is_heard` is false.
+        The actor calls this only while `is_confirmed` is false.
         """
         if source == self._node:
-            self.is_heard = True
-            self._was_ever_heard = True
+            self.is_confirmed = True
+            self._was_ever_confirmed = True
             self.missed_count = 0
             self.is_mute = False
             return False
@@ -44,5 +44,5 @@ class LoopbackCheck:
             self.missed_count += 1
         # One slow sync can make the message overdue twice. So an actor that has received its own message before counts
         # as mute only from the third time on.
-        self.is_mute = self.missed_count > 2 or not self._was_ever_heard
+        self.is_mute = self.missed_count > 2 or not self._was_ever_confirmed
         return is_overdue

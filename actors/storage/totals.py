@@ -30,7 +30,7 @@ later rows without reading the earlier ones.
 
 # The sum also covers these columns, so that the store knows the slot of a damaged row, and where the log ends. Damage
 # to these columns or to the checksum is indistinguishable from a lost write.
-_VOUCHED = {"voted": ("slot",), "learned": ("slot", "first_revision", "command_count")}
+_SUMMED_COLUMNS = {"voted": ("slot",), "learned": ("slot", "first_revision", "command_count")}
 # A prime, which keeps the sums from overflowing.
 _MODULUS = 2**31 - 1
 # The key of the last row that the background check has scanned, or NULL.
@@ -39,7 +39,9 @@ _POSITION = ("key_1", "key_2", "key_3")
 
 def term(table: str, row: str = "") -> str:
     """Return the SQL expression for what a row adds to its table's sum. `row` is a prefix such as "NEW."."""
-    value = " + ".join((f"{row}checksum", *(f"{row}{column} % {_MODULUS}" for column in _VOUCHED.get(table, ()))))
+    value = " + ".join(
+        (f"{row}checksum", *(f"{row}{column} % {_MODULUS}" for column in _SUMMED_COLUMNS.get(table, ())))
+    )
     if table != "learned":
         return f"({value})"
     return f"(CASE WHEN {row}group_name = '{LOG}' AND {row}slot < {TRUNCATED} THEN 0 ELSE {value} END)"

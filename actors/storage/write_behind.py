@@ -24,7 +24,7 @@ class WriteBehind:
         self._thread = Worker("redpaxos-store")
         # The moves in progress, in order. Each has the write number that is durable once it is done, or 0 if it is not
         # synced.
-        self._under_way: deque[tuple[Future[None], int]] = deque()
+        self._in_flight: deque[tuple[Future[None], int]] = deque()
         # The first error.
         self._error: BaseException | None = None
         # The database has all writes up to this number on disk.
@@ -32,20 +32,20 @@ class WriteBehind:
 
     def begin(self, records: Sequence[Record], number: int, *, sync: bool) -> None:
         """Start moving these records. After that, the database has all writes up to `number`."""
-        self._under_way.append((self._thread.submit(self._move, records, number, sync), number if sync else 0))
+        self._in_flight.append((self._thread.submit(self._move, records, number, sync), number if sync else 0))
 
     @property
     def is_busy(self) -> bool:
         """Return whether finish() would have to wait."""
-        return bool(self._under_way) and not self._under_way[-1][0].done()
+        return bool(self._in_flight) and not self._in_flight[-1][0].done()
 
     def durable(self) -> int:
         """Return the number up to which the database has all writes on disk.
 
         Raise the first error, if there was any.
         """
-        while self._under_way and self._under_way[0][0].done():
-            _, number = self._under_way.popleft()
+        while self._in_flight and self._in_flight[0][0].done():
+            _, number = self._in_flight.popleft()
             self._durable = max(self._durable, number)
         if self._error is not None:
             raise self._error
@@ -53,9 +53,9 @@ class WriteBehind:
 
     def finish(self) -> int:
         """Wait until all moves are done, then return durable()."""
-        if self._under_way:
+        if self._in_flight:
             # The single thread works in order, so all moves are done when the last one is.
-            self._under_way[-1][0].result()
+            self._in_flight[-1][0].result()
         return self.durable()
 
     def close(self) -> None:

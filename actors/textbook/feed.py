@@ -40,26 +40,26 @@ class Feed:
 
     def _run(self) -> None:
         try:
-            self._tell_all()
+            self._send_all()
         except pykka.ActorDeadError:
             _log.info("%s has stopped, and gets no more chosen values", self._receiver, extra={"event": "feed_ended"})
         except Exception as error:
             if not self._closing.is_set():
                 self._fail(error)
 
-    def _tell_all(self) -> None:
-        told_count = 0
-        told_bytes = 0
+    def _send_all(self) -> None:
+        sent_count = 0
+        sent_bytes = 0
         for decision in self._decisions:
             if self._closing.is_set():
                 return
             self._receiver.tell(decision)
-            told_count += 1
-            told_bytes += len(decision.json)
-            if told_count >= WINDOW_COUNT or told_bytes >= _WINDOW_BYTES:
+            sent_count += 1
+            sent_bytes += len(decision.json)
+            if sent_count >= WINDOW_COUNT or sent_bytes >= _WINDOW_BYTES:
                 self._await_receiver()
-                told_count = 0
-                told_bytes = 0
+                sent_count = 0
+                sent_bytes = 0
 
     def _await_receiver(self) -> None:
         """Wait until the receiver has handled all sent messages. Pykka answers this request without on_receive()."""

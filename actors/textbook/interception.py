@@ -74,11 +74,11 @@ class _DivertingCycle(Cycle):
         if not is_diverted_group or message is self._current or not isinstance(message, messages.WirePaxos):
             super()._dispatch(group, source, message)
             return
-        deliver = partial(self._take_back, (group, source, message, self._suspicions[source]))
+        deliver = partial(self._requeue, (group, source, message, self._suspicions[source]))
         receipt = messages.Receipt(self._interceptor, _MESSAGE_BYTES + messages.value_bytes(message), deliver)
         self._interceptor.receive(messages.public_message(group, source, message, receipt))
 
-    def _take_back(self, returned: tuple[str, str, Message, int]) -> None:
+    def _requeue(self, returned: tuple[str, str, Message, int]) -> None:
         """Queue a message for the next cycle. Any thread may call this."""
         self._returned.append(returned)
         self._wiring.mailbox.wake()

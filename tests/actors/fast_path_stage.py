@@ -47,7 +47,7 @@ class FastPathStage(Stage):
         self._searched_count = 0
         # The actor's thread would release this lock while it waits.
         self.mailbox.running.release()
-        self.actor._frame_checks.loopback.is_heard = True  # noqa: SLF001 - the stage's transport delivers nothing.
+        self.actor._frame_checks.loopback.is_confirmed = True  # noqa: SLF001 - the stage's transport delivers nothing.
         self.drain()
 
     def hand_over(self, channel, payload):
@@ -80,7 +80,7 @@ class FastPathStage(Stage):
             self.run_cycles()
         return not woken
 
-    def tell(self, message):
+    def send_local(self, message):
         """Send a local message to the log's roles."""
         self.mailbox.put_local(LocalDelivery(LOG, message))
         self.run_cycles()
@@ -151,7 +151,7 @@ class LeaderStage(FastPathStage):
     def __init__(self):
         super().__init__(ProposerCycle)
         self._put_count = 0
-        self.tell(StartCampaign(ZERO))
+        self.send_local(StartCampaign(ZERO))
         for member in MEMBERS:
             self.offer(member, LEARNER_CHANNEL, Promise(OWN, 0, END_SLOT, ()))
         self.call(OpenSession(CLIENT, 1, 60_000))

@@ -194,7 +194,7 @@ class Stage(Host):
         envelope = Envelope("demo", source, store, f"store-of-{source}-{store}", 1, number, group_messages, FINGERPRINT)
         return CODEC.encode(envelope), number
 
-    def put_letters(self, source: str, *messages: GroupMessage, target: str = "acceptors", store: str = "log") -> None:
+    def put_messages(self, source: str, *messages: GroupMessage, target: str = "acceptors", store: str = "log") -> None:
         """Put one frame with messages for any groups into the mailbox."""
         self.put_frame(CHANNELS.outgoing(target, source), self._enclose(source, target, store, messages))
 

@@ -63,12 +63,12 @@ def test_an_actor_runs_and_stops_on_a_daemon_thread_started_by_the_library():
 
 
 @pytest.mark.parametrize(
-    ("raised", "told"), [(OSError, OSError), (MemoryError, MemoryError), (SystemExit, RuntimeError)]
+    ("raised", "reported"), [(OSError, OSError), (MemoryError, MemoryError), (SystemExit, RuntimeError)]
 )
-def test_an_actor_fails_once_and_does_not_stop_cleanly(raised, told):
+def test_an_actor_fails_once_and_does_not_stop_cleanly(raised, reported):
     cycle = RecordingCycle(raised())
     cycle.run_as_actor()
-    assert cycle.calls == ["run", told]
+    assert cycle.calls == ["run", reported]
 
 
 def test_the_registry_does_not_reach_an_actor_even_while_it_starts(monkeypatch):

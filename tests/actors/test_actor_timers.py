@@ -12,7 +12,7 @@ from redpaxos.paxos.role_group import RoleGroup
 from tests.actors.stage import Stage
 
 
-class Cook(Flushing):
+class TimerRole(Flushing):
     """Starts a timer for a Probe, cancels it for a FindLeader, and records expired timers."""
 
     handles = (Begin, Probe, FindLeader, Heartbeat, Expired)
@@ -36,29 +36,29 @@ class Cook(Flushing):
         return NOTHING
 
 
-class Kitchen(Cycle):
+class TimerCycle(Cycle):
     """A cycle whose only role is TimerRole."""
 
     store = "acceptor"
 
     def __init__(self, wiring: object) -> None:
         super().__init__(wiring)  # type: ignore[arg-type]
-        self.cook = Cook()
+        self.timer_role = TimerRole()
 
     def make_role_group(self, group: str) -> RoleGroup:
-        return RoleGroup("n1", [self.cook])
+        return RoleGroup("n1", [self.timer_role])
 
 
 @pytest.fixture
 def stage() -> Stage:
     """Return a stage with a TimerCycle."""
-    return Stage(Kitchen)
+    return Stage(TimerCycle)
 
 
 def expired(stage: Stage) -> list[str]:
     """Return the timers whose expiry the role has seen."""
-    assert isinstance(stage.actor, Kitchen)
-    return stage.actor.cook.expired
+    assert isinstance(stage.actor, TimerCycle)
+    return stage.actor.timer_role.expired
 
 
 def expire(stage: Stage, index: int) -> None:

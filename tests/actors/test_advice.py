@@ -32,11 +32,11 @@ def advice(*records: Record, store: str = "acceptor") -> str:
 
 
 def test_a_typo_in_the_members_can_be_corrected_before_the_node_has_taken_part() -> None:
-    told = advice(PeerStore("n2/introduced", "store-of-n2"), PeerStore(ADMITTED, "acceptor-of-n1"))
-    assert told.startswith(
+    message = advice(PeerStore("n2/introduced", "store-of-n2"), PeerStore(ADMITTED, "acceptor-of-n1"))
+    assert message.startswith(
         "the acceptor store of node n1 belongs to members n1,n2,n4, expected n1,n2,n3: use --members n1,n2,n4, "
     )
-    assert REMOVE in told
+    assert REMOVE in message
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_the_advice_never_says_to_remove_a_directory_that_others_rely_on(store: 
 
 
 @pytest.mark.parametrize(
-    "told",
+    "message",
     [
         LOST_STORE_ADVICE,
         str(StoreBehindError("n1", "log", "n2")),
@@ -64,8 +64,8 @@ def test_the_advice_never_says_to_remove_a_directory_that_others_rely_on(store: 
     ],
     ids=["lost", "copied", "old", "damaged"],
 )
-def test_the_advice_to_replace_a_node_says_when_that_cannot_work(told: str) -> None:
+def test_the_advice_to_replace_a_node_says_when_that_cannot_work(message: str) -> None:
     assert (
         "with --waits, and run redpaxos member replace NAME; if a majority of the members is lost, "
-        "restore a backup into a new cluster" in told
+        "restore a backup into a new cluster" in message
     )

@@ -152,7 +152,7 @@ def test_a_vote_counted_by_the_fast_path_is_discarded_when_its_store_is_suspecte
     stage = LeaderStage()
     assert stage.put_next()
     stage.vote("n2")
-    stage.tell(Suspected("n2"))
+    stage.send_local(Suspected("n2"))
     stage.vote("n1")
     assert Results not in map(type, stage.said)
 
@@ -202,7 +202,7 @@ def test_a_put_does_not_wait_for_the_retry_timer_after_a_thrifty_quorum_vote_is_
     stage = LeaderStage()
     assert stage.put_next()
     stage.vote("n2")
-    stage.tell(Suspected("n2"))
+    stage.send_local(Suspected("n2"))
     stage.vote("n1")
     stage.forget_acts()
     expire_last_timer(stage)

@@ -16,7 +16,7 @@ def ask(stage: Stage, *groups: str, attempt: int = 1) -> None:
     """Have a client propose a value for each of these decrees, and run the cycles."""
     for group in groups:
         submit = Submit((Command(f"id-{group}", b"1"),), attempt, stage.storage.identity.incarnation)
-        stage.put_letters("client", GroupMessage(group, submit), target="n1/desk", store="")
+        stage.put_messages("client", GroupMessage(group, submit), target="n1/desk", store="")
     stage.drain()
 
 
@@ -39,7 +39,7 @@ def vote(stage: Stage) -> int:
                 answer = Accepted(message.ballot, 0, 0, value_digest(message.value))
             else:
                 continue
-            stage.put_letters(acceptor, GroupMessage(group, answer), target="n1/desk", store="acceptor")
+            stage.put_messages(acceptor, GroupMessage(group, answer), target="n1/desk", store="acceptor")
     stage.drain()
     return sum(isinstance(message, Accept) for _, message in sent)
 
@@ -99,7 +99,7 @@ def test_a_decided_decree_is_answered_without_roles() -> None:
         pass
     open_count = stage.actor.report()["groups"]
     query = Query("q", 7, stage.storage.identity.incarnation)
-    stage.put_letters("client", GroupMessage(groups[0], query), target="n1/desk", store="")
+    stage.put_messages("client", GroupMessage(groups[0], query), target="n1/desk", store="")
     stage.put_frame(CHANNELS.json_channel("propose"), b'{"decree": "0"}')
     stage.drain()
     (answer,) = outcomes(stage)

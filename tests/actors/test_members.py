@@ -217,7 +217,7 @@ def test_a_new_member_restarts_once_its_transferred_state_is_on_disk() -> None:
 _numbers = itertools.count(1)
 
 
-def hear(stage: Stage, *messages: tuple[str, str, WireMessage], store_id: str = "") -> list[WireMessage]:
+def receive(stage: Stage, *messages: tuple[str, str, WireMessage], store_id: str = "") -> list[WireMessage]:
     """Run one cycle with these messages, each with its sender and group. Return the messages that the actor sends."""
     stage.journal.clear()
     for source, group, message in messages:
@@ -231,7 +231,7 @@ def hear(stage: Stage, *messages: tuple[str, str, WireMessage], store_id: str = 
 @pytest.mark.parametrize(("node", "restarts"), [("n1", True), ("n3", False)])
 def test_a_node_that_learns_of_a_change_restarts_unless_it_is_removed(node: str, restarts: bool) -> None:
     stage, two = Stage(ProposerCycle, node), FOUNDERS.without("n3", 1)
-    hear(stage, ("n2", members_group(1), Decided(Ballot(1, "n2"), 0, decided(two))))
+    receive(stage, ("n2", members_group(1), Decided(Ballot(1, "n2"), 0, decided(two))))
     assert stage.restarts == [two] * restarts
 
 
@@ -239,7 +239,7 @@ def test_an_acceptor_remembers_one_log_store_for_each_member_id_of_a_name() -> N
     prepare, storage = ("n3", LOG, Prepare(Ballot(1, "n3"), 0)), JournalStorage("n1", [])
     asking = ((FOUNDERS, "old"), (FOUNDERS, "new"), (RETURNED, "new"), (RETURNED, "old"), (RETURNED, "new"))
     answers = [
-        type(hear(Stage(storage=storage, membership=members), prepare, store_id=store_id)[0])
+        type(receive(Stage(storage=storage, membership=members), prepare, store_id=store_id)[0])
         for members, store_id in asking
     ]
     assert answers == [Promise, StoreMismatch, Promise, StoreMismatch, Promise]
@@ -269,33 +269,35 @@ def page(*votes: GroupVote) -> tuple[str, str, WireMessage]:
 def test_a_member_decides_on_the_next_members_only_when_it_has_refreshed() -> None:
     stage, ballot = refreshing(), Ballot(1, "n2")
     assert (
-        hear(stage, ("n2", members_group(2), Accept(ballot, 0, b"v", 0)), ("n2", members_group(2), Prepare(ballot, 0)))
+        receive(
+            stage, ("n2", members_group(2), Accept(ballot, 0, b"v", 0)), ("n2", members_group(2), Prepare(ballot, 0))
+        )
         == []
     )
     assert (
-        len(hear(stage, *(("n2", group, Prepare(ballot, 0)) for group in (LOG, "decree:colour", members_group(1)))))
+        len(receive(stage, *(("n2", group, Prepare(ballot, 0)) for group in (LOG, "decree:colour", members_group(1)))))
         == 3
     )
     assert stage.actor.report()["refreshing"]
-    hear(stage, page())
+    receive(stage, page())
     for each in (stage, Stage(storage=stage.storage, membership=stage.wiring.context.membership)):
-        assert [*map(type, hear(each, ("n2", members_group(2), Prepare(ballot, 0))))] == [Promise]
+        assert [*map(type, receive(each, ("n2", members_group(2), Prepare(ballot, 0))))] == [Promise]
         assert not each.actor.report()["refreshing"]
 
 
 @pytest.mark.parametrize("group", [LOG, "decree:colour"])
 def test_an_acceptor_that_votes_acts_on_what_it_has_copied(group: str) -> None:
     stage, low, high = refreshing(), Ballot(1, "n2"), Ballot(5, "n2")
-    hear(stage, ("n2", group, Prepare(low, 0)))
-    hear(stage, page(GroupVote(group, 0, high, b"chosen")))
-    assert hear(stage, ("n2", group, Accept(low, 0, b"other", 0))) == [Nack(low, high)]
-    (promise,) = hear(stage, ("n2", group, Prepare(Ballot(6, "n2"), 0)))
+    receive(stage, ("n2", group, Prepare(low, 0)))
+    receive(stage, page(GroupVote(group, 0, high, b"chosen")))
+    assert receive(stage, ("n2", group, Accept(low, 0, b"other", 0))) == [Nack(low, high)]
+    (promise,) = receive(stage, ("n2", group, Prepare(Ballot(6, "n2"), 0)))
     assert promise.votes == (Vote(0, high, b"chosen"),)
 
 
 @pytest.mark.parametrize("group", [LOG, "decree:colour"])
 def test_a_copied_vote_never_replaces_a_higher_one_of_the_same_cycle(group: str) -> None:
     stage, high = refreshing(), Ballot(5, "n2")
-    hear(stage, ("n2", group, Accept(high, 0, b"new", 0)), page(GroupVote(group, 0, Ballot(1, "n2"), b"old")))
+    receive(stage, ("n2", group, Accept(high, 0, b"new", 0)), page(GroupVote(group, 0, Ballot(1, "n2"), b"old")))
     state = stage.storage.acceptor_state(group)
     assert (state.promised, [vote.value for vote in state.votes]) == (high, [b"new"])

@@ -94,7 +94,7 @@ def test_a_late_message_from_a_nodes_former_store_does_not_make_it_reject_itself
     assert (stage.said, stage.refused) == ([], {"stranger": 1})
     stage.play("n1", AskReport(), target="n1")
     assert stage.refused == {"stranger": 1}
-    assert stage.actor._frame_checks.loopback.is_heard  # noqa: SLF001 - the frame has passed, and gets no answer.
+    assert stage.actor._frame_checks.loopback.is_confirmed  # noqa: SLF001 - the frame has passed, and gets no answer.
 
 
 def test_no_two_incarnations_of_a_node_are_equal_even_after_a_lost_disk() -> None:
@@ -378,13 +378,13 @@ def test_messages_that_only_nodes_may_send_are_rejected_from_clients(kind: type[
     assert (stage.refused, stage.writes, stage.said) == ({"forged": 1}, [], [])
 
 
-@pytest.mark.parametrize(("asker_has_id", "answer_count"), [(False, 1), (True, 0)])
-def test_the_acceptor_sends_the_cluster_id_to_the_other_local_actor_on_request(asker_has_id, answer_count):
+@pytest.mark.parametrize(("requester_has_id", "answer_count"), [(False, 1), (True, 0)])
+def test_the_acceptor_sends_the_cluster_id_to_the_other_local_actor_on_request(requester_has_id, answer_count):
     cluster_id = "0123456789abcdef"
     stage = Stage()
     stage.wiring.context.cluster_id.adopt(cluster_id)
     question = Envelope("demo", "n1", "log", "log-of-n1", 1, 1, (GroupMessage(LOG, AskReport()),), FINGERPRINT)
-    question = replace(question, cluster_id=cluster_id if asker_has_id else "")
+    question = replace(question, cluster_id=cluster_id if requester_has_id else "")
     channel = CHANNELS.outgoing("n1", "n1")
     stage.put_frame(channel, CODEC.encode(question))
     stage.drain()

@@ -162,7 +162,7 @@ def test_an_actor_remembers_its_votes_after_a_restart(stage: Stage) -> None:
 
 def test_a_promise_outlives_a_cycle_with_more_groups_than_memory_keeps(stage: Stage) -> None:
     crowd = [f"decree:{number}" for number in range(5000)]
-    stage.put_letters("n2", *(GroupMessage(group, Prepare(Ballot(9, "n2"), 0)) for group in crowd))
+    stage.put_messages("n2", *(GroupMessage(group, Prepare(Ballot(9, "n2"), 0)) for group in crowd))
     stage.put("n3", Prepare(Ballot(3, "n3"), 0), Accept(Ballot(3, "n3"), 0, b"late", 0), group=crowd[-1])
     stage.drain()
     assert stage.storage.acceptor_state(crowd[-1]).promised == Ballot(9, "n2")
@@ -313,12 +313,12 @@ def test_conflicting_votes_for_a_decree_are_logged_and_stop_no_node() -> None:
     stage = Stage(ProposerCycle)
     group = decree_group("colour")
     submit = Submit((Command("a", b"1"),), 1, stage.storage.identity.incarnation)
-    stage.put_letters("client", GroupMessage(group, submit), target="n1/desk", store="")
+    stage.put_messages("client", GroupMessage(group, submit), target="n1/desk", store="")
     stage.drain()
     ballot = Ballot(1, "n1")
     for acceptor, value in (("n2", b"red"), ("n3", b"blue"), ("n3", b"blue")):
         vote = Vote(0, Ballot(0, "n2"), encode_batch(Ballot(0, "n2"), (Command("x", value),)))
-        stage.put_letters(
+        stage.put_messages(
             acceptor, GroupMessage(group, Promise(ballot, 0, END_SLOT, (vote,))), target="n1/desk", store="acceptor"
         )
     stage.drain()
@@ -371,8 +371,8 @@ def test_frames_out_of_order_are_all_handled_and_leave_no_gap(stage: Stage) -> N
 def test_each_actor_subscribes_to_its_audiences_and_its_own_node(
     kind: type[AcceptorCycle], audiences: list[str]
 ) -> None:
-    heard = Stage(kind).transport.subscriptions
-    assert {channel for channel in heard if channel.endswith(":from:*")} == {
+    received = Stage(kind).transport.subscriptions
+    assert {channel for channel in received if channel.endswith(":from:*")} == {
         CHANNELS.incoming(audience) for audience in audiences
     }
 
@@ -430,17 +430,17 @@ def test_thousands_of_groups_are_evicted_and_reloaded_without_losing_state() -> 
 
 
 @pytest.mark.parametrize(
-    "heard",
+    "received",
     [
         [("n2", Prepare(BALLOT, 0)), ("n2", Accept(BALLOT, 0, LARGE, 0))],
         [("n2", Accept(BALLOT, 0, LARGE, 0)), ("n3", Prepare(COMPETING_BALLOT, 0))],
     ],
     ids=["a promise and a vote", "a vote that needed no roles"],
 )
-def test_large_decrees_are_not_all_kept_in_memory(heard: list[tuple[str, Prepare | Accept]]) -> None:
+def test_large_decrees_are_not_all_kept_in_memory(received: list[tuple[str, Prepare | Accept]]) -> None:
     stage = Stage()
     for number in range(70):
-        for source, message in heard:
+        for source, message in received:
             stage.put(source, message, group=f"decree:{number}")
         stage.drain()
     assert 48 <= stage.actor.report()["groups"] < 70

@@ -102,8 +102,8 @@ def test_before_finalization_a_proposal_is_published_where_release_3_receives_it
 
 
 def test_an_acceptor_receives_what_other_members_send_to_their_remote_acceptors():
-    heard = {channel for channel in Stage().transport.subscriptions if OTHER_ACCEPTORS in channel}
-    assert heard == {CHANNELS.outgoing(OTHER_ACCEPTORS, member) for member in ("n2", "n3")}
+    received = {channel for channel in Stage().transport.subscriptions if OTHER_ACCEPTORS in channel}
+    assert received == {CHANNELS.outgoing(OTHER_ACCEPTORS, member) for member in ("n2", "n3")}
 
 
 def test_only_the_vote_for_the_local_node_is_handed_over_and_only_after_its_sync():

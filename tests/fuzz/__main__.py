@@ -6,10 +6,10 @@ from functools import partial
 from tests.fuzz.campaign import BLOCK_COUNT, run
 from tests.parts import Ended, parse_arguments, spans, work_off
 
-_SHOTS_A_PART = 40 * BLOCK_COUNT
+_CASES_PER_PART = 40 * BLOCK_COUNT
 
 
-def shoot(seed: int, first: int, end: int) -> Ended:
+def run_cases(seed: int, first: int, end: int) -> Ended:
     """Run these fuzz cases, and describe the first failure."""
     finding = run(end, seed, first).finding
     if finding is None:
@@ -23,7 +23,7 @@ def shoot(seed: int, first: int, end: int) -> Ended:
 if __name__ == "__main__":
     given = parse_arguments(ArgumentParser(prog="python -m tests.fuzz", description=__doc__), 100_000)
     parts = {
-        f"seed {given.seed}, shots {first:,} to {end - 1:,}": partial(shoot, given.seed, first, end)
-        for first, end in spans(given.count, _SHOTS_A_PART)
+        f"seed {given.seed}, shots {first:,} to {end - 1:,}": partial(run_cases, given.seed, first, end)
+        for first, end in spans(given.count, _CASES_PER_PART)
     }
     raise SystemExit(work_off(parts, given.kept) > 0)

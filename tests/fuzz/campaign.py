@@ -11,7 +11,7 @@ from random import Random
 from msgspec import Struct, field
 
 from tests.fuzz.range import TARGETS
-from tests.fuzz.shots import Shot
+from tests.fuzz.shots import Case
 
 BLOCK_COUNT = 250
 
@@ -40,38 +40,38 @@ def run(end: int, seed: int, first: int = 0) -> Result:
     """Run whole blocks from `first` to `end`, or until a case fails."""
     result = Result()
     for start in range(first, end, BLOCK_COUNT):
-        name, draw, shoot = _block(seed, start // BLOCK_COUNT)
+        name, draw, run_case = _block(seed, start // BLOCK_COUNT)
         for number in range(start, start + BLOCK_COUNT):
-            shot = draw()
-            result.ways[shot.way] += 1
+            case = draw()
+            result.ways[case.way] += 1
             result.targets[name] += 1
-            if wrong := shoot(shot):
-                shrunk = _shrink(seed, number, shot, wrong)
-                result.finding = Finding(number, name, shot.way, wrong, shot.channel, shot.payload.hex(), shrunk.hex())
+            if wrong := run_case(case):
+                shrunk = _shrink(seed, number, case, wrong)
+                result.finding = Finding(number, name, case.way, wrong, case.channel, case.payload.hex(), shrunk.hex())
                 return result
     return result
 
 
-def _block(seed: int, block: int) -> tuple[str, Callable[[], Shot], Callable[[Shot], str]]:
+def _block(seed: int, block: int) -> tuple[str, Callable[[], Case], Callable[[Case], str]]:
     """Return the name of a block's target, and its functions to generate and to run a case."""
     names = sorted(TARGETS)
     name = names[block % len(names)]
     target = TARGETS[name](Random(f"{seed}/{block}"))
-    return name, target.draw, target.shoot
+    return name, target.draw, target.run_case
 
 
-def replay(seed: int, number: int, payload: bytes | None = None) -> tuple[Shot, str]:
+def replay(seed: int, number: int, payload: bytes | None = None) -> tuple[Case, str]:
     """Replay a block up to this case, optionally replacing its payload. Return the case and its problem, if any."""
-    _, draw, shoot = _block(seed, number // BLOCK_COUNT)
+    _, draw, run_case = _block(seed, number // BLOCK_COUNT)
     for _ in range(number % BLOCK_COUNT):
-        shoot(draw())
-    shot = draw()
-    return shot, shoot(shot if payload is None else Shot(shot.way, shot.channel, payload, shot.expected))
+        run_case(draw())
+    case = draw()
+    return case, run_case(case if payload is None else Case(case.way, case.channel, payload, case.expected))
 
 
-def _shrink(seed: int, number: int, shot: Shot, wrong: str) -> bytes:
+def _shrink(seed: int, number: int, case: Case, wrong: str) -> bytes:
     """Remove parts of the payload as long as it still causes the same problem."""
-    payload, length, tries = shot.payload, max(1, len(shot.payload) // 2), 0
+    payload, length, tries = case.payload, max(1, len(case.payload) // 2), 0
     while length and tries < 60:
         for start in range(0, len(payload), length):
             tries += 1

@@ -25,7 +25,7 @@ from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.loop import Loop
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.actors.stage import CHANNELS, Stage
-from tests.fuzz.shots import ANYTHING, BAD_JSON, DUPLICATE, JSON_KINDS, STORES, Gunner, Shot
+from tests.fuzz.shots import ANYTHING, BAD_JSON, DUPLICATE, JSON_KINDS, STORES, Case, CaseGenerator
 
 _BALLOT = Ballot(1, "n2")
 
@@ -36,7 +36,7 @@ class Target:
     def __init__(self, kind: type[Cycle], chance: Random) -> None:
         self._kind = kind
         self._sequences: dict[str, int] = {}
-        self._gunner = Gunner(chance, self._sequences, takes_json=kind is ProposerCycle)
+        self._generator = CaseGenerator(chance, self._sequences, takes_json=kind is ProposerCycle)
         self._set_up()
 
     def _set_up(self) -> None:
@@ -61,46 +61,48 @@ class Target:
         self.stage.put_frame(CHANNELS.outgoing(ACCEPTORS, "n2"), payload)
         self.stage.drain()
 
-    def draw(self) -> Shot:
+    def draw(self) -> Case:
         """Generate the next case."""
-        return self._gunner.draw()
+        return self._generator.draw()
 
-    def shoot(self, shot: Shot) -> str:
+    def run_case(self, case: Case) -> str:
         """Deliver the case to the actor. Return what it did wrong, or an empty string."""
         before = self._report
-        self.stage.put_frame(shot.channel, shot.payload)
+        self.stage.put_frame(case.channel, case.payload)
         try:
             self.stage.drain()
         except InvariantViolation:
             # A valid frame with arbitrary content acts like a lying member. It may stop a node, which must then not
             # continue.
             self._set_up()
-            return "" if shot.expected == ANYTHING else "an invariant was violated"
+            return "" if case.expected == ANYTHING else "an invariant was violated"
         except Exception as error:
             return f"it crashed: {type(error).__name__}: {error}"
         self._report = self._actor.report()
-        if shot.expected == ANYTHING:
+        if case.expected == ANYTHING:
             self.stage.journal.clear()
             return ""
         counted = Counter(self._report["refused"]) - Counter(before["refused"])
-        wrong = _misjudged(shot, counted, self._report["duplicates"] - before["duplicates"]) or self._consequences(shot)
+        wrong = _miscounted(case, counted, self._report["duplicates"] - before["duplicates"]) or self._consequences(
+            case
+        )
         return wrong or ("" if _state(self._report) == _state(before) else f"its state changed to {self._report}")
 
-    def _consequences(self, shot: Shot) -> str:
+    def _consequences(self, case: Case) -> str:
         """Describe anything that the actor wrongly wrote or sent."""
         writes, said = self.stage.writes, self.stage.said
         announced = len(self.stage.journal) - len(writes) - len(said)
         self.stage.journal.clear()
         if writes:
             return f"it wrote {writes}"
-        if shot.expected == "stranger":
+        if case.expected == "stranger":
             said = [message for message in said if not isinstance(message, StoreMismatch)]
-        if shot.expected == "other members":
+        if case.expected == "other members":
             # It may have missed a membership change, and asks about it.
             said = [message for message in said if not isinstance(message, Members)]
         if said:
             return f"it said {said}"
-        return "" if announced <= (shot.expected == BAD_JSON) else "it announced something"
+        return "" if announced <= (case.expected == BAD_JSON) else "it announced something"
 
 
 class ClientTarget:
@@ -111,24 +113,24 @@ class ClientTarget:
             Loop(0.0), MemoryTransport(MemoryHub()), "demo", "client-1", codec=Codec("demo"), random=Random(0)
         )
         self._sequences = dict.fromkeys(STORES, 1)
-        self._gunner = Gunner(chance, self._sequences, takes_json=False)
-        self._heard: list[object] = []
+        self._generator = CaseGenerator(chance, self._sequences, takes_json=False)
+        self._received: list[object] = []
 
-    def draw(self) -> Shot:
+    def draw(self) -> Case:
         """Generate the next case that a client can detect. A client tracks neither members nor stores."""
-        while (shot := self._gunner.draw()).way in _NOT_FOR_CLIENTS:
+        while (case := self._generator.draw()).way in _NOT_FOR_CLIENTS:
             pass
-        return shot
+        return case
 
-    def shoot(self, shot: Shot) -> str:
+    def run_case(self, case: Case) -> str:
         """Deliver the case to the connection. Return what it did wrong, or an empty string."""
         refused = Counter(self._connection.refused)
         try:
-            self._connection.hear(shot.channel, shot.payload)
+            self._connection.hear(case.channel, case.payload)
         except Exception as error:
             return f"it crashed: {type(error).__name__}: {error}"
         counted = self._connection.refused - refused
-        return "" if shot.expected == ANYTHING else _misjudged(shot, counted, 0)
+        return "" if case.expected == ANYTHING else _miscounted(case, counted, 0)
 
 
 _NOT_FOR_CLIENTS = (
@@ -155,15 +157,15 @@ def _state(report: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _misjudged(shot: Shot, counted: Counter[str], repeated: int) -> str:
+def _miscounted(case: Case, counted: Counter[str], repeated: int) -> str:
     """Describe how the case was miscounted, or return an empty string."""
-    if shot.expected == DUPLICATE:
+    if case.expected == DUPLICATE:
         return (
             ""
             if not counted and repeated == 1
             else f"counted as {dict(counted)} and {repeated} duplicates, not as a duplicate"
         )
-    kinds = JSON_KINDS if shot.expected == BAD_JSON else (shot.expected,)
+    kinds = JSON_KINDS if case.expected == BAD_JSON else (case.expected,)
     if sum(counted.values()) == 1 and all(kind in kinds for kind in counted) and not repeated:
         return ""
-    return f"counted as {dict(counted)} and {repeated} duplicates, not as {shot.expected}"
+    return f"counted as {dict(counted)} and {repeated} duplicates, not as {case.expected}"

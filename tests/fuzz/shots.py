@@ -27,7 +27,7 @@ STORES = ("acceptor", "log")
 BAD_JSON = "bad JSON"
 
 # An oversized frame is expensive to build, so each generator produces only one, as the case with this number.
-_TOO_LARGE_SHOT = 200
+_TOO_LARGE_CASE = 200
 _ILLEGAL_NUMBERS: tuple[Any, ...] = (
     -1,
     2**62,
@@ -93,7 +93,7 @@ _REFUSED_JSON = (
 JSON_KINDS = ("not a proposal", "decree", "id", "value")
 
 
-class Shot(Struct, frozen=True):
+class Case(Struct, frozen=True):
     """A payload on a channel. `way` names the corruption, and `expected` the kind of rejection to be counted."""
 
     way: str
@@ -107,14 +107,14 @@ def _is_numbered(envelope: Envelope) -> bool:
     return not isinstance(envelope.messages[0].message, RollbackMessage)
 
 
-class Gunner:
+class CaseGenerator:
     """Generates cases for one actor, which knows the stores of n2 and has received its frames up to `sequences`."""
 
     def __init__(self, chance: Random, sequences: dict[str, int], *, takes_json: bool) -> None:
         self._chance = chance
         self._sequences = sequences
-        self._shot_count = 0
-        self._ways: tuple[Callable[[], Shot], ...] = (
+        self._case_count = 0
+        self._ways: tuple[Callable[[], Case], ...] = (
             self._raw,
             self._other_version,
             self._signed,
@@ -136,10 +136,10 @@ class Gunner:
             *((self._on_the_json_channel,) * 3 if takes_json else ()),
         )
 
-    def draw(self) -> Shot:
+    def draw(self) -> Case:
         """Generate the next case."""
-        self._shot_count += 1
-        if self._shot_count == _TOO_LARGE_SHOT:
+        self._case_count += 1
+        if self._case_count == _TOO_LARGE_CASE:
             return self._too_large()
         return self._chance.choice(self._ways)()
 
@@ -156,59 +156,59 @@ class Gunner:
     def _group(self) -> str:
         return self._chance.choice((LOG, LOG, "decree:colour", "decree:", "decree:" + "x" * 249, "other", "\x00"))
 
-    def _spoiled(self, expected: str, way: str, **changes: Any) -> Shot:
+    def _corrupted(self, expected: str, way: str, **changes: Any) -> Case:
         channel, envelope = self._envelope()
-        return Shot(way, channel, CODEC.encode(replace(envelope, **changes)), expected)
+        return Case(way, channel, CODEC.encode(replace(envelope, **changes)), expected)
 
     # ---- frames ------------------------------------------------------------------------------------------------------
 
-    def _raw(self) -> Shot:
+    def _raw(self) -> Case:
         payload = self._chance.randbytes(self._chance.choice((0, 1, 3, 4, 20, 400)))
         way = "raw after a header" if self._chance.random() < 0.5 else "raw"
         payload = HEADER + b"\xc1" + payload if way != "raw" else b"x" + payload
-        return Shot(way, CHANNELS.outgoing(ACCEPTORS, "n2"), payload, "undecodable" if way != "raw" else "not a frame")
+        return Case(way, CHANNELS.outgoing(ACCEPTORS, "n2"), payload, "undecodable" if way != "raw" else "not a frame")
 
-    def _other_version(self) -> Shot:
+    def _other_version(self) -> Case:
         channel, envelope = self._envelope()
         version = self._chance.choice((0, WIRE_VERSION - 1, LATEST_WIRE_VERSION + 1, 255))
-        return Shot(
+        return Case(
             "another wire version", channel, b"rp" + bytes((version,)) + CODEC.encode(envelope)[3:], "wire version"
         )
 
-    def _signed(self) -> Shot:
+    def _signed(self) -> Case:
         channel, envelope = self._envelope()
-        return Shot("signed for others", channel, Codec("demo", b"secret").encode(envelope), "signature")
+        return Case("signed for others", channel, Codec("demo", b"secret").encode(envelope), "signature")
 
-    def _truncated(self) -> Shot:
+    def _truncated(self) -> Case:
         channel, envelope = self._envelope()
         frame = CODEC.encode(envelope)
         length = self._chance.randrange(len(frame))
-        return Shot("truncated", channel, frame[:length], "undecodable" if length >= len(HEADER) else "not a frame")
+        return Case("truncated", channel, frame[:length], "undecodable" if length >= len(HEADER) else "not a frame")
 
-    def _extended(self) -> Shot:
+    def _extended(self) -> Case:
         channel, envelope = self._envelope()
-        return Shot(
+        return Case(
             "longer than its envelope", channel, CODEC.encode(envelope) + self._chance.randbytes(3), "undecodable"
         )
 
-    def _too_large(self) -> Shot:
+    def _too_large(self) -> Case:
         channel, envelope = self._envelope()
-        return Shot("too large", channel, CODEC.encode(envelope) + bytes(FRAME_BYTES), "too large")
+        return Case("too large", channel, CODEC.encode(envelope) + bytes(FRAME_BYTES), "too large")
 
-    def _flipped(self) -> Shot:
+    def _flipped(self) -> Case:
         channel, envelope = self._envelope()
         frame = bytearray(CODEC.encode(envelope))
         for _ in range(self._chance.choice((1, 1, 2, 8))):
             frame[self._chance.randrange(len(frame))] ^= 1 << self._chance.randrange(8)
         return self._refused_or_raw("flipped bits", channel, bytes(frame))
 
-    def _spliced(self) -> Shot:
+    def _spliced(self) -> Case:
         channel, one = self._envelope()
         frame, other = CODEC.encode(one), CODEC.encode(self._envelope()[1])
         spliced = frame[: self._chance.randrange(4, len(frame))] + other[self._chance.randrange(4, len(other)) :]
         return self._refused_or_raw("two frames spliced", channel, spliced)
 
-    def _refused_or_raw(self, way: str, channel: str, frame: bytes) -> Shot:
+    def _refused_or_raw(self, way: str, channel: str, frame: bytes) -> Case:
         """Return a case for the damaged frame.
 
         If it is still valid, the damage is undetectable, so use random bytes.
@@ -216,95 +216,97 @@ class Gunner:
         try:
             CODEC.decode(frame)
         except MalformedError as error:
-            return Shot(way, channel, frame, error.kind)
+            return Case(way, channel, frame, error.kind)
         return self._raw()
 
     # ---- envelopes ---------------------------------------------------------------------------------------------------
 
-    def _other_cluster(self) -> Shot:
-        return self._spoiled(
+    def _other_cluster(self) -> Case:
+        return self._corrupted(
             "other cluster", "another cluster", cluster=self._chance.choice(("", "Demo", "demo ", "x" * 64))
         )
 
-    def _other_source(self) -> Shot:
-        return self._spoiled(
+    def _other_source(self) -> Case:
+        return self._corrupted(
             "forged", "another source in the body", source=self._chance.choice(("n1", "n3", "", "N2", "client-1"))
         )
 
-    def _client_as_member(self) -> Shot:
-        return self._spoiled("forged", "a client that calls itself a member", store="", store_id="", quorum="")
+    def _client_as_member(self) -> Case:
+        return self._corrupted("forged", "a client that calls itself a member", store="", store_id="", quorum="")
 
-    def _other_members(self) -> Shot:
-        return self._spoiled(
+    def _other_members(self) -> Case:
+        return self._corrupted(
             "other members", "a node with other members", quorum=self._chance.choice(("", "0" * 16, FINGERPRINT[:15]))
         )
 
-    def _stranger(self) -> Shot:
-        return self._spoiled("stranger", "a node on another disk", store_id=self._chance.choice(("another", "x" * 64)))
+    def _stranger(self) -> Case:
+        return self._corrupted(
+            "stranger", "a node on another disk", store_id=self._chance.choice(("another", "x" * 64))
+        )
 
-    def _replayed(self) -> Shot:
+    def _replayed(self) -> Case:
         store = self._chance.choice(STORES)
         channel, envelope = self._envelope(store)
         while not _is_numbered(envelope):
             channel, envelope = self._envelope(store)
         number = self._sequences[store]
-        life, sequence = self._chance.choice(((1, number), (1, number), (0, number + 1), (0, 2**61)))
-        return Shot(
-            "replayed", channel, CODEC.encode(replace(envelope, incarnation=life, sequence=sequence)), DUPLICATE
+        incarnation, sequence = self._chance.choice(((1, number), (1, number), (0, number + 1), (0, 2**61)))
+        return Case(
+            "replayed", channel, CODEC.encode(replace(envelope, incarnation=incarnation, sequence=sequence)), DUPLICATE
         )
 
     # ---- fields ------------------------------------------------------------------------------------------------------
 
-    def _out_of_bounds(self) -> Shot:
+    def _out_of_bounds(self) -> Case:
         illegal = self._chance.choice(_ILLEGAL_NUMBERS)
         return self._with_leaf("a number that is none", lambda leaf: type(leaf) is int, msgspec.msgpack.encode(illegal))
 
-    def _foreign_part(self) -> Shot:
+    def _foreign_part(self) -> Case:
         # Booleans and bytes do not accept these values either, but the empty ones of an absent field cannot be
         # replaced.
         return self._with_leaf(
             "a foreign part", lambda leaf: type(leaf) in (int, str, bytes, bool), self._chance.choice(_FOREIGN)
         )
 
-    def _text_too_long(self) -> Shot:
+    def _text_too_long(self) -> Case:
         channel, envelope = self._envelope()
         field, length = self._chance.choice(
             (("source", 65), ("store", 17), ("store_id", 65), ("cluster", 65), ("quorum", 17))
         )
         frame = CODEC.encode(replace(envelope, **{field: "n" * self._chance.choice((length, length + 1, 70_000))}))
-        return Shot("a text too long", channel, frame, "undecodable")
+        return Case("a text too long", channel, frame, "undecodable")
 
-    def _no_group(self) -> Shot:
+    def _no_group(self) -> Case:
         channel, envelope = self._envelope()
         messages = tuple(
             replace(group_message, group=self._chance.choice(("", "g" * 257))) for group_message in envelope.messages
         )
-        return Shot("a group that is none", channel, CODEC.encode(replace(envelope, messages=messages)), "undecodable")
+        return Case("a group that is none", channel, CODEC.encode(replace(envelope, messages=messages)), "undecodable")
 
-    def _with_leaf(self, way: str, fits: Callable[[Any], bool], part: bytes) -> Shot:
+    def _with_leaf(self, way: str, fits: Callable[[Any], bool], part: bytes) -> Case:
         """Return a case with one leaf of the frame replaced by other MessagePack."""
         channel, envelope = self._envelope()
         whole = msgspec.msgpack.decode(msgspec.msgpack.encode(envelope))
         places = [place for place in _leaves(whole) if fits(place[0][place[1]])]
         parent, index = self._chance.choice(places)
         parent[index] = _MARK
-        return Shot(way, channel, HEADER + msgspec.msgpack.encode(whole).replace(_MARK_BYTES, part, 1), "undecodable")
+        return Case(way, channel, HEADER + msgspec.msgpack.encode(whole).replace(_MARK_BYTES, part, 1), "undecodable")
 
-    def _at_the_bounds(self) -> Shot:
+    def _at_the_bounds(self) -> Case:
         """Return a valid frame whose fields have extreme and unusual values."""
         store = self._chance.choice(STORES)
         channel, envelope = self._envelope(store)
         if _is_numbered(envelope):
             self._sequences[store] = envelope.sequence
-        return Shot("fields at their bounds", channel, CODEC.encode(envelope), ANYTHING)
+        return Case("fields at their bounds", channel, CODEC.encode(envelope), ANYTHING)
 
     # ---- the JSON channel --------------------------------------------------------------------------------------------
 
-    def _on_the_json_channel(self) -> Shot:
+    def _on_the_json_channel(self) -> Case:
         text = self._chance.choice(_REFUSED_JSON)
         if self._chance.random() < 0.3:
             text = b"\xff" + self._chance.randbytes(self._chance.choice((0, 10, 300)))
-        return Shot("the JSON channel", CHANNELS.json_channel(PROPOSE), text, BAD_JSON)
+        return Case("the JSON channel", CHANNELS.json_channel(PROPOSE), text, BAD_JSON)
 
 
 def _leaves(whole: list[Any]) -> list[tuple[list[Any], int]]:

@@ -36,9 +36,9 @@ def test_every_corrupted_frame_is_rejected_and_counted() -> None:
 
 
 def test_a_replayed_case_is_identical() -> None:
-    shot, wrong = replay(SEED, 777)
+    case, wrong = replay(SEED, 777)
     assert wrong == ""
-    assert replay(SEED, 777)[0] == shot
+    assert replay(SEED, 777)[0] == case
 
 
 # ---- mutants ---------------------------------------------------------------------------------------------------------
@@ -58,7 +58,7 @@ def _counted_as_one(rejections: Rejections, kind: str, sender: str, reason: str)
     rejections.refused["refused"] += 1
 
 
-class _HalfBelieving:
+class _LenientDecoder:
     """A decoder that returns an envelope even for a damaged frame."""
 
     def decode(self, body: bytes) -> Envelope:
@@ -68,12 +68,12 @@ class _HalfBelieving:
             return Envelope("demo", "n2", "log", "store-of-n2-log", 1, 2**40, ())
 
 
-def _hear_uncounted(connection: Connection, channel: str, payload: bytes, hear=Connection.hear) -> None:
+def _receive_uncounted(connection: Connection, channel: str, payload: bytes, hear=Connection.hear) -> None:
     with patch.object(connection, "refused", connection.refused.copy()):
         hear(connection, channel, payload)
 
 
-class _Surprising:
+class _CrashingDecoder:
     """A decoder that raises an unexpected exception."""
 
     def decode(self, body: bytes) -> Envelope:
@@ -91,7 +91,7 @@ def _decode_signed(codec: Codec, frame: bytes, channel: str = "") -> Envelope:
     return _decode(codec, frame[:3] + b"\0" + frame[4:], channel)
 
 
-PLANTED: dict[str, Callable[[], AbstractContextManager[Any]]] = {
+MUTANTS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
     "the source in the body is believed": lambda: patch.object(Channels, "sender", lambda channel: _BodySource()),
     "a bound is not checked": lambda: patch(
         "redpaxos.paxos.messages.codec._decoder", msgspec.msgpack.Decoder(_LooseEnvelope)
@@ -99,10 +99,12 @@ PLANTED: dict[str, Callable[[], AbstractContextManager[Any]]] = {
     "a refusal is not counted": lambda: patch.object(Rejections, "refuse", _uncounted),
     "every refusal is counted as one kind": lambda: patch.object(Rejections, "refuse", _counted_as_one),
     "a replayed frame is fresh": lambda: patch.object(DuplicateFilter, "is_fresh", lambda *arguments: True),
-    "damage is half believed": lambda: patch("redpaxos.paxos.messages.codec._decoder", _HalfBelieving()),
-    "an error of the decoder is let through": lambda: patch("redpaxos.paxos.messages.codec._decoder", _Surprising()),
+    "damage is half believed": lambda: patch("redpaxos.paxos.messages.codec._decoder", _LenientDecoder()),
+    "an error of the decoder is let through": lambda: patch(
+        "redpaxos.paxos.messages.codec._decoder", _CrashingDecoder()
+    ),
     "a signature is not looked at": lambda: patch.object(Codec, "decode", _decode_signed),
-    "a client does not count": lambda: patch.object(Connection, "hear", _hear_uncounted),
+    "a client does not count": lambda: patch.object(Connection, "hear", _receive_uncounted),
     "the JSON channel takes any depth": lambda: patch.object(json_channels, "_DEPTH", 10**9),
     "the JSON channel takes any id": lambda: patch.object(json_channels, "_ID_CHARACTERS", 10**9),
 }
@@ -120,11 +122,11 @@ class _BodySource:
         return False
 
 
-@pytest.mark.parametrize("name", PLANTED)
+@pytest.mark.parametrize("name", MUTANTS)
 @pytest.mark.slow
 def test_a_mutant_is_caught_and_shrunk_to_a_payload_that_reproduces_it(name: str) -> None:
     """This is slow, because shrinking replays many smaller payloads."""
-    with PLANTED[name]():
+    with MUTANTS[name]():
         finding = run(40 * BLOCK_COUNT, SEED).finding
         assert len(finding.shrunk_hex) <= len(finding.payload_hex)
         assert replay(SEED, finding.number)[1] == finding.wrong

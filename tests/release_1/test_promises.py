@@ -95,11 +95,11 @@ def test_each_command_ends_with_the_same_exit_code_and_prints_the_same_keys(url:
 
 def test_the_json_channels_have_the_same_names_and_keys(url: str, redis_server: RedisServer) -> None:
     transport = open_transport(url)
-    heard: list[tuple[str, bytes]] = []
+    received: list[tuple[str, bytes]] = []
     arrived = threading.Event()
 
     def deliver(channel: str, payload: bytes) -> None:
-        heard.append((channel, payload))
+        received.append((channel, payload))
         arrived.set()
 
     for channel in ("chosen", "rejected"):
@@ -108,7 +108,7 @@ def test_the_json_channels_have_the_same_names_and_keys(url: str, redis_server: 
         arrived.clear()
         redis_server.cli("PUBLISH", "redpaxos:out:propose", json.dumps(proposal))
         assert arrived.wait(10), name
-        channel, payload = heard[-1]
+        channel, payload = received[-1]
         then = OUTPUTS[f"channel {name}"]
         assert (channel, gone(then["json"], keys(json.loads(payload)), name)) == (then["exit code"], [])
     transport.close()

@@ -50,11 +50,11 @@ def test_each_call_counts_once_and_a_new_member_with_other_code_runs_no_old_call
     stop = threading.Event()
 
     def keep_calling(prefix, note):
-        told = []
+        noted = []
         while not stop.wait(0.01):
-            told.append(f"{prefix} {len(told)}")
-            note(told[-1])
-        return told
+            noted.append(f"{prefix} {len(noted)}")
+            note(noted[-1])
+        return noted
 
     with cluster.client() as client, releases[4].client(cluster) as old, ThreadPoolExecutor() as pool:
         ledger = client.machine("ledger").proxy(Ledger, timeout=60)
@@ -76,10 +76,10 @@ def test_each_call_counts_once_and_a_new_member_with_other_code_runs_no_old_call
             eventually(lambda: not Health(client.status()).why_unhealthy(leader), 60)
         finally:
             stop.set()
-        told = ["first", *(name for caller in callers for name in caller.result())]
+        noted = ["first", *(name for caller in callers for name in caller.result())]
         client.transfer_lead(leader, timeout=20)
-        assert ledger.all() == dict.fromkeys(told, 1)
-        assert ledger.note("last") == -len(told) - 1
+        assert ledger.all() == dict.fromkeys(noted, 1)
+        assert ledger.note("last") == -len(noted) - 1
         assert "received the state before slot" in cluster.log(leader).read_text()
         assert cluster.ended() == {}
 

@@ -155,10 +155,10 @@ def test_a_counterexample_is_drawn_as_a_sequence_diagram() -> None:
 class CountsForever(DecreeProposer):
     """Counts all messages, without a bound."""
 
-    heard_count = 0
+    received_count = 0
 
     def handle(self, source: str, message: DecreeProposerMessage) -> Effects:
-        self.heard_count += 1
+        self.received_count += 1
         return super().handle(source, message)
 
 

@@ -45,12 +45,20 @@ def history_of(count: int, keys: int, clients: int, seed: int) -> list[Operation
         begun.append((instant, number, client, invoked, None if is_unknown else responded))
         heappush(ready, (responded + 1, client))
     operations = []
-    for _, number, client, invoked, heard in sorted(begun):
+    for _, number, client, invoked, response_time in sorted(begun):
         key, verb = f"key{rng.randrange(keys)}", rng.choice(("get", "get", "put", "compare_and_set"))
         asked, output = store.run(key, verb, f"value{number}", rng.random() < 0.3)
-        outcome = RecordedOutcome.UNKNOWN if heard is None else RecordedOutcome.DONE
+        outcome = RecordedOutcome.UNKNOWN if response_time is None else RecordedOutcome.DONE
         operations.append(
-            Operation(f"client{client}", key, asked, None if heard is None else output, invoked, heard, outcome)
+            Operation(
+                f"client{client}",
+                key,
+                asked,
+                None if response_time is None else output,
+                invoked,
+                response_time,
+                outcome,
+            )
         )
     return operations
 

@@ -59,7 +59,7 @@ def test_a_new_member_that_took_over_a_vote_keeps_the_decision() -> None:
     assert [(one.request.id, one.entries[0].id) for one in result.told[:2]] == [("blue", "blue"), ("red", "blue")]
 
 
-TWO_AT_ONCE = Plan(
+TWO_NEW_MEMBERS = Plan(
     seed=1,
     nodes=(*map(NodePlan, NAMES), NodePlan("z1", comes_later=True), NodePlan("z2", comes_later=True)),
     members=NAMES,
@@ -83,7 +83,7 @@ The log is truncated, so both need the state before they vote.
 @pytest.mark.slow
 def test_new_members_get_the_state_although_no_node_can_lead_before_they_vote() -> None:
     for seed in range(2):
-        result = run(plan=replace(TWO_AT_ONCE, seed=seed))
+        result = run(plan=replace(TWO_NEW_MEMBERS, seed=seed))
         assert result.violation is None, result.report()
         assert result.fired["state lacked"] > 1
 

@@ -126,15 +126,15 @@ def test_a_store_that_has_stopped_leaves_the_files_that_took_its_place_alone(ope
 
 
 @pytest.fixture
-def lone_node(data):
+def single_node(data):
     config = NodeConfig("n1", "demo", ("n1",))
     with Node(config, memory_network(), disk_stores(data, config)) as node, node.connect(timeout=60) as client:
         client.kv.put("key", b"before")
         yield node, client
 
 
-def test_a_node_whose_directory_is_gone_stops_and_confirms_no_write(lone_node, data):
-    node, client = lone_node
+def test_a_node_whose_directory_is_gone_stops_and_confirms_no_write(single_node, data):
+    node, client = single_node
     delete(data)
     with pytest.raises(RedpaxosError):
         client.kv.put("key", b"after", timeout=0.2)
@@ -142,8 +142,8 @@ def test_a_node_whose_directory_is_gone_stops_and_confirms_no_write(lone_node, d
         node.wait(60)
 
 
-def test_an_idle_node_stops_at_its_next_report(lone_node, data):
-    node, _ = lone_node
+def test_an_idle_node_stops_at_its_next_report(single_node, data):
+    node, _ = single_node
     delete(data / "log.sqlite3")
     with suppress(TimeoutError):
         node.reports(0)

@@ -211,18 +211,18 @@ def test_a_store_that_needs_more_files_than_the_process_may_open_is_not_refused_
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     lowest = os.open(os.devnull, os.O_RDONLY)
     os.close(lowest)
-    told = []
+    errors = []
     for free in range(20):
         resource.setrlimit(resource.RLIMIT_NOFILE, (lowest + free, limits[1]))
         try:
             open_store(quick_path / f"{free}.sqlite3").close()
             break
         except StorageError as error:
-            told.append(str(error))
+            errors.append(str(error))
         finally:
             resource.setrlimit(resource.RLIMIT_NOFILE, limits)
-    assert len(told) > 3
-    assert [line for line in told if "ulimit -n" not in line] == []
+    assert len(errors) > 3
+    assert [line for line in errors if "ulimit -n" not in line] == []
 
 
 def test_every_refusal_is_one_line(open_store: OpenStore, tmp_path: Path) -> None:
@@ -254,9 +254,9 @@ def test_a_failed_opening_unlocks_the_store(tmp_path: Path) -> None:
 
 def test_an_incarnation_on_a_stale_store_equals_none_of_the_earlier_ones(open_store: OpenStore, tmp_path: Path) -> None:
     first = open_store()
-    old_copy = copy_as_left_by_a_kill(tmp_path / "acceptor.sqlite3", tmp_path / "copy")
+    stale_copy = copy_as_left_by_a_kill(tmp_path / "acceptor.sqlite3", tmp_path / "copy")
     first.close()
-    second, restored = open_store(), open_store(old_copy)
+    second, restored = open_store(), open_store(stale_copy)
     assert second.identity.boot_count == restored.identity.boot_count == 2
     assert first.identity.incarnation < second.identity.incarnation != restored.identity.incarnation
 

@@ -81,8 +81,8 @@ class Actors:
         self._alike: dict[Any, int] = {}
         self._steps: dict[tuple[State, int], State | None] = {}
         self._renamed: dict[tuple[State, tuple[str, ...]], State] = {}
-        self._heard_kinds = {kind: _heard_kinds(case.make_driver(kind).role_group) for kind in case.kinds()}
-        self._hearers = {
+        self._received_kinds = {kind: _received_kinds(case.make_driver(kind).role_group) for kind in case.kinds()}
+        self._receivers = {
             ACCEPTORS: case.acceptors,
             PROPOSERS: case.proposers,
             LEARNERS: (*case.proposers, *case.learners),
@@ -148,8 +148,8 @@ class Actors:
 
     def reached_by(self, target: str, message: Message) -> Iterator[int]:
         """Yield the positions of the actors that receive a message to this target."""
-        for name in self._hearers.get(target, (target,)):
-            if name in self.names and type(message) in self._heard_kinds[self.case.kind_of(name)]:
+        for name in self._receivers.get(target, (target,)):
+            if name in self.names and type(message) in self._received_kinds[self.case.kind_of(name)]:
                 yield self.names.index(name)
 
 
@@ -269,7 +269,7 @@ class _History:
         return (Crashed(True), Crashed(False)) if self._driver.has_unsynced else (Crashed(True),)
 
 
-def _heard_kinds(role_group: RoleGroup) -> frozenset[type]:
+def _received_kinds(role_group: RoleGroup) -> frozenset[type]:
     return frozenset(kind for role in role_group.roles for kind in role.handles)
 
 

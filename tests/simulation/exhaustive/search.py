@@ -26,7 +26,7 @@ from tests.simulation.exhaustive.network import Network, System, Waiting
 from tests.simulation.exhaustive.verdict import judge
 
 _LONGEST_MOVE = 100
-_TOLD_COUNT = 10_000
+_PROGRESS_INTERVAL_COUNT = 10_000
 
 
 class EndlessError(Exception):
@@ -105,7 +105,7 @@ class _Search:
                 if self._checked_count == state_count:
                     return self._result(depth - 1)
                 self._checked_count += 1
-                if self._checked_count % _TOLD_COUNT == 0:
+                if self._checked_count % _PROGRESS_INTERVAL_COUNT == 0:
                     saw(self._checked_count)
                 if violation := self._violation(system):
                     return self._result(depth, system, violation)

@@ -116,17 +116,17 @@ class ScriptedCluster:
     def propose(self, proposer: str, value: str, *, command_id: str = "") -> None:
         """Let a proposer propose a value."""
         self._rows.append(ActorEvent(proposer, f"proposes {value}" if value else "proposes ''"))
-        self._hear(proposer, proposer, Propose((Command(command_id, value.encode()),)))
+        self._receive(proposer, proposer, Propose((Command(command_id, value.encode()),)))
 
     def lead(self, proposer: str) -> None:
         """Let a log's proposer start a campaign, as after an election."""
         self._rows.append(ActorEvent(proposer, "campaigns"))
-        self._hear(proposer, proposer, StartCampaign(ZERO))
+        self._receive(proposer, proposer, StartCampaign(ZERO))
 
     def submit(self, client: str, proposer: str, value: str) -> None:
         """Let a client submit a command to a proposer."""
         self._rows.append(ActorEvent(proposer, f"{client} submits {value}"))
-        self._hear(
+        self._receive(
             proposer, client, Submit((Command(f"{client}-id", value.encode()),), 1, self._context(proposer).incarnation)
         )
 
@@ -136,18 +136,18 @@ class ScriptedCluster:
         number = self._operation_counts[client] = self._operation_counts.get(client, 0) + 1
         operation = Operations(self._session(client), number, 0, KEY_VALUE, (encode(command),))
         actions = (OpenSession(client, 1, _SESSION_MILLISECONDS), operation) if number == 1 else (operation,)
-        self._hear(proposer, proposer, Propose(actions))
+        self._receive(proposer, proposer, Propose(actions))
 
     def leave(self, client: str, proposer: str) -> None:
         """Let a client close its session."""
         self._rows.append(ActorEvent(proposer, f"{client} leaves"))
-        self._hear(proposer, proposer, Propose((CloseSession(self._session(client)),)))
+        self._receive(proposer, proposer, Propose((CloseSession(self._session(client)),)))
 
     def read(self, client: str, proposer: str, key: str) -> None:
         """Let a client make a linearizable read of a key."""
         self._rows.append(ActorEvent(proposer, f"{client} reads {key}"))
         self._readings.setdefault(client, [])
-        self._hear(proposer, client, Read(1, KEY_VALUE, encode(Get(key)), linearizable=True))
+        self._receive(proposer, client, Read(1, KEY_VALUE, encode(Get(key)), linearizable=True))
 
     def expire(self, actor: str, timer: str) -> None:
         """Let a running timer expire."""
@@ -156,7 +156,7 @@ class ScriptedCluster:
             raise ScriptError(f"{actor} runs no timer {timer!r}, but {sorted(driver.timers)}\n{self.ladder()}")
         self._rows.append(ActorEvent(actor, f"{timer} timer"))
         driver.timers.discard(timer)
-        self._hear(actor, actor, Expired(timer))
+        self._receive(actor, actor, Expired(timer))
 
     def crash(self, actor: str) -> None:
         """Crash an actor, and restart it from what is certainly on its disk."""
@@ -168,9 +168,9 @@ class ScriptedCluster:
         """Start actors of a log, at first or after a crash."""
         for actor in actors:
             self._rows.append(ActorEvent(actor, "starts"))
-            self._hear(actor, actor, Begin())
+            self._receive(actor, actor, Begin())
             if LISTEN in self._drivers[actor].timers:
-                self._hear(actor, actor, Expired(LISTEN))
+                self._receive(actor, actor, Expired(LISTEN))
 
     def wipe(self, acceptor: str) -> None:
         """Replace an acceptor's disk by an empty one."""
@@ -271,7 +271,7 @@ class ScriptedCluster:
         admission = Admission(context, store_reader, f"{name}-disk-{self._disk_count[name] + 1}")
         return assembly.assemble_acceptor(context, self.group, store_reader, admission)
 
-    def _hear(self, actor: str, source: str, message: Message) -> None:
+    def _receive(self, actor: str, source: str, message: Message) -> None:
         try:
             effects = self._drivers[actor].hear(source, message)
         except InvariantViolation as violation:
@@ -286,7 +286,7 @@ class ScriptedCluster:
         ]
         for group_message in own:
             group_message.delivered_count += 1
-            self._hear(actor, actor, group_message.message)
+            self._receive(actor, actor, group_message.message)
 
     def _record_effects(self, actor: str, effects: Effects) -> None:
         for send in effects.send:
@@ -351,7 +351,7 @@ class ScriptedCluster:
         self._draw(messages, is_lost=False)
         for group_message in messages:
             group_message.delivered_count += 1
-            self._hear(group_message.target, group_message.source, group_message.message)
+            self._receive(group_message.target, group_message.source, group_message.message)
 
     def _draw(self, messages: Iterable[GroupMessage], *, is_lost: bool) -> None:
         """Draw one arrow for equal messages of one sender to several receivers."""

@@ -109,13 +109,13 @@ def damages(files: Files, seed: int = 0, stride: int = 1) -> Iterator[Damage]:
 
 
 def do_damage(
-    moment: Moment, chosen: Iterable[Damage], run: str, seed: int, directory: Path, *, mistake: str = ""
+    moment: Moment, chosen: Iterable[Damage], run: str, seed: int, directory: Path, *, mutant: str = ""
 ) -> DamageReport:
     """Open the store after each of these corruptions."""
     allowed = expected_answers(RUNS[run], seed)[moment.least : moment.most + 1]
     refused_count = harmless_count = 0
     believed: list[str] = []
-    opener = Opener(directory, RUNS[run], mistake)
+    opener = Opener(directory, RUNS[run], mutant)
     for damage in chosen:
         found = opener.open(damage.done_to(moment.files), moment.kind)
         if found.is_refused:

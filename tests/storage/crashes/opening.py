@@ -32,10 +32,10 @@ class Found(NamedTuple):
 class Opener:
     """Opens stores one at a time in its own directory, optionally with a mutant from `storage_mutants`."""
 
-    def __init__(self, directory: Path, run: Run, mistake: str = "") -> None:
+    def __init__(self, directory: Path, run: Run, mutant: str = "") -> None:
         self._directory = directory
         self._run = run
-        self._mistake = mistake
+        self._mutant = mutant
         # By the content of the database. Opening moves all records there, so stores with equal databases give equal
         # answers.
         self._answers: dict[bytes, bytes] = {}
@@ -44,7 +44,7 @@ class Opener:
         """Open the store on these files alone, and read everything."""
         put(files, self._directory)
         try:
-            with _small_filters(), storage_mutants.made(self._mistake):
+            with _small_filters(), storage_mutants.made(self._mutant):
                 return self._ask(kind)
         except (StoreDamagedError, StoreMismatchError) as error:
             return Found(f"refused: {error}", is_refused=True)

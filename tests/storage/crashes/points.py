@@ -87,12 +87,12 @@ def enumerate_points(
     directory: Path,
     *,
     stride: int = 1,
-    mistake: str = "",
+    mutant: str = "",
     stop_after: int = 10,
 ) -> Report:
     """Try every `stride`th call of a recording in every style, up to this many violations."""
     expected = expected_answers(RUNS[run], seed)
-    opener = Opener(directory, RUNS[run], mistake)
+    opener = Opener(directory, RUNS[run], mutant)
     found: dict[bytes, Found] = {}
     calls: set[int] = set()
     violations: list[Violation] = []

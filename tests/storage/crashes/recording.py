@@ -64,7 +64,7 @@ class Printed(NamedTuple):
 Event = Create | Write | Cut | Sync | Move | Remove | Printed
 
 
-def record(directory: Path, run: str, seed: int, mistake: str = "") -> list[Event]:
+def record(directory: Path, run: str, seed: int, mutant: str = "") -> list[Event]:
     """Record all incarnations of a run, one after the other, in one directory."""
     place = directory / "recorded"
     place.mkdir()
@@ -79,7 +79,7 @@ def record(directory: Path, run: str, seed: int, mistake: str = "") -> list[Even
             str(place),
             f"{run}/{number}",
             str(seed),
-            mistake,
+            mutant,
         ]
         subprocess.run([*_STRACE, "-o", str(trace), *command], cwd=_REPOSITORY, check=True, stdout=subprocess.DEVNULL)
         events += [Printed(("incarnation", str(number))), *_read(trace, place)]
