@@ -1,6 +1,6 @@
-"""Define the port of every transport, with its errors and counters.
+"""Define the transport interface, with its errors and counters.
 
-TransportError                perhaps published, unless it is one of these:
+TransportError                possibly published, unless it is one of these:
  +- TransportClosedError      not published: the transport is closed
  +- TransportDownError        not published: there is no connection
  +- PayloadTooLargeError      not published: the payload is over the transport's limit
@@ -16,13 +16,13 @@ MAX_PAYLOAD_BYTES = 16 * 1024 * 1024
 OPEN_FILES_ADVICE = "this process has too many open files, so raise its limit, ulimit -n"
 
 Deliver = Callable[[str, bytes], None]
-"""Called as deliver(channel, payload), from any thread; it only enqueues and never blocks or raises."""
+"""Called as deliver(channel, payload), from any thread; it must only enqueue, and never block or raise."""
 DeliverMany = Callable[[list[bytes]], None]
-"""Takes the place of many deliver calls for one channel. The list is in order of arrival, and never empty."""
+"""Replaces many deliver calls for one channel. The list is in order of arrival, and never empty."""
 
 
 class TransportError(Exception):
-    """Base of every error of a transport. Unless a subclass says otherwise, the payload may have been published."""
+    """The base class of transport errors. Unless a subclass says otherwise, the payload may have been published."""
 
 
 class TransportClosedError(TransportError):
@@ -38,29 +38,28 @@ class PayloadTooLargeError(TransportError):
 
 
 class TransportUrlError(TransportError):
-    """The server's URL is invalid; the message names it, the cause and a valid one."""
+    """The server's URL is invalid. The message includes the URL, the cause and a valid example."""
 
 
 class Transport(Protocol):
-    """Multicast payloads by channel name, with best effort.
+    """Multicast payloads by channel name, with best-effort delivery.
 
     - Payloads may be lost, duplicated, delayed or reordered; they are never altered or invented.
     - A publisher that subscribes to its own channel receives its own payloads.
     - A subscriber gets one deliver call at a time. A payload that matches both a name and a prefix is delivered once
       for each.
-    - The transport reconnects by itself, with bounded back-off, and keeps its subscriptions.
+    - The transport reconnects automatically, with bounded backoff, and keeps its subscriptions.
     """
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
         """Deliver every payload of a channel.
 
-        A name that ends in `*` stands for all channels with the prefix before it.
+        A name that ends in `*` matches all channels with the preceding prefix.
 
-        Returns once the subscription is in force. If the server does not answer, it returns earlier, and the
-        subscription begins later.
-        Raises TransportError if every server that it reaches refuses (an ACL), and TransportClosedError after close().
-        A server without patterns refuses every prefix but those that folding.py knows, whose channels it delivers only
-        by their prefix.
+        Returns once the subscription is active. If the server does not respond, it returns earlier, and the
+        subscription becomes active later. Raises TransportError if every reachable server rejects it (an ACL), and
+        TransportClosedError after close(). A server without patterns rejects every prefix except those that folding.py
+        supports, and delivers those channels only to subscribers of the prefix.
         """
         ...
 
@@ -83,7 +82,7 @@ class Transport(Protocol):
         ...
 
     def close(self) -> None:
-        """Stop delivering, and end every thread and connection; idempotent. No deliver call starts after it returns."""
+        """Stop delivering, and close all threads and connections; idempotent. No deliver call starts afterwards."""
         ...
 
 
@@ -94,7 +93,7 @@ class ServerStats:
     address: str  # Without credentials.
     problem: str  # Why there is no connection; empty if there is one.
     sent: int  # Payloads published there in the last second or so.
-    # The shortest round trip of a heartbeat: of the last few, and of this connection. None while there were too few.
+    # The minimum heartbeat round trip: recently, and over the connection's lifetime. None with too few samples.
     round_trip_seconds: float | None = None
     best_round_trip_seconds: float | None = None
     connect_problem: str = ""  # Why new connections keep failing while the open one works; empty if they do not.
@@ -102,13 +101,13 @@ class ServerStats:
 
 @dataclass(frozen=True, slots=True)
 class TransportStats:
-    """The servers and counters at one moment. The counters only grow."""
+    """A snapshot of the servers and counters. The counters only increase."""
 
     servers: tuple[ServerStats, ...]
-    reconnects: int  # Contacts with a server after the first.
-    gaps: int  # Subscriptions that were confirmed again: payloads may have been lost on their channels.
+    reconnects: int  # Connections to a server, not counting the first.
+    gaps: int  # Subscriptions that were re-established: payloads may have been lost on their channels.
     oversize: int  # Payloads dropped because they were over the limit.
-    loss: str = ""  # Why a connection was last lost, and what to do if that is known.
+    loss: str = ""  # Why a connection was last lost, and the remedy if one is known.
     cuts: int = 0  # How often a server closed only the subscribing connection, as Redis does to a slow subscriber.
     denied: tuple[str, ...] = ()  # The channels on which an ACL has recently denied a publish, each with its server.
     may_publish: bool = True  # False if every connected server denies the probe (redis/permissions.py).
@@ -127,35 +126,35 @@ class TransportStats:
 
 
 class ServerTransport(Transport, Protocol):
-    """A transport over servers, which may be away."""
+    """A transport that uses servers, which may be unreachable."""
 
     def stats(self) -> TransportStats:
-        """Return the servers and counters as they are now."""
+        """Return a snapshot of the servers and counters."""
         ...
 
 
 class Guest(Protocol):
-    """Work that runs on a transport's thread, which saves waking another thread for each payload.
+    """Work that runs on a transport's thread, which avoids waking another thread for each payload.
 
-    A client is such a guest. In one *pass* it does all its work that is due.
+    A client is such a guest. In each loop iteration it does all the work that is due.
     """
 
     def run_pass(self) -> float:
-        """Do what is due without blocking. Return after how many seconds the next pass is due."""
+        """Do the work that is due, without blocking. Return the seconds until the next call is due."""
         ...
 
     def end(self) -> None:
-        """Note that the transport is closed, and that no pass follows."""
+        """Notify the guest that the transport is closed, and that it will not be run again."""
         ...
 
 
 @runtime_checkable
 class HostingTransport(Protocol):
-    """A transport that delivers on a thread of its own, and can share that thread."""
+    """A transport that delivers on its own thread, and can share that thread."""
 
     def host(self, guest: Guest) -> tuple[Thread, Callable[[], None]] | None:
-        """Let the guest run a pass after each delivery.
+        """Run the guest on the transport's thread after each delivery.
 
-        Return the thread and a function that asks for a pass, or None if it has a guest.
+        Returns the thread and a function that wakes the guest, or None if the transport already has a guest.
         """
         ...

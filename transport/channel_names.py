@@ -1,7 +1,7 @@
 """Convert channel names between text and the bytes that Redis sees.
 
-A name that ends in `*` stands for every channel with the prefix before the star. Every other character stands for
-itself, also the glob characters of Redis.
+A name that ends in `*` matches every channel with the preceding prefix. All other characters are literal, including the
+glob characters of Redis.
 """
 
 import re
@@ -9,18 +9,18 @@ from collections.abc import Callable
 from operator import methodcaller
 
 HEARTBEAT_PREFIX = "redpaxos:heartbeat:"
-"""Begins the channels of the transports' own heartbeats. No subscriber gets those, even if its prefix covers them."""
+"""The prefix of the transports' heartbeat channels. Subscribers never receive these, even with a matching prefix."""
 
 _GLOB_CHARACTERS = re.compile(r"([\[\]?*\\])")
 
 
 def is_prefix(name: str) -> bool:
-    """Return whether the name stands for all channels with a prefix."""
+    """Return whether the name matches all channels with a prefix."""
     return name.endswith("*")
 
 
 encode_name: Callable[[str], bytes] = methodcaller("encode", "utf-8", "surrogateescape")
-"""Return a channel's name as the server sees it, with the undecodable bytes that decode_name() kept."""
+"""Encode a channel name for the server, restoring any undecodable bytes that decode_name() preserved."""
 
 
 def decode_name(channel: bytes) -> str:

@@ -1,15 +1,15 @@
-"""Keep a server's login up to date: from a file, from a command, or from the credential provider of a user's client.
+"""Keep a server's credentials up to date from a file, a command, or the credential provider of a user's client.
 
 That file, command or provider is the *source*.
 
-Each new connection asks the source, or joins a question that is under way. A command may take seconds, but a leader
-that is away for a third of a second is replaced. So the source runs on a thread of its own, and if it is slow, the
-connection tries the last answer first.
+Each new connection fetches credentials from the source, or joins a fetch in progress. A command may take seconds, but a
+leader that is unreachable for a third of a second is replaced. The source therefore runs on its own thread, and if it
+is slow, the connection tries the cached credentials first.
 
-A forked child keeps the last answer, but no question that is under way, because it lacks the thread that asks.
+A forked child keeps the cached credentials, but discards a fetch in progress, because it lacks the fetching thread.
 
-No message repeats what a source answered, nor a command's arguments or standard error, nor a provider's error: each may
-hold a secret.
+Messages never include a source's output, a command's arguments or standard error, or a provider's error, because any of
+them may contain a secret.
 """
 
 import atexit
@@ -32,87 +32,87 @@ from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.passwords import has_outer_space, in_utf8, warn_of_spaces
 
 SERVER_VARIABLE = "REDPAXOS_LOGIN_SERVER"
-"""Tells a login command which server the login is for."""
+"""The environment variable that tells a credentials command which server the credentials are for."""
 ASK_SECONDS = 30.0
-"""How long a source may take to answer."""
+"""The timeout for fetching credentials from a source."""
 
 _BRIEF_SECONDS = 0.1
-"""How long a connection waits for a new answer, if there is an old one to try."""
+"""How long a connection waits for new credentials, if it has cached ones to try."""
 _REST_SECONDS = 5.0
-"""The pause between two questions while connecting or the source fails, if the last answer may still be right."""
+"""The interval between fetches while connecting or fetching fails, if the cached credentials may still be valid."""
 _RETRY_SECONDS = 1.0
-"""The same pause if there is no answer yet, or the server has refused the last one."""
+"""The same interval if there are no credentials yet, or the server has rejected the cached ones."""
 _LOOK_SECONDS = 30.0
-"""How often the source is asked while no connection opens."""
+"""How often credentials are refreshed while no new connection is being opened."""
 _RENEW_SECONDS = 300.0
-"""The least age at which connections are replaced, if the source gives another token each time."""
+"""The minimum age at which connections are replaced, if the source returns a different token each time."""
 # How often a running command's output is read.
 _READ_SECONDS = 0.02
-# A longer answer is no login.
+# Longer output is rejected as invalid.
 _LOGIN_BYTES = 16 * 1024
 
 _log = logging.getLogger("redpaxos")
 
 _logins: "WeakSet[Login]" = WeakSet()
-# Keeps a fork from coming while a command starts. Popen waits for the end of a pipe, which that child would keep open.
+# Blocks forks while a command starts. Popen waits for EOF on a pipe, which the forked child would keep open.
 _no_fork = threading.RLock()
 
 
 @dataclass(frozen=True)
 class Credentials:
-    """One answer of a source: the arguments of AUTH."""
+    """The arguments of AUTH, as fetched from a source."""
 
     words: tuple[str | bytes, ...] = field(repr=False)
 
     def get_credentials(self) -> tuple[str | bytes, ...]:
-        """Return the arguments, as a credential provider of redis-py does."""
+        """Return the arguments, like a redis-py credential provider."""
         return self.words
 
     def hide_in(self, reply: str) -> str:
-        """Return a server's reply without the password, which it may repeat."""
+        """Redact the password from a server's reply, which may echo it."""
         return reply.replace(os.fsdecode(self.words[-1]), "…") if self.words and self.words[-1] else reply
 
 
 class Login:
-    """The changing login of one server, for any number of threads."""
+    """The rotating credentials of one server. This class is thread-safe."""
 
     def __init__(self, name: str, ask: Callable[[], Any], *, is_cheap: bool = False) -> None:
-        """`is_cheap` is for a file, which needs no pauses, and whose answer changes only for a reason."""
+        """`is_cheap` is for a file, which needs no rate limit, and whose content changes only on purpose."""
         self.name = name
         self._ask = ask
         self._is_cheap = is_cheap
-        self._answer: Credentials | None = None  # The last one; a later failure leaves it in use.
-        self._is_repeated = False  # Whether the last two answers were the same.
+        self._answer: Credentials | None = None  # The cached credentials; kept if a later fetch fails.
+        self._is_repeated = False  # Whether the last two fetches returned the same credentials.
         self.forget_questions()
         _logins.add(self)
 
     def forget_questions(self) -> None:
-        """Begin as if the source had never been asked, but keep its last answer. No other thread may use the login."""
+        """Reset the fetch state, but keep the cached credentials. No other thread may be using this object."""
         self._changed = threading.Condition()
-        self._error: Exception | None = None  # Why the last question failed.
+        self._error: Exception | None = None  # Why the last fetch failed.
         self._is_asking = False
         self._asked_at = -math.inf
-        self._rest_until = -math.inf  # Until then the source is not asked, unless a new answer is urgent.
-        self._retry_at = -math.inf  # Until then the source is not asked, even if a new answer is urgent.
+        self._rest_until = -math.inf  # No fetch starts before this time, unless it is urgent.
+        self._retry_at = -math.inf  # No fetch starts before this time, even if it is urgent.
 
     def get(self, refused: Credentials | None = None) -> Credentials:
-        """Return the login for a new connection; another one if the server has `refused` the last.
+        """Return the credentials for a new connection, fetching new ones if the server has `refused` the last.
 
         Raises the source's error.
         """
         with self._changed:
-            is_urgent = self._answer in (None, refused)  # There is no answer that the connection could try.
+            is_urgent = self._answer in (None, refused)  # There are no credentials that the connection could try.
             has_other_answer = refused is not None and not is_urgent
-            # Another connection has got a newer answer since the refused one, so the source need not be asked.
+            # Another connection has already fetched newer credentials, so no fetch is needed.
             if self._answer is not None and has_other_answer:
                 return self._answer
             may_ask_at = self._retry_at if is_urgent else self._rest_until
             if self._is_cheap or time.monotonic() >= may_ask_at:
                 self._start_asking()
-                # A server may refuse every answer, and a command must not run for each refusal.
+                # A server may reject all credentials, and a command must not run for each rejection.
                 if refused:
                     self._retry_at = self._asked_at + _RETRY_SECONDS
-            # An urgent caller waits beyond the command's own limit, because the command's error says more.
+            # An urgent caller waits beyond the command's own timeout, because the command's error is more informative.
             seconds = ASK_SECONDS + _RETRY_SECONDS if is_urgent else _BRIEF_SECONDS
             self._changed.wait_for(lambda: not self._is_asking, self._asked_at + seconds - time.monotonic())
             is_unanswered = self._is_asking or self._error is not None
@@ -125,19 +125,19 @@ class Login:
             raise self._error.with_traceback(None)
 
     def rest(self) -> None:
-        """Note that an attempt to connect has failed.
+        """Rate-limit fetches after a failed connection attempt.
 
-        The next ones follow quickly, and a command must not run for each.
+        Further attempts follow quickly, and a command must not run for each.
         """
         self._rest_until = max(self._rest_until, self._asked_at + _REST_SECONDS)
 
     def supersedes(self, used: object, age_seconds: float) -> bool:
-        """Return whether connections of this age and login should be replaced, before the server ends them."""
+        """Return whether to replace connections of this age and credentials before the server closes them."""
         is_look_due = self._is_cheap or time.monotonic() >= self._asked_at + _LOOK_SECONDS
         answer = self.get() if is_look_due else self._answer
         if answer == used:
             return False
-        # Some sources give another token at each question, so a new answer alone does not show that the old one ends.
+        # Some sources return a new token each time, so a change alone does not mean that the old token is expiring.
         is_real_change = self._is_cheap or self._is_repeated
         return is_real_change or age_seconds >= _RENEW_SECONDS
 
@@ -148,7 +148,7 @@ class Login:
             self._asked_at = time.monotonic()
 
     def _run(self) -> None:
-        """Ask the source once, and wake the threads that wait for the answer."""
+        """Fetch credentials once, and wake the threads that are waiting for them."""
         answer = self._answer
         error = None
         try:
@@ -160,7 +160,7 @@ class Login:
             now = time.monotonic()
             self._rest_until = now + _REST_SECONDS
             self._retry_at = now + _RETRY_SECONDS
-            # Only the first failure in a row is logged. Without an earlier answer, the caller gets the error instead.
+            # Only the first of consecutive failures is logged. Without cached credentials, the caller gets the error.
             if answer is not None and self._error is None:
                 _log.warning("%s; the previous credentials stay in use", raised, extra={"event": "redis_login_failed"})
         with self._changed:
@@ -170,7 +170,7 @@ class Login:
             self._changed.notify_all()
 
     def _warn_of_spaces(self, answer: Credentials) -> None:
-        """Warn of spaces around the user or the password, unless the last answer had some too."""
+        """Warn about spaces around the user or the password, unless the previous credentials had them too."""
         if self._answer is not None and any(map(has_outer_space, self._answer.words)):
             return
         for part, word in zip(("password", "user"), reversed(answer.words), strict=False):
@@ -178,9 +178,9 @@ class Login:
 
 
 class WithLogin:
-    """Servers, and the file or the command that has their login.
+    """Servers, together with the file or command that provides their credentials.
 
-    All transports that are opened with it share the answers.
+    All transports that are opened with it share the fetched credentials.
     """
 
     def __init__(self, servers: object, file: str = "", command: tuple[str, ...] = ()) -> None:
@@ -190,20 +190,20 @@ class WithLogin:
         self._logins: dict[str, Login] = {}
 
     def login_for(self, server: str, user: str | None) -> Login:
-        """Return the login of a server.
+        """Return the Login of a server.
 
-        `user` is the name in its URL, which counts if the source gives only a password.
+        `user` is the user name in its URL, which is used if the source returns only a password.
         """
         name = f"the login file {self.file}" if self.file else f"the login command {self.command[0]}"
         read = partial(_read_file, self.file) if self.file else partial(_run_command, self.command, server)
-        # Only the first Login for a server is kept, so that all its connections share the answers.
+        # Only the first Login for a server is kept, so that all its connections share the credentials.
         return self._logins.setdefault(server, Login(name, partial(_words, name, read, user), is_cheap=bool(self.file)))
 
 
 def _words(name: str, read: Callable[[], bytes], user: str | None) -> tuple[str | bytes, ...]:
     """Read a source, and return the arguments of AUTH.
 
-    The source gives a line with the password, which may follow a line with the user.
+    The source returns a line with the password, optionally preceded by a line with the user.
     """
     try:
         given = read()
@@ -224,7 +224,7 @@ def _words(name: str, read: Callable[[], bytes], user: str | None) -> tuple[str 
 
 
 def _describe(lines: list[bytes]) -> str:
-    """Say what is wrong with lines that are no login, without repeating them."""
+    """Describe invalid output without quoting it."""
     if len(lines) > 2:
         return f"{len(lines)} lines"
     return "an empty line" if lines else "nothing"
@@ -236,7 +236,7 @@ def _read_file(path: str) -> bytes:
 
 
 def _run_command(command: tuple[str, ...], server: str) -> bytes:
-    """Return what a command prints. It runs without a shell and without a terminal. Raises OSError if it fails."""
+    """Run a command without a shell or terminal, and return its output. Raises OSError if it fails."""
     environment = os.environ | {SERVER_VARIABLE: server}
     nothing = subprocess.DEVNULL
     given = bytearray()
@@ -248,7 +248,7 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
         )
     with child:
         assert child.stdout is not None
-        # The pipe may never end, if the command leaves an agent running. So the end of the command counts.
+        # The pipe may never reach EOF if the command leaves an agent running, so wait for the command to exit.
         collect = _collector(child.stdout.fileno(), given)
         # The command has a session of its own, so it would outlive this process unless it is killed at exit.
         end = atexit.register(partial(_end_group, child, os.getpid()))
@@ -261,7 +261,7 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
         if code is None:
             end()
         atexit.unregister(end)
-    if code == 0 or len(given) > _LOGIN_BYTES:  # The caller refuses an answer that is too long.
+    if code == 0 or len(given) > _LOGIN_BYTES:  # The caller rejects output that is too long.
         return bytes(given)
     if code is None:
         raise OSError(f"it did not exit within {ASK_SECONDS:g} s")
@@ -269,7 +269,7 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
 
 
 def _collector(pipe: int, output: bytearray) -> Callable[[], None]:
-    """Return a function that brings `output` up to date with a pipe, even one that never ends."""
+    """Return a function that appends a pipe's available data to `output`, without relying on EOF."""
 
     def read_available() -> None:
         with suppress(BlockingIOError):
@@ -290,7 +290,7 @@ def _collector(pipe: int, output: bytearray) -> Callable[[], None]:
 
 
 def _end_group(child: subprocess.Popen[bytes], parent: int) -> None:
-    """Kill a command and all that it started, but not from a fork of its parent."""
+    """Kill a command and its process group. Does nothing in a fork of the parent."""
     if os.getpid() == parent:
         with suppress(OSError):
             if hasattr(os, "killpg"):

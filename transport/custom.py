@@ -1,7 +1,7 @@
-"""Take a user's own transport: check that it has the three methods of `PubSub`, and add the rest of the port.
+"""Validate that a user's transport has the three methods of `PubSub`, and adapt it to the full interface.
 
-The *port* is the protocol `Transport` (base.py). Beyond the three methods it has publish_together(), its own errors,
-and the promise that deliveries come one at a time and end with close().
+The full interface is the protocol `Transport` (base.py). It adds publish_together(), its own errors, and the guarantee
+that deliveries happen one at a time and stop at close().
 """
 
 import inspect
@@ -20,10 +20,10 @@ from redpaxos.transport.base import Deliver, Transport, TransportClosedError, Tr
 from redpaxos.transport.channel_names import decode_name, is_prefix
 
 _log = logging.getLogger(__name__)
-# Has the deliveries that are due on each thread; see _delivering_afterwards().
+# Holds each thread's deferred deliveries; see _delivering_afterwards().
 _thread = threading.local()
 
-# The least time between two logged errors. If a broker refuses only some channels, calls fail and succeed in turn.
+# The minimum interval between logged errors. If a broker rejects only some channels, failures alternate with successes.
 _LOG_PAUSE_SECONDS = 60.0
 _PARAMETERS = {"subscribe": ("channel", "deliver"), "publish": ("channel", "payload"), "close": ()}
 
@@ -61,7 +61,7 @@ class PubSub(Protocol):
 
 
 OwnTransport: TypeAlias = PubSub | Callable[[], PubSub]
-"""A transport, or a function that opens one more with each call."""
+"""A transport, or a function that opens a new transport on each call."""
 
 
 class IncompleteTransportError(TransportUrlError):
@@ -69,7 +69,7 @@ class IncompleteTransportError(TransportUrlError):
 
 
 def completed(transport: PubSub) -> Transport:
-    """Return a transport with the whole port; one with `publish_together` has it already.
+    """Adapt a transport to the full interface. One that has `publish_together` is returned unchanged.
 
     Raises IncompleteTransportError.
     """
@@ -79,7 +79,7 @@ def completed(transport: PubSub) -> Transport:
 
 
 def open_own(given: OwnTransport) -> Transport:
-    """Return the given transport, or one more from the given function, with the whole port.
+    """Return the given transport, or a new one from the given function, adapted to the full interface.
 
     Raises IncompleteTransportError.
     """
@@ -107,7 +107,7 @@ def _faults(transport: object) -> Iterator[str]:
 
 
 def _takes(function: Callable[..., object], arguments: tuple[str, ...]) -> bool:
-    """Return whether the function can be called with so many arguments."""
+    """Return whether the function can be called with this many arguments."""
     try:
         with suppress(ValueError):  # A function in C may have no signature.
             signature_of(function).bind(*arguments)
@@ -117,7 +117,7 @@ def _takes(function: Callable[..., object], arguments: tuple[str, ...]) -> bool:
 
 
 class _Completed:
-    """A PubSub with the whole port. The PubSub gets one call at a time, and none after its close()."""
+    """Adapts a PubSub to the full interface. The PubSub gets one call at a time, and none after close()."""
 
     def __init__(self, transport: PubSub) -> None:
         self._transport = transport
@@ -137,7 +137,7 @@ class _Completed:
             self._transport.publish(channel, payload)
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
-        """Publish each payload, also after one has failed, and then raise the last error."""
+        """Publish each payload, even after a failure, and then raise the last error."""
         failure = None
         for channel, payload in frames:
             try:
@@ -148,11 +148,11 @@ class _Completed:
             raise failure
 
     def close(self) -> None:
-        """Wait for the call and the delivery that are under way, and close the PubSub, only the first time."""
+        """Wait for any call and delivery in progress, and close the PubSub if it is not already closed."""
         with self._calling:
             was_closed = self._is_closed
             self._is_closed = True
-        with self._delivering:  # A delivery that is under way ends first.
+        with self._delivering:  # Wait for any delivery in progress.
             if was_closed:
                 return
         try:
@@ -162,7 +162,7 @@ class _Completed:
 
     @contextmanager
     def _call(self, method: str) -> Iterator[None]:
-        """Surround one call of the PubSub: exclude other calls, and raise its errors as TransportError."""
+        """Wrap one call to the PubSub: exclude other calls, and convert its errors to TransportError."""
         with _delivering_afterwards(), self._calling:
             if self._is_closed:
                 raise TransportClosedError("the transport is closed")
@@ -183,7 +183,7 @@ class _Completed:
         has_prefix = is_prefix(name) and channel.startswith(name[:-1])
         if channel != name and not has_prefix:
             return
-        # This delivers at once, unless the thread is inside a call of a PubSub or another delivery: then after that.
+        # Deliver immediately, unless this thread is inside a PubSub call or another delivery; then deliver afterwards.
         with _delivering_afterwards() as due:
             due.append(partial(self._deliver, deliver, channel, bytes(payload)))
 
@@ -199,10 +199,11 @@ class _Completed:
 
 @contextmanager
 def _delivering_afterwards() -> Iterator[deque[Callable[[], None]]]:
-    """Yield this thread's deliveries, which the outermost block makes at its end.
+    """Yield this thread's queue of deliveries, which the outermost block runs on exit.
 
-    A PubSub may deliver within publish(), also for other PubSubs. If the subscriber ran there and published, it would
-    hold the locks of one transport while it waits for those of another, and a second thread could do the reverse.
+    A PubSub may deliver inside publish(), even for other PubSubs. If the subscriber ran there and published, it would
+    hold the locks of one transport while waiting for those of another, and could deadlock with a thread doing the
+    reverse.
     """
     due = getattr(_thread, "due", None)
     if due is not None:

@@ -1,15 +1,16 @@
-"""Reach subscribers that cannot use PSUBSCRIBE, by folding the sender's name from the channel into the payload.
+"""Reach subscribers that cannot use PSUBSCRIBE, by *folding*: moving the sender's name from the channel to the payload.
 
-Such a subscriber takes the channel `…:TARGET:from:` in place of the pattern `…:TARGET:from:*`. A payload for
-`…:TARGET:from:SENDER` is published there as `SENDER`, a line feed and the payload. Every receiver unfolds it, so the
-transport's users see no difference.
+Such a subscriber subscribes to the channel `…:TARGET:from:` instead of the pattern `…:TARGET:from:*`. A payload for
+`…:TARGET:from:SENDER` is published there as `SENDER`, a line feed and the payload. Every receiver unfolds it, so
+folding is invisible to the transport's users.
 
-Each connection decides for itself, so only some servers of a cluster may lack the command. If only some users of one
-server do, the others add a folded copy for them. They know of such a client from its requests, and of such a node from
-the announcement with its heartbeats, so a new process may need half a second to reach it. Times are arguments.
+Each connection decides independently, so the command may be missing on only some of a cluster's servers. If only some
+users of a server lack it, the others also publish a folded copy for them. They discover such a client from its
+requests, and such a node from the announcement sent with its heartbeats, so a new process may need half a second to
+reach it. Callers pass in the time.
 
-The pattern also matches the folded channel. That gives no publisher a new right: an ACL that ties a user to one sender
-refuses the channel.
+The pattern also matches the folded channel. This grants publishers no new permission: an ACL that restricts a user to
+one sender rejects the channel.
 """
 
 import re
@@ -36,18 +37,18 @@ def is_folded(channel: bytes) -> bool:
 
 
 class Folding:
-    """What one connection folds."""
+    """The folding state of one connection."""
 
     def __init__(self) -> None:
         # Whether this connection cannot use PSUBSCRIBE, and so folds everything.
         self.lacks_patterns = False
         self.is_needed = False  # Whether to pass commands through fold().
         self._own: list[bytes] = []  # The folded channels that this connection announces.
-        self._heard_at: dict[bytes, float] = {}  # By the folded channel of another subscriber.
+        self._heard_at: dict[bytes, float] = {}  # When each other subscriber was last seen, by its folded channel.
 
     @property
     def announcement(self) -> bytes:
-        """The folded channels of this node, which others may have to reach before it has sent anything; or empty."""
+        """This node's folded channels, if any, which it announces so that others can reach it before it sends."""
         return b" ".join(self._own)
 
     def do_without_patterns(self) -> None:
@@ -56,13 +57,13 @@ class Folding:
         self.is_needed = True
 
     def channel_for(self, pattern: bytes) -> bytes | None:
-        """Return the channel to take in place of a pattern, or None if the pattern has to be requested."""
+        """Return the channel to subscribe to instead of a pattern, or None if the pattern itself must be used."""
         if not self.lacks_patterns or not pattern.endswith(b"*"):
             return None
         channel = pattern[:-1]
         if not is_folded(channel):
             return None
-        # A client, whose name begins with "client-", needs no announcement: others learn of it from its requests.
+        # A client, whose name begins with "client-", needs no announcement: others discover it from its requests.
         if b"}:client-" not in channel and channel not in self._own:
             self._own.append(channel)
         return channel
@@ -85,7 +86,10 @@ class Folding:
                 yield b"*3\r\n$7\r\nPUBLISH\r\n$%d\r\n%b\r\n$%d\r\n%b\n%b" % parts
 
     def unfold(self, reply: Any, now: float) -> list[bytes] | None:
-        """Return the message that a pattern would have brought in place of a folded one; None for other replies."""
+        """Convert a folded message to the message that a pattern would have delivered.
+
+        Return None for other replies.
+        """
         # A message is [b"message", channel, payload] or [b"pmessage", pattern, channel, payload].
         if type(reply) is not list or reply[0] not in (b"message", b"pmessage"):
             return None
@@ -95,26 +99,26 @@ class Folding:
             return None
         sender, separator, payload = reply[-1].partition(b"\n")
         if not (sender and separator):
-            return None  # Anyone may publish on the channel, also what is not folded.
-        # A client that folds has no patterns, and listens for answers on its own folded channel.
+            return None  # Anyone may publish on the channel, including unfolded payloads.
+        # A client that folds has no patterns, and listens for responses on its own folded channel.
         if sender.startswith(b"client-"):
             self.note_listeners([b"%b%b:from:" % (folded[1], sender)], now)
         pattern = reply[1] if reply[0] == b"pmessage" else channel + b"*"
         return [b"pmessage", pattern, channel + sender, payload]
 
     def note_listeners(self, channels: Iterable[bytes], now: float) -> None:
-        """Note that others have subscribed to these folded channels."""
+        """Record that others have subscribed to these folded channels."""
         if self.lacks_patterns:  # This connection folds everything anyway.
             return
         for channel in filter(is_folded, channels):
-            # A full table begins anew. Real subscribers come back with their next request or announcement.
+            # A full table is cleared. Real subscribers return with their next request or announcement.
             if len(self._heard_at) >= _LISTENER_COUNT:
                 self._heard_at = {}
             self._heard_at[channel] = now
             self.is_needed = True
 
     def forget_silent(self, now: float) -> None:
-        """Stop the copies for subscribers that have gone."""
+        """Stop publishing copies for subscribers that have gone silent."""
         self._heard_at = {
             channel: heard_at for channel, heard_at in self._heard_at.items() if heard_at > now - FORGET_SECONDS
         }

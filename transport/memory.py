@@ -1,8 +1,8 @@
-"""Connect the endpoints of one process through a hub, which loses nothing and keeps the order of publishing.
+"""An in-process transport. Its hub loses nothing, and delivers in publishing order.
 
 There is no delivery thread. The first thread to publish while the hub is idle delivers payloads until the queue is
-empty. Meanwhile other threads, and deliver functions themselves, only add to the queue. So no deliver call runs inside
-another or holds a lock.
+empty. Meanwhile other threads, and deliver functions themselves, only append to the queue. Deliver calls are therefore
+never nested, and never run under a lock.
 """
 
 import logging
@@ -26,10 +26,10 @@ class MemoryTransport:
         hub.attach(self)
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
-        """Deliver every payload of a channel or, with a final `*`, of a prefix; see the port."""
+        """Subscribe to a channel or, with a trailing `*`, to a prefix; see Transport.subscribe()."""
         self._refuse_when_closed()
         with self._hub.lock:
-            # The table is replaced and never changed, so that receive() needs no lock.
+            # The table is copy-on-write, so that receive() needs no lock.
             self._callbacks = {**self._callbacks, channel: (*self._callbacks.get(channel, ()), deliver)}
 
     def publish(self, channel: str, payload: bytes) -> None:
@@ -38,12 +38,12 @@ class MemoryTransport:
         self._hub.publish(channel, payload)
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
-        """Publish the payloads one after the other; see the port."""
+        """Publish the payloads one by one; see Transport.publish_together()."""
         for channel, payload in frames:
             self.publish(channel, payload)
 
     def close(self) -> None:
-        """Leave the hub; see the port."""
+        """Detach from the hub; see Transport.close()."""
         self.is_closed = True
         self._hub.detach(self)
 
@@ -92,7 +92,7 @@ class MemoryHub:
                 self.lock.wait_for(lambda: self._receiver is not endpoint)
 
     def publish(self, channel: str, payload: bytes) -> None:
-        """Queue a payload, and deliver the whole queue unless a thread already does."""
+        """Queue a payload, and drain the queue unless another call is already doing so."""
         with self.lock:
             self._queue.append((channel, payload))
             if self._delivering_thread is not None:

@@ -1,4 +1,4 @@
-"""Open a transport to the servers that a user names."""
+"""Open a transport to the servers that a user specifies."""
 
 import os
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 Server: TypeAlias = "str | Redis | RedisCluster | Valkey | ValkeyCluster"
 Servers: TypeAlias = "Server | Sequence[Server] | WithLogin"
-"""A URL, several with spaces between them, a client of redis-py or valkey-py, or a list of these."""
+"""A URL, several space-separated URLs, a redis-py or valkey-py client, or a list of these."""
 
 
 def open_transport(servers: Servers, *, wait_seconds: float | timedelta = 0.0) -> ServerTransport:
@@ -26,7 +26,7 @@ def open_transport(servers: Servers, *, wait_seconds: float | timedelta = 0.0) -
     It waits up to two seconds for a pending connection, or `wait_seconds` if that is longer.
     Raises TransportUrlError, with a one-line message, if a URL or a client cannot be used.
     """
-    # redis-py is imported here and not before, because that takes a quarter of a second.
+    # Import redis-py lazily, because that takes a quarter of a second.
     from redpaxos.transport.redis.threaded import open_servers
 
     fill_standard_descriptors()
@@ -36,7 +36,7 @@ def open_transport(servers: Servers, *, wait_seconds: float | timedelta = 0.0) -
 def fill_standard_descriptors() -> None:
     """Open /dev/null for each of the descriptors 0 to 2 that is closed.
 
-    What a library prints must not go into a socket or a store.
+    Otherwise a socket or store could get one of these descriptors, and receive whatever a library prints.
     """
     # open() returns the lowest free descriptor. So this fills the gaps, and the first one above 2 is not needed.
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:

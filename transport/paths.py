@@ -1,15 +1,15 @@
-"""Choose the servers that carry each payload, and drop the copies that arrive.
+"""Choose the servers that carry each payload, and drop duplicates on arrival.
 
-Times are arguments, so the simulator runs this too.
+Callers pass in the time, so the simulator can run this too.
 
-A channel `…:TARGET:from:SENDER` tells on which servers a sender is heard. Nothing else is exchanged, so a peer with one
-server takes part.
+The channel name `…:TARGET:from:SENDER` shows through which servers a sender's payloads arrive. No other information
+is exchanged, so a peer with a single server interoperates.
 
-- A payload goes over the first server on which its target was heard just now. If there is none, it goes over all.
-- Every PROBE_SECONDS one payload of a channel, the probe, also goes over the other servers. So receivers learn which
-  servers work, and which are slow.
-- If a channel leaves its server, its last payloads are sent again over the others.
-- Payloads for everyone, and those on channels of any other form, always go over all servers.
+- A payload is sent through the first server that recently delivered from its target, or through all if there is none.
+- Every PROBE_SECONDS, one payload of a channel, the probe, is also sent through the other servers. This shows
+  receivers which servers work, and which are slow.
+- If a channel moves off its server, its most recent payloads are resent through the others.
+- Payloads for everyone, and those on channels of any other form, are always sent through all servers.
 """
 
 import math
@@ -22,33 +22,32 @@ from redpaxos.transport.relays import Relays
 
 PROBE_SECONDS = 0.08
 SUSPICION_SECONDS = 0.12
-"""A server that has brought nothing from a peer for this long is in doubt.
+"""A server that has delivered nothing from a peer for this long is suspected.
 
 Longer than PROBE_SECONDS, shorter than an election timeout.
 """
 REVIEW_SECONDS = 0.04
 """How often to call review() while `needs_review` is true."""
 SLOW_SECONDS = 0.05
-"""A server whose copy comes this much later than another's is avoided for AVOID_SECONDS."""
+"""A server whose copy arrives this much later than another's is avoided for AVOID_SECONDS."""
 AVOID_SECONDS = 1.0
 FORGET_SECONDS = 60.0
-"""A node that is silent for this long has no say in the server of an audience."""
+"""A node that is silent for this long is ignored when choosing the server for an audience."""
 
-# A channel keeps its payloads for so long, and at most so many, in order to send them again.
+# How long a channel retains its payloads for resending, and how many it retains at most.
 _KEPT_SECONDS = 0.25
 _KEPT_COUNT = 64
-# Larger payloads are not sent again, so that those of a channel stay below the 32 MB at which Redis cuts a subscriber
-# off.
+# Larger payloads are not resent, so that a channel stays below the 32 MB at which Redis disconnects a subscriber.
 _KEPT_BYTES = 300_000
-# A server on which a peer was not heard for so long gets only the rare probes.
+# A server that has delivered nothing from a peer for this long gets only the infrequent full probes.
 _UNHEARD_SECONDS = 0.25
 # A probe that is due waits this long for a small payload.
 # Under heavy load payloads are few and large, and their copies cost most.
 _LARGE_DELAY_SECONDS = 0.12
 _SMALL_BYTES = 4096
-# Limits each table, since anyone may publish under any name. What is forgotten is in doubt, or is delivered twice.
+# Bounds each table, since anyone may publish under any name. Eviction only causes suspicion or a duplicate.
 _TABLE_COUNT = 8192
-# Arrivals are remembered in two tables of at most this size, so that the older half can be dropped at once.
+# Arrivals are remembered in two tables of at most this size, so that the older half can be dropped in one step.
 _ARRIVAL_COUNT = 2048
 
 # The names of redpaxos/channels/names.py.
@@ -58,12 +57,12 @@ _AUDIENCES = ("acceptors", "learners")  # Targets that stand for several nodes.
 _CLIENT_PREFIX = "client-"
 
 Servers = tuple[int, ...]
-"""Servers by their place in the user's list, in that order."""
+"""Indexes of servers in the user's list, in that order."""
 
 
 @dataclass(slots=True)
 class _Peer:
-    """A node or client, with one time for each server."""
+    """A node or client, with timestamps for each server."""
 
     heard_at: list[float]
     avoided_until: list[float]
@@ -76,28 +75,28 @@ class _Route:
     target: str
     servers: Servers = ()
     probe_at: float = -math.inf
-    full_probe_at: float = -math.inf  # When a probe next goes also where the target is not heard.
-    # The last payloads that went over one server alone, each with its time and that server.
+    full_probe_at: float = -math.inf  # When to next probe all servers, even those where the target is silent.
+    # The recent payloads that were sent through a single server, each with its time and that server.
     kept: deque[tuple[float, int, bytes]] = field(default_factory=lambda: deque(maxlen=_KEPT_COUNT))
 
 
 _Arrival = tuple[float, list[int]]
-"""When a payload arrived first, and the servers that have brought it, in that order."""
+"""When a payload first arrived, and the servers that have delivered it, in order."""
 
 
 class Paths:
-    """The paths of one transport. One thread may call is_new() while another calls any other method."""
+    """Chooses servers for one transport. One thread may call is_new() while another calls any other method."""
 
     def __init__(self, server_count: int) -> None:
         self._server_count = server_count
-        # The servers to which there is a connection now.
+        # The servers that are currently connected.
         self._up: Servers = ()
         self._nodes: dict[str, _Peer] = {}
         self._clients: dict[str, _Peer] = {}
         self._senders: dict[str, _Peer] = {}  # By channel.
         self._routes: dict[str, _Route] = {}  # By channel.
-        self._keeping: dict[str, _Route] = {}  # The routes that keep payloads.
-        # By the hash of a payload: the latest arrivals, and those before.
+        self._keeping: dict[str, _Route] = {}  # The routes that retain payloads.
+        # By payload hash: the current and the previous generation of arrivals.
         self._arrivals: dict[int, _Arrival] = {}
         self._older_arrivals: dict[int, _Arrival] = {}
         self.relays = Relays()
@@ -108,9 +107,9 @@ class Paths:
         return bool(self._keeping)
 
     def set_up(self, servers: Iterable[int]) -> None:
-        """Note to which servers there is a connection now."""
+        """Record which servers are currently connected."""
         self._up = tuple(servers)
-        # The next payload of each channel becomes a probe, which chooses that channel's servers anew.
+        # The next payload of each channel becomes a probe, which chooses that channel's servers again.
         for route in self._routes.values():
             route.probe_at = -math.inf
             route.full_probe_at = -math.inf
@@ -120,7 +119,7 @@ class Paths:
         """Return the servers on which to publish a payload."""
         route = self._routes.get(channel) or self._add_route(channel)
         if route is None:
-            # The channel names no target. So use all servers, except those to which another one passes payloads on.
+            # The channel names no target, so use all servers except those to which another server forwards.
             return self.relays.announcing
         probe_at = route.probe_at if len(payload) <= _SMALL_BYTES else route.probe_at + _LARGE_DELAY_SECONDS
         servers = self._probe(route, now) if now >= probe_at else route.servers
@@ -132,7 +131,7 @@ class Paths:
         return servers
 
     def review(self, now: float) -> list[tuple[int, str, bytes]]:
-        """Return what to publish again because its first server is gone or in doubt, as (server, channel, payload)."""
+        """Return the payloads to resend because their server is down or suspected, as (server, channel, payload)."""
         again: list[tuple[int, str, bytes]] = []
         for channel, route in list(self._keeping.items()):
             route.servers, _ = self._choose(route.target, now)
@@ -140,7 +139,7 @@ class Paths:
             while kept:
                 sent_at, first, payload = kept[0]
                 is_recent = sent_at >= now - _KEPT_SECONDS
-                # This payload's server still carries the channel, so the payload and all later ones stay kept.
+                # This payload's server still carries the channel, so retain this payload and all later ones.
                 if is_recent and route.servers == (first,):
                     break
                 kept.popleft()
@@ -151,15 +150,15 @@ class Paths:
         return again
 
     def is_new(self, server: int, channel: str, payload: bytes, now: float) -> bool:
-        """Note that a payload has arrived. Return False if another server has brought it too."""
+        """Record that a payload has arrived. Return False if another server has already delivered it."""
         peer = self._senders.get(channel) or self._add_sender(channel)
         if peer is None:
-            # Without a sender, equal payloads are copies only if their servers pass on to each other.
+            # Without a sender, equal payloads are duplicates only if their servers forward to each other.
             return self.relays.is_new(server, channel, payload, now)
         peer.heard_at[server] = now
         key = hash((channel, payload))
         arrival = self._arrivals.get(key) or self._older_arrivals.get(key)
-        # If one server brings a payload twice, the payload was published twice.
+        # If one server delivers a payload twice, the payload was published twice.
         if arrival is None or server in arrival[1]:
             if len(self._arrivals) >= _ARRIVAL_COUNT:
                 self._older_arrivals = self._arrivals
@@ -169,50 +168,50 @@ class Paths:
         first_at, servers = arrival
         servers.append(server)
         peer.avoided_until[servers[0]] = -math.inf  # The fastest server is never avoided.
-        # This server has brought a copy. It is avoided if the copy was late, and else no longer.
+        # This server delivered a duplicate. Avoid it if the duplicate was late, and otherwise stop avoiding it.
         peer.avoided_until[server] = now + AVOID_SECONDS if now - first_at > SLOW_SECONDS else -math.inf
         return False
 
     def new_among(self, server: int, channel: str, payloads: list[bytes], now: float) -> list[bytes]:
-        """Note that payloads have arrived. Return those that no other server has brought too."""
+        """Record that payloads have arrived. Return those that no other server has already delivered."""
         if _CHANNEL.fullmatch(channel):
             return [payload for payload in payloads if self.is_new(server, channel, payload, now)]
         return self.relays.new_among(server, channel, payloads, now)
 
     def _probe(self, route: _Route, now: float) -> Servers:
-        """Choose a route's servers anew, and return those of its probe.
+        """Choose a route's servers again, and return the servers for its probe.
 
-        Where a peer is not heard, it gets only one probe in AVOID_SECONDS. With more, it would stay on a server that
-        drops what it sends.
+        A server on which the peer is silent gets only one probe per AVOID_SECONDS. With more, the peer would keep using
+        a server that drops what it sends.
         """
         route.probe_at = now + PROBE_SECONDS
         route.servers, servers = self._choose(route.target, now)
-        # The rare full probe goes also over the servers on which the target is not heard.
+        # The infrequent full probe also uses the servers on which the target is silent.
         if now >= route.full_probe_at:
             route.full_probe_at = now + AVOID_SECONDS
             return servers
         peer = self._nodes.get(route.target) or self._clients.get(route.target)
         if peer is None:
-            return servers  # The target is an audience, or was never heard.
+            return servers  # The target is an audience, or has never sent anything.
         since = now - _UNHEARD_SECONDS
         return tuple(server for server in servers if server in route.servers or peer.heard_at[server] > since)
 
     def _choose(self, target: str, now: float) -> tuple[Servers, Servers]:
         """Return the servers for a target's payloads, and those for its probes.
 
-        A slow server gets no probes. So the peer stops hearing this transport there, and leaves that server too.
-        The peer has no other way to learn that its own payloads are late.
+        A slow server gets no probes. The peer then stops receiving from this transport there, and moves off that server
+        too. The peer has no other way to learn that its own payloads are late.
         """
         if target in _AUDIENCES:
             peers = [node for node in list(self._nodes.values()) if max(node.heard_at) > now - FORGET_SECONDS]
         else:
             peer = self._nodes.get(target) or self._clients.get(target)
             peers = [peer] if peer else []
-        # The connected servers that were not slow lately for any of these peers.
+        # The connected servers that were not slow recently for any of these peers.
         prompt = tuple(server for server in self._up if all(peer.avoided_until[server] <= now for peer in peers))
         for server in prompt:
-            # A server has to have brought each peer's latest payloads, however old, so that a dead node rules out no
-            # server. It also has to have brought something just now.
+            # A server must have delivered each peer's latest payloads, however old, so that a dead node rules out no
+            # server. It must also have delivered something recently.
             reaches_all = all(peer.heard_at[server] > max(peer.heard_at) - SUSPICION_SECONDS for peer in peers)
             if reaches_all and any(peer.heard_at[server] > now - SUSPICION_SECONDS for peer in peers):
                 return (server,), prompt
@@ -220,7 +219,7 @@ class Paths:
         return self._up, self._up
 
     def _add_route(self, channel: str) -> _Route | None:
-        """Make and remember the route of a channel. Return None if the channel names no target and sender."""
+        """Create and cache the route of a channel. Return None if the channel names no target and sender."""
         names = _CHANNEL.fullmatch(channel)
         if names is None:
             return None
@@ -232,7 +231,7 @@ class Paths:
         return route
 
     def _add_sender(self, channel: str) -> _Peer | None:
-        """Find and remember the peer that sends on a channel. Return None if the channel names no target and sender."""
+        """Look up and cache the peer that sends on a channel. Return None if the channel names no target and sender."""
         names = _CHANNEL.fullmatch(channel)
         if names is None:
             return None
@@ -242,8 +241,8 @@ class Paths:
             self._clients = {}
         target, sender = names.groups()
         peer = _Peer([-math.inf] * self._server_count, [-math.inf] * self._server_count)
-        # What is for everyone comes over all servers, also over those that its sender avoids. So such a channel keeps a
-        # peer of its own, which has no say in the choice of servers.
+        # Payloads for everyone arrive through all servers, even those that the sender avoids. Such a channel therefore
+        # gets a separate peer, which does not affect the choice of servers.
         if target != _EVERYONE:
             peers = self._clients if sender.startswith(_CLIENT_PREFIX) else self._nodes
             peer = peers.setdefault(sender, peer)

@@ -1,4 +1,4 @@
-"""Let several users, each of which closes its own endpoint, share one transport."""
+"""Share one transport among several users, each of which closes its own endpoint."""
 
 import os
 import threading
@@ -9,9 +9,9 @@ from redpaxos.transport.base import Deliver, Transport, TransportClosedError
 
 
 class SharedTransport:
-    """A transport of which each call returns one more endpoint.
+    """Wraps a transport. Each call of this object returns a new endpoint.
 
-    Its subscriptions last until it is closed, since the port ends none.
+    Subscriptions last until the transport is closed, because the interface has no way to unsubscribe.
     """
 
     def __init__(self, transport: Transport, subscribe: Callable[[str, Deliver], None] | None = None) -> None:
@@ -27,7 +27,7 @@ class SharedTransport:
         self._subscribing = threading.Lock()
 
     def __call__(self) -> Transport:
-        """Return one more endpoint."""
+        """Return a new endpoint."""
         if os.getpid() != self._process:
             raise TransportClosedError(
                 "a forked process cannot use its parent's transport, and must open its own connection"
@@ -50,12 +50,12 @@ class SharedTransport:
 
 
 class _Endpoint:
-    """One user's part of a shared transport; see the port."""
+    """One user's view of a shared transport; see Transport."""
 
     def __init__(self, shared: SharedTransport) -> None:
         self.callbacks: dict[str, tuple[Deliver, ...]] = {}
         self._shared = shared
-        # What transports over servers offer beyond the port.
+        # The methods that server transports provide beyond the interface.
         for name in ("polled", "stats"):
             if hasattr(shared.transport, name):
                 setattr(self, name, getattr(shared.transport, name))

@@ -1,5 +1,5 @@
-"""What nodes and clients both know about the channels between them.
+"""Channel names and frame numbering, shared by nodes and clients.
 
-names             the names of the channels
-sequence_numbers  which frames came twice on a channel, and which were lost
+names             builds and parses channel names
+sequence_numbers  detects duplicate and lost frames on a channel
 """

@@ -13,7 +13,7 @@ from redpaxos.paxos.errors import ConfigurationError, MalformedError
 __all__ = ["CLIENT_PREFIX", "LEARNER_SUFFIX", "OTHER_ACCEPTORS", "Channels", "check_name"]
 
 LEARNER_SUFFIX = "/desk"
-"""After a node's name, this makes the target that reaches its proposer or learner, but does not wake its acceptor."""
+"""Appended to a node's name to address its proposer or learner without waking its acceptor."""
 
 OTHER_ACCEPTORS = f"{ACCEPTORS}/others"
 """The target that reaches every acceptor but the sender's own: an acceptor subscribes to it for each other member."""
@@ -22,7 +22,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 
 def check_name(kind: str, name: str) -> str:
-    """Return the name if a cluster or node may have it, or raise ConfigurationError."""
+    """Return the name if it is valid for a cluster or node, or raise ConfigurationError."""
     if not isinstance(name, str):
         raise ConfigurationError(f"the name of a {kind} must be text, found {reprlib.repr(name)}")
     if not _NAME.fullmatch(name) or name in BROADCAST_TARGETS:
@@ -51,7 +51,7 @@ class Channels:
         return f"{self._prefix}:{target}:from:*"
 
     def everything(self) -> str:
-        """Return the pattern of all internal channels. A server without patterns refuses it."""
+        """Return the pattern that matches all internal channels. A server without pattern subscriptions rejects it."""
         return f"{self._prefix}:*"
 
     def json_channel(self, name: str) -> str:
@@ -69,7 +69,10 @@ class Channels:
 
     @staticmethod
     def sending_node(channel: str) -> str:
-        """Return the node that sends on an internal channel, or raise MalformedError if no node can have its name."""
+        """Return the node that sends on an internal channel.
+
+        Raises MalformedError if the name is not a valid node name.
+        """
         try:
             return check_name("node", Channels.sender(channel))
         except ConfigurationError as error:

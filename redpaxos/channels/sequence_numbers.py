@@ -11,24 +11,24 @@ from collections.abc import Hashable
 
 from msgspec import Struct
 
-# A receiver remembers of so many latest numbers whether they came.
+# A receiver tracks this many of the most recent sequence numbers.
 _WINDOW = 256
-# A bit for each of these numbers.
+# One bit for each number in the window.
 _ALL = (1 << _WINDOW) - 1
-# A filter remembers at most so many senders, and a counter so many channels.
+# The maximum number of senders that a filter tracks, and of channels that a counter tracks.
 _SENDER_COUNT = 20_000
 _CHANNEL_COUNT = 20_000
 
 
 class SequenceCounter:
-    """Numbers the frames of a sender in one incarnation. The numbers on a channel only grow.
+    """Numbers the frames that a sender publishes in one incarnation. The numbers on a channel only increase.
 
-    Channels that were not used for long are forgotten; they belong to clients that are gone. If one is used again, its
-    numbers continue above the highest of all forgotten channels. A receiver may count that as a gap.
+    Channels that have long been unused are evicted; they belong to clients that are gone. If such a channel is used
+    again, its numbers continue above the highest number of all evicted channels. A receiver may count that as a gap.
     """
 
     def __init__(self) -> None:
-        # The last number on each channel, least recently used first, and the highest number on any forgotten channel.
+        # The last number on each channel, least recently used first, and the highest number on any evicted channel.
         self._last: OrderedDict[str, int] = OrderedDict()
         self._forgotten_end = 0
 
@@ -43,29 +43,29 @@ class SequenceCounter:
         return number
 
     def last(self, channel: str) -> int:
-        """Return the last number on a channel, or a higher one if the channel is forgotten."""
+        """Return the last number on a channel, or a higher number if the channel was evicted."""
         return self._last.get(channel, self._forgotten_end)
 
 
 class Seen(Struct, gc=False):
-    """The frames that came from one incarnation of a sender on one channel."""
+    """The frames received from one incarnation of a sender on one channel."""
 
     incarnation: int
     highest: int
-    # Bit N of `bits` says whether the number `noted - N` came. All numbers above `noted`, up to the highest, came in
-    # order, and get their bits only when note() is called.
+    # Bit N of `bits` is set if the number `noted - N` was received. All numbers above `noted`, up to the highest,
+    # arrived in order, and their bits are set only when note() is called.
     noted: int
     bits: int = 1
 
     def note(self) -> None:
-        """Bring the bits up to the highest number."""
+        """Update the bitmap to cover all numbers up to the highest."""
         count = min(self.highest - self.noted, _WINDOW)
         new_bits = (1 << count) - 1
         self.bits = ((self.bits << count) | new_bits) & _ALL
         self.noted = self.highest
 
     def may_have_come(self, number: int) -> bool:
-        """Return whether this number came, or is too old to tell. Call note() first."""
+        """Return whether this number was received, or is too old to check. Call note() first."""
         age = self.highest - number
         if age < 0:
             return False
@@ -76,13 +76,13 @@ class DuplicateFilter:
     """Remembers which frames arrived, for each sender and channel."""
 
     def __init__(self) -> None:
-        # By a key that names the sender and the channel. The first is forgotten when there are too many.
+        # The key identifies the sender and the channel. The first entry is evicted when there are too many.
         self._seen: OrderedDict[Hashable, Seen] = OrderedDict()
         self.duplicate_count = 0
         self.gap_count = 0
 
     def is_fresh(self, sender: Hashable, incarnation: int, number: int) -> bool:
-        """Record a frame. Return False if it is a duplicate, too old to tell, or from an earlier incarnation."""
+        """Record a frame. Return False if it is a duplicate, too old to check, or from an earlier incarnation."""
         seen = self._seen.get(sender)
         if seen is None or incarnation > seen.incarnation:
             self._remember(sender, Seen(incarnation, number, number))  # The highest number, and noted.
@@ -97,7 +97,7 @@ class DuplicateFilter:
             self.duplicate_count += 1
             return False
         if number > seen.highest:
-            # The frame skips numbers, which count as lost until they come.
+            # The frame skips some numbers, which count as lost until they arrive.
             step = number - seen.highest
             self.gap_count += step - 1
             seen.bits = ((seen.bits << min(step, _WINDOW)) | 1) & _ALL
@@ -110,16 +110,19 @@ class DuplicateFilter:
         return True
 
     def seen(self, sender: Hashable) -> Seen:
-        """Return what has come from a sender whose frame was fresh just now."""
+        """Return the state of a sender whose frame has just passed is_fresh()."""
         return self._seen[sender]
 
     def highest(self, sender: Hashable, incarnation: int) -> int:
-        """Return the highest number that came from this incarnation, or 0 if a later one has followed it."""
+        """Return the highest number received from this incarnation, or 0 if a later incarnation has replaced it."""
         seen = self._seen[sender]
         return seen.highest if seen.incarnation == incarnation else 0
 
     def _remember(self, sender: Hashable, seen: Seen) -> None:
-        """Begin a new count for a sender. If there are too many senders, forget those that have long been silent."""
+        """Start tracking a sender from scratch.
+
+        If there are too many senders, evict those that have been idle longest.
+        """
         self._seen.pop(sender, None)
         while len(self._seen) >= _SENDER_COUNT:
             first, former = self._seen.popitem(last=False)

@@ -1,28 +1,28 @@
-"""How a client's call gets its answer. Users import nothing from here.
+"""The client's request and response machinery. Users import nothing from here.
 
 One thread owns all state of a client, and runs the client's engine. A caller only posts work to that thread, and waits
-for a reply. So an exception from a signal handler, which may interrupt a caller anywhere, leaves nothing half changed.
+for a reply. A signal handler may raise an exception anywhere in a caller, but that never leaves state half updated.
 
 The caller's side
-    thread       runs the engine, and takes work for it from any thread, signal handler or finalizer
-    kept         the claims that a client keeps for its callers, until the client or its process ends
+    thread       runs the engine, and accepts work for it from any thread, signal handler or finalizer
+    kept         tracks the claims that a client holds for its callers, until it is closed or its process exits
     futures      replies, and how a caller waits for one
-    handles      what the parts of a client hold: a session, and the ways to queries and reports
-    arguments    checks proposed values, ids and names
-    keywords     gives advice on an unknown keyword argument
-    reprs        gives clients, locks and recipes their repr
-    kv_messages  checks and encodes what users pass to the key-value store
+    handles      what the parts of a client use to send operations, queries and status requests
+    arguments    validates proposed values, ids and names
+    keywords     suggests a fix for an unknown keyword argument
+    reprs        the repr of clients, locks and recipes
+    kv_messages  validates and encodes the arguments of key-value calls
     log_reader   reads the log, page by page
     outages      retries a read that has no time limit
 
-The engine, which has no thread, lock or clock of its own, so that the simulator runs it too
-    engine       puts the parts together
-    loop         runs coroutines and timers, in passes
-    connection   sends a message, and waits for the answers
-    window       limits the bytes that are under way, in both directions
+The engine, which has no thread, lock or clock of its own, so that the simulator can run it too
+    engine       assembles the parts
+    loop         a minimal event loop for coroutines and timers
+    connection   sends a request, and waits for the responses
+    window       limits the bytes in flight, in both directions
     leaders      finds the leader, and transfers leadership
-    commands     has a value chosen, for the log or for a decree
+    commands     proposes a value for the log or for a decree
     producer_queue  appends a producer's values in order, in batches
-    sessions/    has operations executed, each once
+    sessions/    executes operations exactly once
     reads        reads state machines and the log
 """

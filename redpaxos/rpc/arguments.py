@@ -1,4 +1,4 @@
-"""Check the values, ids and names that users propose."""
+"""Validate the values, ids and names that users propose."""
 
 import json
 import reprlib
@@ -18,28 +18,34 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 
 _SENT_BYTES = FRAME_BYTES // 2
-"""The largest content that a client sends."""
+"""The maximum size of the content that a client sends."""
 SIZE_LIMIT = (
     f"a value has at most {Settings().value_bytes} bytes, or up to {_SENT_BYTES} if the nodes have a higher value_bytes"
 )
-"""The limit in words. A client does not know the nodes' settings, so it refuses only what no cluster takes."""
+"""Describes the limit.
+
+A client does not know the nodes' settings, so it rejects only what every cluster would reject.
+"""
 _LARGEST_REVISION = 2**62 - 1
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 class WrongTypeError(RejectedError, TypeError):
-    """An argument has the wrong type. Programs may catch either kind."""
+    """An argument has the wrong type. Programs may catch it as either base class."""
 
 
 def check_type(name: str, value: object, kind: Any) -> None:
-    """Raise RejectedError, which names the argument, unless the value is of this plain type. A bool is no number."""
+    """Raise a RejectedError that names the argument unless the value has this type.
+
+    A bool does not count as a number.
+    """
     is_unwanted_bool = type(value) is bool and kind is not bool
     if is_unwanted_bool or not isinstance(value, kind):
         raise WrongTypeError(why_invalid(name, value, kind))
 
 
 def to_json(value: Any) -> bytes:
-    """Return a value as JSON text; a msgspec.Raw is such a text already. Raises RejectedError if that is impossible."""
+    """Encode a value as JSON, or raise RejectedError. A msgspec.Raw is treated as already encoded."""
     if isinstance(value, str) and len(value) > _SENT_BYTES:  # Encoding would copy it twice.
         raise RejectedError(f"the value has more than {len(value)} bytes; {SIZE_LIMIT}")
     try:
@@ -56,7 +62,7 @@ def to_json(value: Any) -> bytes:
 
 
 def to_json_batch(values: Iterable[Any]) -> tuple[bytes, ...]:
-    """Return the values of a batch as JSON texts. Raises RejectedError if no cluster would take them."""
+    """Encode the values of a batch as JSON. Raises RejectedError if no cluster would accept them."""
     if isinstance(values, str | bytes | bytearray | Mapping | Raw) or not isinstance(values, Iterable):
         raise WrongTypeError(f"values must be a list of values, found {reprlib.repr(values)}")
     taken = list(islice(values, MAX_VALUE_COUNT + 1))
@@ -78,7 +84,7 @@ def to_json_batch(values: Iterable[Any]) -> tuple[bytes, ...]:
 
 
 def checked_last_revision(revision: int | None) -> int | None:
-    """Return the argument `if_last_revision`. Raises RejectedError unless it is None or a revision from 0 on."""
+    """Validate and return `if_last_revision`. Raises RejectedError unless it is None or a non-negative revision."""
     if revision is None:
         return None
     check_type("if_last_revision", revision, int)
@@ -94,9 +100,9 @@ def check_size(name: str, content: bytes) -> None:
 
 
 def checked_id(chosen: str | None) -> str:
-    """Return the caller's id, or a random one for None.
+    """Return the caller's id, or a random id if it is None.
 
-    An empty id is refused, because it would not keep a repeated request from being executed twice.
+    An empty id is rejected, because it would not prevent a retried request from being executed twice.
     """
     if chosen is not None and not isinstance(chosen, str):
         raise RejectedError(f"an id must be text, found {reprlib.repr(chosen)}")
@@ -106,7 +112,7 @@ def checked_id(chosen: str | None) -> str:
 
 
 def checked(check: Callable[[str], str], text: str) -> str:
-    """Return what the check makes of the text. Raises RejectedError if the check refuses it."""
+    """Return `check(text)`. Raises RejectedError if the text is invalid."""
     check_type("a name", text, str)
     try:
         return check(text)

@@ -1,14 +1,15 @@
-"""Have a value chosen, for the log or for a decree: find a proposer, and send it the command until there is an answer.
+"""Propose a value for the log or for a decree: find a proposer, and resend the command until there is a response.
 
-- Each sending is an attempt. It has a number and is meant for one incarnation of one proposer, so the client never
-  takes an answer for that of another attempt.
-- An attempt is open until it has a definite answer. While one is open the command may yet be chosen, so the call does
-  not end as not done.
-- A conflict above the revision that an append names settles all its attempts, because the log never shrinks. One below
-  it settles only its own attempt, because another may be executed when the log has reached that revision.
-- A decree goes first to the owner of first ballots, the one proposer that may skip phase 1. Clients that want the
-  same name decided meet there, so their proposers do not compete.
-- A proposer may hear clients and no quorum. The leader has one, so a decree goes there if another proposer fails it.
+- Each send is an attempt. It has a number and is addressed to one incarnation of one proposer, so the client never
+  matches a response to the wrong attempt.
+- An attempt is open until it gets a definite response. While an attempt is open the command may still be chosen, so
+  the call never fails with NotDoneError.
+- A conflict above the revision that an append expects settles all its attempts, because the log never shrinks. A
+  conflict below it settles only one attempt, because another may be executed once the log reaches that revision.
+- A decree is first sent to the owner of first ballots, the only proposer that may skip phase 1. Clients that propose
+  for the same name therefore use the same proposer, which avoids dueling proposers.
+- A proposer may be reachable by clients but cut off from a quorum. The leader has a quorum, so a decree falls back to
+  the leader if another proposer fails.
 """
 
 import json
@@ -40,37 +41,37 @@ from redpaxos.rpc.reads import Reads
 from redpaxos.rpc.window import Guess, Room, Window
 
 _SEARCH_SECONDS = 0.25
-# The *patience* is how long an attempt waits for its answer. It doubles with each attempt of a call.
+# How long an attempt waits for its response. The timeout doubles with each attempt of a call.
 _FIRST_PATIENCE_SECONDS = 0.25
 _LAST_PATIENCE_SECONDS = 2.0
-# The pause after a redirection, which doubles too.
+# The backoff after a redirect, which also doubles.
 _FIRST_PAUSE_SECONDS = 0.02
 _LAST_PAUSE_SECONDS = 0.25
 _BUSY_SECONDS = 0.25
-"""A proposer that has answered any command this recently is busy, and not away."""
+"""A proposer that has responded to any command this recently is considered busy rather than down."""
 _STAY_SECONDS = 3.0
-"""How long a decree stays with a proposer that follows a leader, and does not get it decided."""
+"""How long the client keeps sending an undecided decree to the same proposer, if that proposer follows a leader."""
 _OWNER_SECONDS = 10.0
-"""How often the client looks for an owner of first ballots that was away."""
+"""How often the client searches for the owner of first ballots while it is unreachable."""
 _EXACT_COUNT = 10_000
-"""The client remembers this many unknown outcomes by their ids, and older ones by a bit each."""
+"""The client stores the ids of this many calls with an unknown outcome. Older calls are hashed into a bitmap."""
 _BIT_COUNT = 2**23
 _INTEGER_DIGITS = 4000
-"""By default Python converts no text of over 4300 digits to an int."""
+"""By default, Python does not convert a string of more than 4300 digits to an int."""
 
 _Key = tuple[str, str]
 """The group and the id of a call."""
 
 
 class _UnknownCalls:
-    """The calls that have ended with an open attempt. This takes bounded memory, and forgets none of them.
+    """The calls that finished with an open attempt. The set uses bounded memory and has no false negatives.
 
-    An older call is a bit, which several ids share. So the client may take a call for unknown that is not done, which
-    is safe.
+    Older calls are hashed to a bit, which several ids share. The client may therefore report an unknown outcome for a
+    call that was not done, which is safe.
     """
 
     def __init__(self) -> None:
-        # The latest calls, the oldest first. Only these are known exactly.
+        # The most recent calls, oldest first. Only these are stored exactly.
         self.latest: dict[_Key, None] = {}
         self._bits = bytearray()  # Empty until it is needed.
 
@@ -81,7 +82,7 @@ class _UnknownCalls:
         return bool(self._bits and self._bits[index] & mask)
 
     def add(self, key: _Key) -> None:
-        """Remember a call, so that its repetition does not end as not done."""
+        """Record a call, so that a retry with the same id does not fail with NotDoneError."""
         self.latest[key] = None
         if len(self.latest) <= _EXACT_COUNT:
             return
@@ -99,22 +100,22 @@ def _bit_of(key: _Key) -> tuple[int, int]:
 
 
 class _Attempts:
-    """The attempts of one call. `ended` gets the outcome."""
+    """The attempts of one call. `ended` receives the outcome."""
 
     def __init__(
         self, first: ProposerId | None = None, append: Append | None = None, *, retries_not_done: bool = False
     ) -> None:
         self._append = append
         self._retries_not_done = retries_not_done
-        self.first = first  # The proposer to begin with; None for the usual one.
+        self.first = first  # The proposer to try first; None for the default.
         self.ended: Reply[Outcome] = Reply()
         self.open: set[int] = set()  # The attempts whose command may have been chosen, or may be later.
-        self.asked: ProposerId | None = None  # The proposer that got the last attempt.
-        self.is_redirected = False  # Whether that proposer has said that it does not lead, or cannot help now.
+        self.asked: ProposerId | None = None  # The proposer that the last attempt was sent to.
+        self.is_redirected = False  # Whether that proposer replied that it is not the leader, or is unavailable.
 
     @property
     def is_answered(self) -> bool:
-        """Whether a proposer's answer has ended the call, and not an error or the deadline."""
+        """Whether the call finished with a proposer's response, rather than with an error or a timeout."""
         if not self.ended.outcomes:
             return False
         _, error = self.ended.outcomes[0]
@@ -122,18 +123,18 @@ class _Attempts:
 
     @property
     def may_succeed_unseen(self) -> bool:
-        """Whether the command may be chosen, or has been, although the caller has no answer."""
+        """Whether the command has been or may still be chosen, although the caller got no response."""
         return bool(self.open) and not self.is_answered
 
     def hear(self, source: str, message: WireMessage) -> None:
-        """Close the attempts that a proposer has answered for good, and end the call if the answer settles it."""
+        """Close the attempts that got a definite response, and finish the call if the response settles it."""
         if not isinstance(message, Outcome) or self.ended.outcomes:
-            return  # It is no answer, or the call has ended already.
-        # DONE counts whichever attempt it answers, because the id has only one entry.
+            return  # The message is not a response, or the call has already finished.
+        # DONE is valid for any attempt, because an id has only one entry.
         if message.kind is not OutcomeKind.DONE and self.open.isdisjoint(message.attempts):
-            return  # It answers another call with the same id, or an attempt that has been answered.
+            return  # The response is for another call with the same id, or for a closed attempt.
         if self._append is not None and message.entries and len(message.entries) < message.entries[0].count:
-            return  # It answers a Submit with the same id, and has only the first entry of a batch.
+            return  # The response is for a Submit with the same id, and has only the first entry of a batch.
         # After UNKNOWN the command may still be chosen, so those attempts stay open.
         if message.kind is not OutcomeKind.UNKNOWN:
             self.open -= set(message.attempts)
@@ -141,21 +142,21 @@ class _Attempts:
         if is_retried or message.kind in (OutcomeKind.UNKNOWN, OutcomeKind.REDIRECT):  # The call searches again.
             self.is_redirected = True
             return
-        # Done, undecided and forgotten are true of the group as a whole. Any other answer is a refusal by one node,
-        # and another node with other settings may still accept an open attempt.
+        # Done, undecided and forgotten apply to the whole group. Any other response is a rejection by one node, and a
+        # node with different settings may still accept an open attempt.
         settles_all = message.kind in (OutcomeKind.DONE, OutcomeKind.UNDECIDED) or message.reason == FORGOTTEN_REASON
         is_final_conflict = message.kind is OutcomeKind.CONFLICT and self.is_passed(message.last_revision)
         if settles_all or is_final_conflict or not self.open:
             self.ended.finish(message)
 
     def is_passed(self, last_revision: int) -> bool:
-        """Return whether a log that ends at this revision can never meet the call's condition again."""
+        """Return whether a log whose last revision is this one can never again meet the call's condition."""
         expected = self._append.if_last_revision if self._append is not None else None
         return expected is not None and last_revision > expected
 
 
 class Commands:
-    """The commands of one client. With `only_node`, it asks no other proposer."""
+    """Sends the commands of one client. If `only_node` is set, only that node's proposer is used."""
 
     def __init__(
         self, connection: Connection, leaders: LeaderFinder, window: Window, reads: Reads, only_node: str
@@ -164,18 +165,18 @@ class Commands:
         self._loop = connection.loop
         self._leaders = leaders
         self._window = window
-        self._guess = Guess()  # An answer has the chosen value, which may be another client's.
+        self._guess = Guess()  # A response contains the chosen value, which may be another client's.
         self._reads = reads
         self._only_node = only_node
-        # The proposer that was the last to answer, and when.
+        # The proposer that responded last, and when.
         self._answered: ProposerId | None = None
         self._answered_at = -math.inf
-        self._owner_sought_at = -math.inf  # When the client last looked for an owner that was away.
-        self._running: dict[_Key, list[_Attempts]] = {}  # Several calls at a time may have one id.
+        self._owner_sought_at = -math.inf  # When the client last searched for an unreachable owner.
+        self._running: dict[_Key, list[_Attempts]] = {}  # Concurrent calls may share an id.
         self._unknown = _UnknownCalls()
 
     async def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Entry:
-        """Have a command chosen in a group, and return its entry. Without a command, only ask for that entry."""
+        """Propose a command in a group, and return the chosen entry. Without a command, only look up the entry."""
         deadline = self._loop.now + timeout
         attempts = _Attempts()
         try:
@@ -183,18 +184,18 @@ class Commands:
         except NotDoneError as error:
             if str(error) != NO_QUORUM or self._only_node or not is_decree(group):
                 raise
-            # Not done means that no attempt is open, so a second call begins anew.
+            # NotDoneError means that no attempt is open, so it is safe to start a second call.
             self._doubt(attempts.asked)
             leader = await self._leaders.search(leads, min(deadline, self._loop.now + _SEARCH_SECONDS))
-            left_seconds = round(deadline - self._loop.now, 2)  # Rounded, because errors name it.
+            left_seconds = round(deadline - self._loop.now, 2)  # Rounded, because error messages include it.
             if leader in (None, attempts.asked) or left_seconds <= 0:
                 raise
         return (await self._call(group, request_id, command, left_seconds, _Attempts(first=leader)))[0]
 
     async def append(self, append: Append, timeout: float, *, retries_not_done: bool = False) -> tuple[Entry, ...]:
-        """Have an append executed, and return all entries of its id, which may be those of an earlier request.
+        """Execute an append, and return all entries with its id, which may come from an earlier request.
 
-        With `retries_not_done`, overload or a missing quorum does not end the call before the timeout.
+        With `retries_not_done`, the call is retried until the timeout if the cluster is overloaded or has no quorum.
         """
         if self._connection.release < APPEND_RELEASE:
             deadline = self._loop.now + timeout
@@ -204,7 +205,7 @@ class Commands:
             except NotDoneError as error:
                 self._check_other_calls((LOG, append.id), error)
                 raise
-            timeout = max(0.0, round(deadline - self._loop.now, 2))  # Rounded, because errors name it.
+            timeout = max(0.0, round(deadline - self._loop.now, 2))  # Rounded, because error messages include it.
         attempts = _Attempts(append=append, retries_not_done=retries_not_done)
         try:
             return await self._call(LOG, append.id, append, timeout, attempts)
@@ -223,7 +224,7 @@ class Commands:
     async def _call(
         self, group: str, request_id: str, command: LogCommand | None, timeout: float, attempts: _Attempts
     ) -> tuple[Entry, ...]:
-        """Make attempts until an answer or the timeout ends the call, and return the entries."""
+        """Send attempts until a response settles the call or it times out, and return the entries."""
         key = group, request_id
         value_bytes = sum(map(len, command.values)) if command is not None else 0
         flow_key = "entries" if group == LOG else "decrees"
@@ -231,7 +232,7 @@ class Commands:
         answer_bytes = None
         self._window.take(room)
         asking = self._loop.start(self._keep_asking(group, request_id, command, attempts, room))
-        # That task never returns. If it raises, its error ends the call. A reply calls the keys of `wakers` when done.
+        # The task never returns. If it raises, the call fails with its error. A finished reply calls its `wakers`.
         asking.wakers[lambda: attempts.ended.finish(*asking.outcomes[0])] = None
         self._connection.listen(key, attempts.hear)
         namesakes = self._running.setdefault(key, [])
@@ -248,7 +249,7 @@ class Commands:
             entries = _entries_in(attempts.ended.take(), command)
             answer_bytes = sum([len(entry.value) for entry in entries])
         except NotDoneError as error:
-            # Not done promises that the value is never chosen. An open attempt, of any call with this id, forbids that.
+            # NotDoneError guarantees that the value is never chosen, so no call with this id may have an open attempt.
             if command is not None and attempts.open:
                 when = "before the client was closed" if str(error) == CLOSED else f"within {timeout} s"
                 advice = f"the value may be chosen, now or later; retry with id {request_id}"
@@ -261,7 +262,7 @@ class Commands:
             namesakes.remove(attempts)
             if not namesakes:
                 del self._running[key]
-            asking.wakers.clear()  # Or the cancellation would become the outcome in `attempts`.
+            asking.wakers.clear()  # Otherwise the cancellation would become the outcome in `attempts`.
             self._loop.cancel(asking)
             self._window.give_back(room, answer_bytes)
             if command is not None and attempts.may_succeed_unseen:
@@ -274,7 +275,7 @@ class Commands:
     async def _keep_asking(
         self, group: str, request_id: str, command: LogCommand | None, attempts: _Attempts, room: Room
     ) -> None:
-        """Ask one proposer after the other, until _call() cancels this task. `attempts` hears the answers."""
+        """Try one proposer after another until _call() cancels this task. `attempts` receives the responses."""
         loop = self._loop
         connection = self._connection
         if room.turn is not None:
@@ -301,30 +302,30 @@ class Commands:
                 message,
                 loop.now + patience,
                 group=group,
-                # Only a redirection ends this wait early. After any final answer, _call() cancels the task.
+                # Only a redirect interrupts this wait. After a final response, _call() cancels the task.
                 accept=lambda *_: attempts.is_redirected,
                 on_sent=partial(attempts.open.add, number),
             )
             patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
             is_busy = proposer == self._answered and loop.now - self._answered_at < _BUSY_SECONDS
-            if attempts.is_redirected:  # The proposer does not lead.
-                # Pause from the second redirection on, because two nodes may each take the other for the leader.
+            if attempts.is_redirected:  # The proposer is not the leader.
+                # Back off from the second redirect on, because two nodes may each believe that the other leads.
                 await loop.sleep(loop.now + pause * connection.random.uniform(0.5, 1.0))
                 pause = min(2 * pause, _LAST_PAUSE_SECONDS) if pause else _FIRST_PAUSE_SECONDS
             elif is_busy:
-                # Thousands of commands may wait there. If each looked for another proposer, all would be slower.
+                # Thousands of commands may be queued there. If each searched for another proposer, all would slow down.
                 continue
             self._doubt(proposer)
             proposer = None
 
     def _doubt(self, proposer: ProposerId | None) -> None:
-        """Note that a proposer has failed a call, so that the next call does not begin with that proposer."""
+        """Mark a proposer as suspected after a failed call, so that the next call does not start with it."""
         self._leaders.doubt(proposer)
         if self._answered == proposer:
             self._answered = None
 
     def _first(self, group: str) -> ProposerId | None:
-        """Return the proposer to ask first, or None if none is known."""
+        """Return the proposer to try first, or None if none is known."""
         if self._only_node:
             return self._answered
         leaders = self._leaders
@@ -332,19 +333,20 @@ class Commands:
         if not is_decree(group):
             return leaders.leader or self._answered
         other = self._answered or leaders.leader
-        # A decree goes to the owner. While the owner is away, it goes to any other proposer that is known.
+        # A decree is sent to the owner. While the owner is unreachable, it is sent to any other known proposer.
         if leaders.owner is not None or other is None:
             return leaders.owner  # If that is None too, the caller searches.
         if now - self._owner_sought_at >= _OWNER_SECONDS:
-            # This call does not wait for the search. Later calls profit if the owner is back.
+            # This call does not wait for the search. Later calls benefit if the owner is back.
             self._owner_sought_at = now
             self._loop.start(leaders.search(answers, now + _SEARCH_SECONDS))
         return other
 
     async def _search(self, group: str, asked: ProposerId | None, *, may_stay: bool) -> ProposerId | None:
-        """Return the proposer for the next attempt, or None if none will do.
+        """Return the proposer for the next attempt, or None if none is suitable.
 
-        `asked` got the last attempt. With `may_stay`, it may keep a decree although another proposer leads.
+        `asked` received the last attempt. With `may_stay`, it may be used again for a decree even if another proposer
+        leads.
         """
 
         def is_only_node(proposer: ProposerId, leader: str) -> bool:
@@ -362,22 +364,22 @@ class Commands:
         def keeps_command(proposer: ProposerId, leader: str) -> bool:
             return proposer == asked and not leader
 
-        # search() waits for a proposer that passes its first test. The tests after `until` are fallbacks, in order.
+        # search() waits for a proposer that matches the first predicate. Those after `until` are fallbacks, in order.
         until = self._loop.now + _SEARCH_SECONDS
         if self._only_node:
             return await self._leaders.search(is_only_node, until)
         if not is_decree(group):
-            # Without a leader, any node that knows none will do, because it keeps the command until there is one.
-            # The node that has the command already is preferred.
+            # If there is no leader, any node without a leader will do, because it queues the command until one is
+            # elected. Prefer the node that already has the command.
             return await self._leaders.search(leads, until, keeps_command, knows_no_leader)
-        # Two proposers of one decree hinder each other, so the last one keeps it for a while. But one that knows no
-        # leader, while another leads, is cut off from the quorum.
+        # Two proposers for one decree preempt each other, so keep using the last one for a while. However, a proposer
+        # that has no leader while another node leads is cut off from the quorum.
         wanted = was_asked_and_follows if asked is not None and may_stay else leads
         return await self._leaders.search(wanted, until, leads, was_asked, answers)
 
 
 def _entries_in(outcome: Outcome, command: LogCommand | None) -> tuple[Entry, ...]:
-    """Return the entries of a call that is done, or raise the error of any other."""
+    """Return the entries of a successful outcome, or raise the error that matches any other outcome."""
     match outcome.kind:
         case OutcomeKind.DONE:
             return outcome.entries
@@ -395,24 +397,24 @@ def _entries_in(outcome: Outcome, command: LogCommand | None) -> tuple[Entry, ..
 
 
 def to_decision(entry: Entry, *, mine: bool) -> Decision:
-    """Return an entry in the form that callers get."""
+    """Convert an entry to the Decision that callers receive."""
     value = _DECODER.decode(entry.value.decode(errors="surrogatepass"))
     ballot = entry.ballot.round, entry.ballot.node
     return Decision(value, ballot, entry.slot, entry.revision, entry.id, mine, entry.value, entry.count)
 
 
 def _to_integer(digits: str) -> int | Decimal:
-    """Return the number.
+    """Parse an integer, as a Decimal if it is very long.
 
-    Python refuses to convert very long integers, and one of those must not make the log unreadable.
+    Python refuses to convert very long integers, and such a value must not make the log unreadable.
     """
     return int(digits) if len(digits) <= _INTEGER_DIGITS else Decimal(digits)
 
 
 def _to_float(digits: str) -> float | Decimal:
-    """Return the number as a float.
+    """Parse a float.
 
-    If it is too large for that, return a Decimal, or infinity if it is too large for both.
+    If the number overflows a float, return a Decimal. If it overflows a Decimal too, return infinity.
     """
     number = float(digits)
     if math.isfinite(number):
@@ -427,17 +429,17 @@ _DECODER = json.JSONDecoder(parse_int=_to_integer, parse_float=_to_float)
 
 
 def is_proposed(command: Command | None, entry: Entry) -> bool:
-    """Return whether the entry is what the command proposed, and not the first of several values."""
+    """Return whether the entry holds the command's id and value, and is not the first of a batch."""
     if command is None or command.id != entry.id or entry.count > 1:
         return False
     return is_same_json(command.value, entry.value)
 
 
 def is_same_json(first: bytes, second: bytes) -> bool:
-    """Return whether two texts are the same JSON value, even if they are written in different ways."""
+    """Return whether two JSON documents have the same value, even if they are formatted differently."""
     return first == second or _comparable(first) == _comparable(second)
 
 
 def _comparable(text: bytes) -> Any:
-    """Parse JSON for a comparison. Numbers stay text, since 1 and true would be equal otherwise."""
+    """Parse JSON for comparison. Numbers are left unparsed, because otherwise 1 would equal true."""
     return json.loads(text, parse_int=str.encode, parse_float=str.encode)

@@ -1,6 +1,7 @@
-"""Send a client's messages, and pass each answer to the task that waits for it.
+"""Send a client's messages, and route each response to the task that is waiting for it.
 
-A *topic* is what a question has in common with its answers, such as a number. A task listens to its question's topic.
+A *topic* is the key that matches a request to its responses, such as a request number. A task listens on the topic of
+its request.
 """
 
 import math
@@ -49,11 +50,11 @@ from redpaxos.transport.base import (
 )
 
 Heard: TypeAlias = tuple[str, WireMessage]
-"""An answer with the node that sent it."""
+"""The node that sent a response, and the response."""
 Listener: TypeAlias = Callable[[str, WireMessage], object]
 
 PAUSE_SECONDS = 0.05
-"""The pause after a message could not be sent."""
+"""The delay before retrying a message that could not be sent."""
 
 LEADERS = "leaders"
 RESULTS = "results"
@@ -70,14 +71,14 @@ _TOPICS: dict[type, str] = {
 
 
 class ForeignCluster(NamedTuple):
-    """Another cluster of the same name, which answers in place of the client's own."""
+    """A different cluster with the same name, which responds instead of the client's own cluster."""
 
     first_heard_at: float
     id: str  # Empty if that cluster has none.
 
 
 class Connection:
-    """A client's connection to the cluster. The owner of the transport passes the payloads of `channel` to hear()."""
+    """A client's connection to the cluster. The transport's owner passes the payloads of `channel` to hear()."""
 
     def __init__(
         self, loop: Loop, transport: Transport, cluster: str, name: str, *, codec: Codec, random: Random
@@ -87,13 +88,13 @@ class Connection:
         self.random = random
         self.where = _where(cluster, transport)  # For errors and reprs.
         self.channel = Channels(cluster).incoming(name)
-        self.numbers = count(random.getrandbits(48))  # For questions and attempts; each is used once.
-        self.release = 1  # The cluster's release by its last answer, but no newer than this client's.
-        self.cluster_id = ""  # The only cluster that the client trusts, once it was given or has heard an id.
-        self.other_cluster: ForeignCluster | None = None  # None as soon as the client's own cluster answers.
-        self.seen_slot = 0  # Every answer that this client got, in any session, reflects slots below this one only.
-        self.heard_incarnation = ("", 0)  # The store and the incarnation that sent the frame which listeners now get.
-        self.refused: Counter[str] = Counter()  # The number of refused frames, by kind.
+        self.numbers = count(random.getrandbits(48))  # For requests and attempts; each is used once.
+        self.release = 1  # The cluster's last reported release, capped at this client's.
+        self.cluster_id = ""  # The only cluster that the client trusts: configured, or the first one seen.
+        self.other_cluster: ForeignCluster | None = None  # Reset when the client's own cluster responds.
+        self.seen_slot = 0  # All responses to this client, in any session, reflect only slots below this one.
+        self.heard_incarnation = ("", 0)  # The store and incarnation that sent the frame being dispatched.
+        self.refused: Counter[str] = Counter()  # The number of rejected frames, by kind.
         self.last_error = ""  # Why the last frame could not be sent; empty if it was sent.
         self._transport = transport
         self._codec = codec
@@ -101,7 +102,7 @@ class Connection:
         self._outgoing = cache(Channels(cluster).outgoing)
         self._incarnation = random.getrandbits(60)  # Nodes count the frames of each incarnation of a sender from 1.
         self._sent_count: dict[str, int] = {}  # By channel.
-        # Drops frames that the network repeats, so that no answer counts twice.
+        # Drops frames that the network duplicates, so that no response is counted twice.
         self._duplicate_filter = DuplicateFilter()
         self._listeners: dict[Hashable, dict[Listener, None]] = {}
 
@@ -116,10 +117,10 @@ class Connection:
         repeat_seconds: float = math.inf,
         on_sent: Callable[[], object] | None = None,
     ) -> Heard | None:
-        """Send a message, and return the first answer that `accept` returns true for, or None at the deadline.
+        """Send a message, and return the first response for which `accept` returns true, or None at the deadline.
 
-        A message that could not be sent is sent again soon, and any other after `repeat_seconds`. With an empty
-        `target`, this sends nothing and only listens. `on_sent` is called whenever the message may have left.
+        A failed send is retried shortly; after a successful send, the message is resent every `repeat_seconds`. With an
+        empty `target`, this only listens. `on_sent` is called whenever the message may have been sent.
         """
         loop = self.loop
         topic = topic_of(group, message)
@@ -127,7 +128,7 @@ class Connection:
 
         def hear(source: str, answer: WireMessage) -> None:
             if heard.outcomes:
-                return  # An earlier answer was accepted.
+                return  # An earlier response was accepted.
             if accept is None or accept(source, answer):
                 heard.finish((source, answer))
 
@@ -147,16 +148,16 @@ class Connection:
     def send(self, target: str, group: str, message: WireMessage) -> bool:
         """Publish a message.
 
-        Returns False if it has certainly not left. Raises RejectedError if the target's name is not text.
+        Returns False if it was definitely not sent. Raises RejectedError if the target's name is not valid text.
         """
         is_report = type(message) is AskReport
-        # Every actor of a node reports. Other requests to one node go only to the actor that serves clients.
+        # Every actor of a node sends a report. Other requests to a node go only to the actor that serves clients.
         receiver = target if is_report or target in BROADCAST_TARGETS else target + LEARNER_SUFFIX
         channel = self._outgoing(receiver, self.name)
         if is_report or type(message) is FindLeader:
-            release = 1  # A node of any release has to understand how a client looks for it.
+            release = 1  # Nodes of every release must understand a client's discovery requests.
         elif self.cluster_id and self.release < ID_RELEASE:
-            release = ID_RELEASE  # An older node has to refuse the request, because it would ignore the cluster's id.
+            release = ID_RELEASE  # An older node must reject the request, because it would ignore the cluster id.
         else:
             release = self.release
         sequence = self._sent_count.get(channel, 0) + 1
@@ -180,14 +181,14 @@ class Connection:
             raise RejectedError(f"{error.object!a} is not valid text: it cannot be encoded as UTF-8") from error
         except TransportError as error:
             self.last_error = str(error)
-            # After any other error, such as a time-out, the frame may have reached the server.
+            # After any other error, such as a timeout, the frame may have reached the server.
             has_not_left = isinstance(error, TransportDownError | TransportClosedError | PayloadTooLargeError)
             return not has_not_left
         self.last_error = ""
         return True
 
     def why_silent(self) -> str:
-        """Return why there is no answer: the last error of the transport, or else what to check."""
+        """Explain a missing response: return the transport's last error, or else advice on what to check."""
         if self.last_error:
             return self.last_error
         if self.other_cluster is None:
@@ -200,22 +201,22 @@ class Connection:
         )
 
     def silence(self, what: str) -> NotDoneError:
-        """Return the error of a call that is not done for want of an answer."""
+        """Return the error for a call that got no response and was definitely not executed."""
         kind = NotDoneError if self.other_cluster is None else OtherClusterError
         return kind(f"{what}: {self.why_silent()} ({self.where})")
 
     def crowding(self, timeout: float) -> NotDoneError:
-        """Return the error of a call that found no room in the client's window in time."""
+        """Return the error for a call that timed out waiting for space in the client's window."""
         advice = "make fewer concurrent large calls, or increase the timeout"
         return self.silence(f"it waited {timeout} s behind this client's other calls ({advice})")
 
     def doubt(self, what: str, request_id: str = "") -> OutcomeUnknownError:
-        """Return the error of a call that may have reached the cluster, and has no answer."""
+        """Return the error for a call that may have reached the cluster but got no response."""
         problem = what if self.other_cluster is None else f"{what}; {self.why_silent()}"
         return OutcomeUnknownError(f"{problem} ({self.where})", request_id)
 
     def listen(self, topic: Hashable, listener: Listener) -> None:
-        """Pass the answers on a topic to this listener, after the listeners that came earlier."""
+        """Register a listener for the responses on a topic. Listeners are called in order of registration."""
         self._listeners.setdefault(topic, {})[listener] = None
 
     def stop_listening(self, topic: Hashable, listener: Listener) -> None:
@@ -225,20 +226,20 @@ class Connection:
             del self._listeners[topic]
 
     def hear(self, channel: str, payload: bytes) -> None:
-        """Pass the answers in a frame to their listeners, unless it is malformed, repeated, or of another cluster."""
+        """Dispatch the responses in a frame, unless it is malformed, a duplicate, or from a foreign cluster."""
         try:
             envelope = self._codec.decode(payload, channel)
-            # Only nodes answer, and each on a channel that has its own name.
+            # Only nodes send responses, and each must use a channel that bears its own name.
             if Channels.sender(channel) != envelope.source or envelope.source.startswith(CLIENT_PREFIX):
                 raise MalformedError("forged", f"{envelope.source!r} on {channel!r}")
         except MalformedError as error:
             self.refused[error.kind] += 1
             return
-        stream = f"{channel}/{envelope.store_id}"  # Frames are numbered apart for each channel and sender's store.
+        stream = f"{channel}/{envelope.store_id}"  # Each channel and sending store has its own frame numbers.
         if not self._duplicate_filter.is_fresh(stream, envelope.incarnation, envelope.sequence):
             return
-        # A client that was given no cluster id trusts the first that it hears. Of any other cluster it drops the
-        # frames, and only notes that cluster for its error messages.
+        # A client without a configured cluster id trusts the first id that it receives. It drops frames from any other
+        # cluster, and records that cluster only for error messages.
         is_first_id = not self.cluster_id and is_cluster_id(envelope.cluster_id)
         if is_first_id or envelope.cluster_id == self.cluster_id:
             self.cluster_id = envelope.cluster_id
@@ -256,23 +257,23 @@ class Connection:
 
 
 def _where(cluster: str, transport: Transport) -> str:
-    """Return the cluster's name, and the addresses of the transport's servers, which have no credentials."""
+    """Return the cluster's name and the addresses of the transport's servers, without credentials."""
     stats = getattr(transport, "stats", None)
-    # In a program's own transport, that name may mean anything.
+    # In a custom transport, `stats` may mean anything.
     if stats is None or not str(getattr(stats, "__module__", "")).startswith("redpaxos.transport."):
         return f"cluster {cluster!r}"
     return f"cluster {cluster!r} on {' and '.join(server.address for server in stats().servers)}"
 
 
 def _is_report_of_new_node(envelope: Envelope) -> bool:
-    """Return whether a node without a cluster id only reports on itself. A node has no id until it has joined."""
+    """Return whether the frame has only status reports from a node that has no cluster id, as it has not joined."""
     return not envelope.cluster_id and all(
         _TOPICS.get(type(group_message.message)) == _REPORTS for group_message in envelope.messages
     )
 
 
 def topic_of(group: str, message: WireMessage) -> Hashable:
-    """Return what a question has in common with its answers."""
+    """Return the key that matches a request to its responses."""
     if (topic := _TOPICS.get(type(message))) is not None:
         return topic
     match message:
@@ -286,4 +287,4 @@ def topic_of(group: str, message: WireMessage) -> Hashable:
         case TransferLeadership(attempt=attempt) | LeadershipTransferred(attempt=attempt):
             return attempt
         case _:
-            return getattr(message, "number", None)  # Other answers repeat their question's number.
+            return getattr(message, "number", None)  # Other responses echo the number of their request.

@@ -1,4 +1,4 @@
-"""Put the parts of a client's engine together. The engine has all state of the client."""
+"""Assemble a client's engine, which holds all of the client's state."""
 
 import logging
 from random import Random
@@ -17,7 +17,7 @@ from redpaxos.transport.base import Transport
 
 
 class Engine:
-    """All that a client knows and does. Only code inside run_pass() may use it, and only one thread may call that."""
+    """A client's state and logic. Only code inside run_pass() may use it, and only one thread may call run_pass()."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class Engine:
                 logging.getLogger("redpaxos").warning("a producer was not closed, and its last values may be lost")
 
     def close(self) -> None:
-        """End all calls as not done or unknown, and ask the leader to close the sessions."""
+        """Fail all calls with NotDoneError or OutcomeUnknownError, and ask the leader to close the sessions."""
         self.sessions.close()
-        self.loop.run_pass(self.loop.now)  # Tasks that wait for an operation see its outcome before they are ended.
+        self.loop.run_pass(self.loop.now)  # Tasks that await an operation see its outcome before they are cancelled.
         self.loop.close()

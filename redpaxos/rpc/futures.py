@@ -1,8 +1,8 @@
-"""Hand a result from the client's thread to a caller.
+"""Pass a result from the client's thread to a caller.
 
-Neither side takes a lock, because a signal handler may interrupt the caller anywhere, and call the client again.
+Neither side takes a lock, because a signal handler may interrupt the caller anywhere and re-enter the client.
 
-Every wait of a caller goes through wait_for(). So the same code serves threads, which sleep, and asyncio
+Callers always wait through wait_for(). The same code therefore supports threads, which sleep, and asyncio
 (redpaxos/asyncio/), whose event loop runs other tasks meanwhile.
 """
 
@@ -25,31 +25,34 @@ from redpaxos.support.threads import OWN_FLAG
 T = TypeVar("T")
 
 FOREVER_SECONDS = 1e9
-"""Stands for infinity, because no lock accepts such a long timeout."""
+"""Used instead of infinity, which locks do not accept as a timeout."""
 
 TIMEOUT_SECONDS = 10.0
-"""How long a call waits for the cluster, unless the call or its client says otherwise."""
+"""The default timeout of a call, if neither the call nor its client sets one."""
 
 SLICE_SECONDS = 0.5
-"""A thread sleeps at most this long at a time, because only a running thread gets an exception from another thread.
+"""The longest that a thread sleeps at a time, because a blocked thread cannot receive an asynchronous exception.
 
-That is how dramatiq ends a task at its time limit.
+dramatiq uses such an exception to stop a task at its time limit.
 """
 
 CLIENT_THREAD = "redpaxos-client"
 _ANSWERING_THREADS = (CLIENT_THREAD, "transport ", "AcceptorActor-", "ProposerActor-", "LearnerActor-")
-"""An answer may have to pass the threads whose names begin like this, so those threads must not wait for one."""
+"""Name prefixes of the threads that may have to deliver a response, and so must never wait for one."""
 
 
 class _ClientTimeout(float):
-    """A number that a call recognises by its identity, and that a signature shows by its name."""
+    """A sentinel float that is compared by identity, and that signatures display by name."""
 
     def __repr__(self) -> str:
         return "CLIENT_TIMEOUT"
 
 
 CLIENT_TIMEOUT: float = _ClientTimeout(TIMEOUT_SECONDS)
-"""The default of a call's `timeout`, which stands for the client's timeout. None would read as no limit."""
+"""The default `timeout` of a call, meaning the client's timeout.
+
+None is not used, because it would suggest no limit.
+"""
 
 YIELD_TO_LOOP: ContextVar["Callable[[Reply[Any], float | None], None] | None"] = ContextVar(
     "redpaxos.yield_to_loop", default=None
@@ -61,13 +64,13 @@ None if the thread may sleep instead.
 
 
 def log_failure(error: BaseException) -> None:
-    """Log what a task or a program's callback has raised."""
+    """Log an exception from a task or a user's callback."""
     logging.getLogger("redpaxos").error("a task or callback failed; the client keeps running", exc_info=error)
 
 
 def checked_seconds(argument: str, duration: object) -> float:
-    """Return a duration as seconds, at most FOREVER_SECONDS. Raises RejectedError unless it is from 0 on."""
-    # The exact types come first, so that a plain number costs no call.
+    """Convert a duration to seconds, capped at FOREVER_SECONDS. Raises RejectedError unless it is at least 0."""
+    # Check the exact types first, to save a function call for plain numbers.
     if (type(duration) is float or type(duration) is int) and duration >= 0:
         return min(duration, FOREVER_SECONDS)
     seconds = to_seconds(duration)
@@ -77,26 +80,26 @@ def checked_seconds(argument: str, duration: object) -> float:
 
 
 class TimeBudget:
-    """The time of a call, which all its requests share."""
+    """The timeout of a call, shared by all of its requests."""
 
     def __init__(self, timeout: float | timedelta) -> None:
         self.timeout = checked_seconds("timeout", timeout)
         self.renew()
 
     def renew(self) -> None:
-        """Begin again, because a call that reads or changes any amount of data has made progress."""
+        """Restart the timeout. Calls that read or write an unbounded amount of data do this after making progress."""
         self._deadline = time.monotonic() + self.timeout
 
     @property
     def left(self) -> float:
-        """The seconds that are left. They are rounded, because errors name them."""
+        """The remaining seconds, rounded because error messages include them."""
         return max(0.0, round(self._deadline - time.monotonic(), 2))
 
 
 class Bell:
-    """Wakes one thread that sleeps. A ring that comes early ends the next sleep.
+    """Wakes one sleeping thread. If ring() is called first, the next sleep() returns immediately.
 
-    The bell is a bare lock, which is locked while the bell is silent. No other primitive is safe in a signal handler
+    It is a bare lock, which stays locked until ring() is called. No other primitive is safe both in a signal handler
     and, under gevent, between a greenlet and a real thread.
     """
 
@@ -105,30 +108,30 @@ class Bell:
         self._silent.acquire()
 
     def ring(self) -> None:
-        """End the sleep. This never blocks."""
+        """Wake the sleeping thread. This never blocks."""
         try:  # noqa: SIM105 - suppress() is three more calls for each answer.
             self._silent.release()
         except RuntimeError:
-            pass  # It has rung already.
+            pass  # ring() was already called.
 
     def sleep(self, timeout: float | None) -> bool:
-        """Sleep until the bell rings, but at most `timeout` seconds, and return whether it has rung."""
+        """Sleep until ring() is called or `timeout` seconds have passed, and return whether ring() was called."""
         left = FOREVER_SECONDS if timeout is None else min(timeout, FOREVER_SECONDS)
         deadline = time.monotonic() + left
-        # Each acquire() has a limit. Without one, gevent would take a wait for a real thread for a deadlock.
+        # Always pass a timeout to acquire(). Otherwise gevent would mistake waiting for a real thread for a deadlock.
         while left > SLICE_SECONDS:
-            if self._silent.acquire(True, SLICE_SECONDS):  # True is `blocking`. Success leaves the bell silent again.
+            if self._silent.acquire(True, SLICE_SECONDS):  # True is `blocking`. Acquiring the lock resets the bell.
                 return True
             left = deadline - time.monotonic()
         return self._silent.acquire(True, max(0.0, left))
 
 
 class Reply(Generic[T]):
-    """A result or an error that comes later. The first one that is set counts."""
+    """A lightweight future. The first result or error that is set wins."""
 
     def __init__(self) -> None:
-        # Pairs of a result and an error; empty until the reply is done. It is a list because an append is one step:
-        # if two threads finish the reply together, both agree on which pair is the first.
+        # Pairs of a result and an error; empty until the reply is done. It is a list because append() is atomic: if two
+        # threads finish the reply concurrently, both agree on which pair is first.
         self.outcomes: list[tuple[Any, BaseException | None]] = []
         # Each waker is called when the reply is done, perhaps twice. A waker must not block or raise.
         self.wakers: dict[Callable[[], object], None] = {}
@@ -138,14 +141,14 @@ class Reply(Generic[T]):
         return bool(self.outcomes)
 
     def finish(self, result: T | None = None, error: BaseException | None = None) -> bool:
-        """Set the result or the error, and wake all that wait. Returns False if it was done before."""
+        """Set the result or the error, and wake all waiters. Returns False if the reply was already done."""
         outcome = result, error
         if not self.outcomes:
             self.outcomes.append(outcome)
         if self.wakers:
             for wake in self.wakers.copy():
                 wake()
-                self.wakers.pop(wake, None)  # Only now, so that a second finish() makes up for an interrupted one.
+                self.wakers.pop(wake, None)  # Removed last, so a second finish() completes an interrupted one.
         return self.outcomes[0] is outcome
 
     def take(self) -> T:
@@ -155,10 +158,10 @@ class Reply(Generic[T]):
         try:
             raise self.outcomes[0][1]
         finally:
-            del self  # The reply has the error, whose traceback has this frame. That would be a reference cycle.
+            del self  # Break the reference cycle from the reply to the error, its traceback and this frame.
 
     def sleep(self, timeout: float | None) -> None:
-        """Let this thread sleep until the reply is done, or for `timeout` seconds."""
+        """Block this thread until the reply is done, for at most `timeout` seconds."""
         bell = Bell()
         try:
             self.wakers[bell.ring] = None
@@ -169,14 +172,14 @@ class Reply(Generic[T]):
 
 
 class InterruptibleFuture(Reply[T], Future[T]):
-    """A reply that is a Future too, for callers that do not wait at once.
+    """A Reply that is also a Future, for callers that collect the result later.
 
-    It is running from the start, and cannot be cancelled.
+    It starts in the running state, and cannot be cancelled.
     """
 
     def __init__(self) -> None:
         Reply.__init__(self)
-        # These are the fields of Future. A lock replaces its Condition, which is slow to make and would have no waiter.
+        # The fields of Future. A lock replaces its Condition, which is slow to create and would have no waiters.
         self._condition = threading.RLock()  # type: ignore[assignment]
         self._state = RUNNING
         self._result = None
@@ -206,7 +209,7 @@ class InterruptibleFuture(Reply[T], Future[T]):
             raise InvalidStateError(f"{self!r} is already done")
 
     def finish(self, result: T | None = None, error: BaseException | None = None) -> bool:
-        """Set the result or the error, wake all that wait, and then run the callbacks."""
+        """Set the result or the error, wake all waiters, and then run the callbacks."""
         with self._condition:
             if not Reply.finish(self, result, error):
                 return False
@@ -222,29 +225,29 @@ class InterruptibleFuture(Reply[T], Future[T]):
         try:
             if self._done_callbacks:
                 self._invoke_callbacks()  # type: ignore[attr-defined]
-        except BaseException as failure:  # Future lets SystemExit pass, which would leave the client's work half done.
+        except BaseException as failure:  # Future propagates SystemExit, which would leave the client's work half done.
             log_failure(failure)
         return True
 
 
 def can_wait() -> bool:
-    """Return whether an answer can arrive while this thread waits.
+    """Return whether a response can arrive while this thread blocks.
 
-    No answer can arrive while a thread of a client, transport or node waits; callbacks and the collector run a
-    program's code there too. Nor can one arrive in the last phase of the interpreter, in which no other thread runs.
+    It cannot if this is a thread of a client, transport or node; callbacks and the garbage collector run user code on
+    those threads too. Nor can it during interpreter finalization, when no other thread runs.
     """
     if sys.is_finalizing():
         return False
     thread = threading.current_thread()
-    # A program's thread may have such a name too, but only the threads of redpaxos have OWN_FLAG.
+    # A user's thread may have the same name, but only redpaxos threads have OWN_FLAG.
     carries_answers = hasattr(thread, OWN_FLAG) and thread.name.startswith(_ANSWERING_THREADS)
     return not carries_answers
 
 
 def wait_for(reply: Reply[Any], timeout: float | None = None) -> bool:
-    """Wait until the reply is done, but at most `timeout` seconds, and return whether it is.
+    """Wait up to `timeout` seconds for the reply, and return whether it is done.
 
-    If no answer can arrive, do not wait.
+    Returns immediately if no response can arrive while this thread waits.
     """
     if not reply.outcomes and can_wait():
         if (yield_to_loop := YIELD_TO_LOOP.get()) is None:

@@ -1,6 +1,6 @@
-"""Connect the parts of a client to its thread.
+"""The handles through which the parts of a client use its thread.
 
-A session handle sends operations, a query client sends reads, and a roll call gathers the actors' reports.
+SessionHandle sends operations, QueryClient sends reads, and RollCall collects the actors' status reports.
 """
 
 import json
@@ -27,14 +27,17 @@ from redpaxos.rpc.thread import ClientThread
 RawReport: TypeAlias = dict[str, Any]
 
 _LONGEST_TTL_SECONDS = 24 * 60 * 60
-# With this many operations or bytes without an answer, await_room() waits.
+# await_room() blocks once this many operations or bytes are pending.
 _WAITING_COUNT = 16_384
 _WAITING_BYTES = 16 * 1024 * 1024
 _CONSISTENCIES = get_args(Consistency)
 
 
 class SessionHandle:
-    """Names the client's session that ends after `ttl` seconds of silence. The client opens and closes it as needed."""
+    """A handle to the client's session with this `ttl`, in seconds.
+
+    The client opens and closes the session as needed.
+    """
 
     def __init__(self, thread: ClientThread, ttl: float) -> None:
         thread.check_process()
@@ -44,32 +47,32 @@ class SessionHandle:
         self.ttl = ttl
 
     def submit(self, pending: PendingOperation) -> None:
-        """Start an operation. Its `reply` gets its result, or its error after at most its `timeout`."""
+        """Start an operation. Its `reply` receives the result or an error within its `timeout`."""
         check_size("operation", pending.body)
         thread = self.thread
         thread.posted_bytes += len(pending.body)  # await_room() counts these too.
-        # With `may_gather`, a busy client may hold the operation a millisecond, to send several together.
+        # With `may_gather`, a busy client may delay the operation by a millisecond to batch it with others.
         if not thread.post(thread.engine.sessions.submit, self.ttl, pending, reply=pending.reply, may_gather=True):
             raise RejectedError(FORKED)  # post() fails only in a forked process.
 
     def await_room(self, timeout: float) -> None:
-        """Wait while too many operations have no answer. Raises NotDoneError after `timeout` seconds.
+        """Block while too many operations are pending. Raises NotDoneError after `timeout` seconds.
 
-        A callback on the client's thread does not wait, because no operation could end meanwhile.
+        A callback on the client's thread does not block, because no operation could finish meanwhile.
         """
         thread = self.thread
         sessions = thread.engine.sessions
         deadline = None
         while True:
-            # Count both what the client's thread has not taken yet, and what its sessions have under way.
+            # Count the operations in the thread's inbox, and those that its sessions have in flight.
             count = len(thread.inbox) + sessions.open_count
             size_bytes = thread.posted_bytes + sessions.open_bytes
             if count < _WAITING_COUNT and size_bytes < _WAITING_BYTES:
                 return
-            thread.check_process()  # Raises in a forked process, where no operation would ever end.
-            if deadline is None:  # Only now, so that a call that finds room reads no clock.
+            thread.check_process()  # Raises in a forked process, where no operation would ever finish.
+            if deadline is None:  # Set lazily, so that a call that need not wait does not read the clock.
                 deadline = time.monotonic() + timeout
-            if not can_wait():  # No answer can arrive while this thread waits, so the operation exceeds the limit.
+            if not can_wait():  # No response can arrive while this thread waits, so allow exceeding the limit.
                 return
             left = deadline - time.monotonic()
             if left <= 0:
@@ -82,21 +85,21 @@ class SessionHandle:
 class QueryClient:
     """Sends queries to the replicated state machines.
 
-    Every part of a client that users can hold refers to this object, and nothing else does. So when this object is
-    collected, the program can use the client no more, and the client is closed.
+    Every user-visible part of a client references this object, and nothing else does. When it is garbage collected, the
+    program can no longer use the client, so the client is closed.
     """
 
     def __init__(self, thread: ClientThread) -> None:
         self._thread = thread
-        # Not at the exit, where the program's exit handlers may still use the client.
+        # Do not run at exit, because the program's exit handlers may still use the client.
         finalize(self, _close_unreferenced, thread).atexit = False
 
     def ask(
         self, machine: str, question: bytes, consistency: Consistency, *, node: str = "", timeout: float | timedelta
     ) -> bytes:
-        """Return the machine's answer.
+        """Query a state machine and return the result.
 
-        Raises NotDoneError if no node could answer, and RejectedError if the query is not allowed.
+        Raises NotDoneError if no node could respond, and RejectedError if the query is not allowed.
         """
         if consistency not in _CONSISTENCIES:
             raise RejectedError(f"consistency must be one of {', '.join(_CONSISTENCIES)}, found {consistency!r}")
@@ -107,9 +110,9 @@ class QueryClient:
         return thread.run(thread.engine.reads.ask, machine, question, consistency, node, thread.seconds(timeout))
 
     def watch(self, machine: str, question: bytes, *, node: str = "", timeout: float) -> bytes | None:
-        """Return the machine's answer once it has news. After a while without any, the answer tells only its progress.
+        """Long-poll a state machine for changes. If there are none for a while, the result only reports its progress.
 
-        Returns None if the time is over.
+        Returns None on timeout.
         """
         return self._thread.run(self._thread.engine.reads.watch, machine, question, node, timeout)
 
@@ -119,7 +122,7 @@ _NON_MEMBER_SECONDS = 0.3
 
 
 class _Heading(Struct):
-    """The part of a report that names its sender and other nodes. redpaxos/admin/report.py reads the rest."""
+    """The part of a report that identifies its sender and other nodes. redpaxos/admin/report.py parses the rest."""
 
     node: str
     kind: str
@@ -132,7 +135,7 @@ class _Heading(Struct):
 
 
 class RollCall:
-    """The actors that have reported, and those that their reports name."""
+    """Collects the actors' status reports, and tracks which actors have yet to report."""
 
     def __init__(self, reports: Iterable[RawReport] = ()) -> None:
         self.reports: dict[tuple[str, str], RawReport] = {}  # By node and kind of actor.
@@ -141,12 +144,12 @@ class RollCall:
         self.voters: set[str] = set()  # The nodes whose acceptor has reported, and is admitted to vote.
         self._promised = (0, "")  # The highest ballot that an acceptor has promised.
         self._former: set[str] = set()  # Former members, which stop when they are removed.
-        self._mentioned: set[str] = set()  # The nodes from which any actor has had a message.
+        self._mentioned: set[str] = set()  # The nodes from which any actor has received a message.
         for report in reports:
             self._note(report)
 
     def ask(self, thread: ClientThread, target: str, timeout: float) -> Iterator[RawReport]:
-        """Yield the report of each actor of the target that answers within `timeout` seconds."""
+        """Yield the report of each actor of the target that responds within `timeout` seconds."""
         for _, message in thread.answers(target, AskReport(), timeout):
             if isinstance(message, Report):
                 report = json.loads(message.json)
@@ -155,7 +158,7 @@ class RollCall:
 
     @property
     def is_complete(self) -> bool:
-        """Whether every member's acceptor has reported, the leader, and every actor of each node that answered.
+        """Whether every member's acceptor, the leader, and every actor of each responding node have reported.
 
         The leader, which need not be a member, is the node with the highest promised ballot.
         """
@@ -164,7 +167,7 @@ class RollCall:
         return bool(self.actors) and leaders <= self._nodes and expected <= self.reports.keys()
 
     def _has_everyone(self) -> bool:
-        """Return whether a proposer has reported too, and every node that the reports mention."""
+        """Return whether, in addition, a proposer and every node that the reports mention have reported."""
         has_proposer = any(kind == "proposer" for _, kind in self.actors)
         return self.is_complete and has_proposer and self._mentioned <= self._nodes | self._former
 
@@ -173,7 +176,7 @@ class RollCall:
         return {node for node, _ in self.actors}
 
     def gather(self, thread: ClientThread, timeout: float) -> list[RawReport]:
-        """Ask all nodes, and return their reports in order, as soon as no further one is expected."""
+        """Request reports from all nodes, and return them sorted as soon as no more are expected."""
         deadline = time.monotonic() + timeout
         for _ in self.ask(thread, EVERYONE, timeout):
             if self.is_complete:
@@ -187,7 +190,7 @@ class RollCall:
         return [self.reports[actor] for actor in sorted(self.reports)]
 
     def _note(self, report: RawReport) -> bool:
-        """Note a report, and return whether it is the first of its actor."""
+        """Record a report, and return whether it is the first from its actor."""
         heading = convert(report, _Heading)
         self.actors.update((heading.node, kind) for kind in heading.actors)
         self.members.update(heading.members)
@@ -201,7 +204,7 @@ class RollCall:
 
 
 def _close_unreferenced(thread: ClientThread) -> None:
-    """Close a client that the program has dropped, and warn. The collector calls this, so it must not wait."""
+    """Close an unreferenced client, and warn. The garbage collector calls this, so it must not block."""
     if not (thread.is_forked or thread.is_closing):
         thread.close_soon()
         if not thread.must_be_closed:

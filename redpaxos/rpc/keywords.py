@@ -1,4 +1,4 @@
-"""Answer a keyword argument that is misspelled, or comes from another library, with what to write instead."""
+"""Suggest the correct keyword when a keyword argument is misspelled or comes from another library."""
 
 import inspect
 from collections.abc import Callable, Sequence
@@ -10,7 +10,7 @@ from redpaxos.rpc.arguments import WrongTypeError
 F = TypeVar("F", bound=Callable[..., Any])
 
 _LIFETIMES = ("ttl", "ex", "px", "expire", "expires", "lease", "lease_time", "auto_release_time", "visibility_timeout")
-# For a keyword that a function has: the keywords that may stand for it, and what to write.
+# For each valid keyword: the keywords that users may write instead, and the advice to give.
 _REPLACEMENTS = {
     "keep": (("ex", "expire", "expires"), "keep= for how long the result is kept"),
     "ttl": (("timeout", *_LIFETIMES), "ttl= for how long it stays held after its holder dies"),
@@ -30,7 +30,7 @@ _EXPLANATIONS = {
 
 
 def checks_keywords(*options: str) -> Callable[[F], F]:
-    """Make a function raise an error with advice for an unknown keyword. `options` are those that its `**` takes."""
+    """Make a function reject unknown keywords with advice. `options` lists the keywords that its `**` accepts."""
 
     def decorate(function: F) -> F:
         known = [*_keywords_of(function), *options]
@@ -48,7 +48,7 @@ def checks_keywords(*options: str) -> Callable[[F], F]:
 
 
 def hides_unknown(function: F) -> F:
-    """Leave `**unknown` out of a function's signature, so that a mock with `autospec` refuses a wrong keyword too."""
+    """Hide `**unknown` from a function's signature, so that a mock with `autospec` also rejects a wrong keyword."""
     signature = inspect.signature(function)
     *named, _ = signature.parameters.values()
     vars(function)["__signature__"] = signature.replace(parameters=named)
@@ -56,10 +56,10 @@ def hides_unknown(function: F) -> F:
 
 
 def unknown_keyword(function: Callable[..., object], keyword: str, options: Sequence[str] = ()) -> WrongTypeError:
-    """Return the error for a keyword that the function does not take.
+    """Return the error for a keyword that the function does not accept.
 
-    A function that acquires something takes `**unknown` and calls this itself. In a wrapper, an exception from a
-    signal handler could come after the acquisition, where nothing would undo it.
+    A function that acquires something takes `**unknown` and calls this itself. With a wrapper, a signal handler could
+    raise an exception in the wrapper after the acquisition, where nothing would undo it.
     """
     known = [name for name in (*_keywords_of(function), *options) if name != "self"]
     problem = f"{function.__name__}() got an unexpected keyword argument {keyword!r}"
@@ -71,7 +71,7 @@ def _keywords_of(function: Callable[..., object]) -> list[str]:
 
 
 def _advice(keyword: str, known: list[str]) -> str:
-    from difflib import get_close_matches  # Only a mistake pays for this import.
+    from difflib import get_close_matches  # Imported lazily, because only this error path needs it.
 
     if choices := [text for name, (others, text) in _REPLACEMENTS.items() if name in known and keyword in others]:
         if keyword == "timeout" and "wait" not in known:

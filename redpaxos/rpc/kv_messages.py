@@ -1,4 +1,4 @@
-"""Check and encode what users pass to the key-value store, and decode what it answers."""
+"""Validate and encode the arguments of key-value calls, and decode their results."""
 
 import reprlib
 from typing import Any, TypeVar, assert_never, cast
@@ -45,7 +45,7 @@ Result = TypeVar("Result")
 
 
 def checked_key(key: str) -> str:
-    """Return the key. Raises RejectedError if no store can have it."""
+    """Return the key, or raise RejectedError if it is invalid."""
     if not isinstance(key, str):
         raise RejectedError(f"a key must be text, found {reprlib.repr(key)}")
     if len(key) > KEY_LENGTH:
@@ -54,11 +54,11 @@ def checked_key(key: str) -> str:
         key.encode()
     except UnicodeEncodeError as error:
         raise RejectedError(f"the key is not text: {why_not_text(error)}") from error
-    return key if type(key) is str else "".join(key)  # The encoder takes no subclass, such as Django's SafeString.
+    return key if type(key) is str else "".join(key)  # The encoder rejects subclasses, such as Django's SafeString.
 
 
 def checked_value(value: object) -> bytes:
-    """Return the value as bytes, text as UTF-8. Raises RejectedError if it is neither."""
+    """Return the value as bytes, encoding text as UTF-8. Raises RejectedError if it is neither bytes nor text."""
     if type(value) is bytes:
         return value
     try:
@@ -75,21 +75,21 @@ def checked_value(value: object) -> bytes:
 
 
 def with_ttl(write: Put | Append | CompareAndSet, ttl: object, argument: str = "ttl") -> Expiring:
-    """Return the write with a time to live.
+    """Wrap the write with a time to live.
 
-    Raises RejectedError if that is no number of seconds that a key can have.
+    Raises RejectedError if `ttl` is not a valid number of seconds for a key.
     """
     ttl = to_seconds(ttl)
     match ttl:
         case bool():
-            pass  # Python takes a bool for a number, but no caller means one second by True.
+            pass  # A bool is an int in Python, but no caller passes True to mean one second.
         case int() | float() if 0 < ttl <= LONGEST_TTL_SECONDS:
             return Expiring(write, float(ttl))
     raise RejectedError(f"{argument} must be a number of seconds above 0, at most 100 years, found {reprlib.repr(ttl)}")
 
 
 def with_kept_ttl(write: Put | CompareAndSet, ttl: object, keep_ttl: object) -> KeepTtl:
-    """Return the write as one that keeps its key's time to live. Raises RejectedError if it is to get another one."""
+    """Wrap the write so that it keeps its key's time to live. Raises RejectedError if `ttl` is also given."""
     check_type("keep_ttl", keep_ttl, bool)
     if ttl is not None:
         raise RejectedError("use either ttl or keep_ttl")
@@ -97,7 +97,7 @@ def with_kept_ttl(write: Put | CompareAndSet, ttl: object, keep_ttl: object) -> 
 
 
 def encode_query(message: KeyValueCommand | KeyValueQuestion) -> bytes:
-    """Return a command or query as bytes. Raises RejectedError if that is impossible."""
+    """Encode a command or query. Raises RejectedError if it cannot be encoded."""
     try:
         return encode(message)
     except UnicodeEncodeError as error:
@@ -109,15 +109,15 @@ def encode_query(message: KeyValueCommand | KeyValueQuestion) -> bytes:
 
 
 def encode_command(command: KeyValueCommand) -> tuple[bytes, Traits]:
-    """Return a command as bytes, and its traits as the replicas will see them.
+    """Return the encoded command, and its traits as the replicas will see them.
 
-    Raises RejectedError, which names the field, if no replica would accept it.
+    Raises a RejectedError that names the invalid field if no replica would accept the command.
     """
     body = encode_query(command)
     try:
         decoded = command_decoder.decode(body)  # Only decoding checks the types and limits of the fields.
     except msgspec.ValidationError as error:
-        # The cause may be text or a timedelta. That is rare, so only a command that has failed is converted.
+        # The cause may be a str or a timedelta. That is rare, so commands are converted only after a failure.
         plain = _normalized(command)
         if plain != command:
             return encode_command(plain)
@@ -126,14 +126,14 @@ def encode_command(command: KeyValueCommand) -> tuple[bytes, Traits]:
 
 
 def _why_refused(message: object) -> str:
-    """Return in plain words which field of a command or query is wrong, or that the object is no command."""
+    """Describe which field of a command or query is invalid, or state that the object is not a command."""
     if isinstance(message, KeyValueCommand | KeyValueQuestion):
         return why_invalid(type(message).__name__, message, type(message))
     return why_invalid("a command", message, Operation | CompareAndSet | Transaction)
 
 
 def _normalized(command: object) -> Any:
-    """Return the same command, with text as UTF-8 and durations as seconds. The caller reports what is malformed."""
+    """Return the command with text as UTF-8 and durations as seconds. The caller reports malformed fields."""
     if not isinstance(command, KeyValueCommand):
         return command
     match command:
@@ -162,7 +162,7 @@ def _condition_with_bytes(condition: Any) -> Any:
 
 
 def decode_answer(body: bytes) -> KeyValueResult:
-    """Return the result in these bytes. Raises RejectedError if the command was invalid."""
+    """Decode a result. Raises RejectedError if the command was invalid."""
     result = decode_result(body)
     if isinstance(result, Malformed):
         raise RejectedError(result.reason)
@@ -170,7 +170,7 @@ def decode_answer(body: bytes) -> KeyValueResult:
 
 
 def expect(result: KeyValueResult, kind: type[Result]) -> Result:
-    """Return the result if it is of this kind. Raises RejectedError if not."""
+    """Return the result, or raise RejectedError if it is not of this type."""
     if not isinstance(result, kind):
         raise RejectedError(f"the store answered with {type(result).__name__}, expected {kind.__name__}")
     return result

@@ -1,7 +1,8 @@
 """Find the leader for all calls of a client, and transfer leadership.
 
-A client may have thousands of calls under way. If the leader is slow, all those calls time out at once. So the calls
-search together: one call asks the proposers, and all calls that search at about that time share the answers.
+A client may have thousands of calls in flight. If the leader is slow, they all time out together. Searches are
+therefore coalesced: one call sends a request to the proposers, and all calls that search at about the same time share
+the responses.
 """
 
 import math
@@ -30,78 +31,78 @@ class ProposerId(NamedTuple):
 
 
 class _LastAnswer(NamedTuple):
-    """What a proposer has last said."""
+    """A proposer's most recent response."""
 
-    question: int  # The number of the client's last question before the answer came.
+    question: int  # The number of the client's last request before the response arrived.
     proposer: ProposerId
-    leader: str  # The node that the proposer takes for the leader; empty for none.
+    leader: str  # The leader according to that proposer; empty if there is none.
 
 
 Wanted: TypeAlias = Callable[[ProposerId, str], bool]
-"""Says whether a proposer will do, given the node that it takes for the leader."""
+"""A predicate that takes a proposer and the leader that it reports, and returns whether the proposer is suitable."""
 
 SEARCH_SECONDS = 0.1
-"""How long a search waits for answers, unless the caller has a reason to wait longer."""
+"""The default time that a search waits for responses."""
 _SHARE_SECONDS = 0.05
-"""Searches that begin within this time share one question."""
+"""Searches that start within this interval share one request."""
 _UPGRADE_SECONDS = 5.0
-"""A cluster whose nodes are all up and new has turned to their release this long after it has a leader."""
+"""If all nodes are up and upgraded, a cluster finalizes the upgrade within this time of electing a leader."""
 _TRANSFER_REPEAT_SECONDS = 0.3
 _TRANSFER_SECONDS = 5.0
-"""How long the client waits for one leader to hand over. A leader whose transfer fails reports that sooner."""
+"""How long the client waits for one leader to transfer leadership. A leader reports a failed transfer sooner."""
 
 
 def leads(proposer: ProposerId, leader: str) -> bool:
-    """Want the proposer that says that it leads."""
+    """Match a proposer that reports itself as the leader."""
     return proposer.node == leader
 
 
 def answers(proposer: ProposerId, leader: str) -> bool:
-    """Want the proposer that answers first."""
+    """Match any proposer, so that the first to respond is selected."""
     return True
 
 
 class LeaderFinder:
-    """What one client knows about the proposers."""
+    """Tracks the leader and the other proposers for one client."""
 
     def __init__(self, connection: Connection) -> None:
-        self.leader: ProposerId | None = None  # The last proposer that said that it leads, until it is doubted.
-        # The owner of first ballots, which is the one proposer that may skip phase 1 of a decree
-        # (paxos/consensus/first_ballots.py). None until it is known, and once it is doubted.
+        self.leader: ProposerId | None = None  # The last proposer that claimed to lead, unless it is suspected.
+        # The owner of first ballots, which is the only proposer that may skip phase 1 of a decree
+        # (paxos/consensus/first_ballots.py). None while it is unknown or suspected.
         self.owner: ProposerId | None = None
-        # Is called whenever a proposer says that it leads. ClientSessions replaces this placeholder.
+        # Called whenever a proposer claims to lead. ClientSessions replaces this placeholder.
         self.on_leader: Callable[[ProposerId], object] = lambda leader: None
-        # The proposer that was the last to answer, and when.
+        # The proposer that responded last, and when.
         self.last_heard_node = ""
         self.last_heard_at = -math.inf
         self._connection = connection
         self._loop = connection.loop
-        self._owner_name = ""  # The owner's node, which follows from the members.
-        # When a search last asked the proposers who leads. Searches that begin soon after share that question.
+        self._owner_name = ""  # The owner's node, derived from the member list.
+        # When a search last sent FindLeader. Searches that start soon afterwards share that request.
         self._asked_at = -math.inf
-        self._question_count = 0  # Numbers the questions, so that a search can skip older answers.
+        self._question_count = 0  # Numbers the requests, so that a search can skip older responses.
         self._heard: dict[str, _LastAnswer] = {}  # By node, in the order of arrival.
         connection.listen(LEADERS, self._hear)
 
     async def search(self, wanted: Wanted, until: float, *otherwise: Wanted) -> ProposerId | None:
-        """Ask the proposers, and return the first one that is `wanted`.
+        """Query the proposers, and return the first one that matches `wanted`.
 
-        If none is by `until`, try the tests in `otherwise` on the answers, in their order.
+        If none matches by `until`, try the predicates in `otherwise` on the responses, in order.
         """
-        is_asking = self._loop.now - self._asked_at >= _SHARE_SECONDS  # Otherwise share the last search's question.
+        is_asking = self._loop.now - self._asked_at >= _SHARE_SECONDS  # Otherwise share the last search's request.
         if is_asking:
             self._asked_at = self._loop.now
             self._question_count += 1
         question = self._question_count
 
         def first_that(test: Wanted) -> ProposerId | None:
-            """Return the first proposer that passes the test, of those that have answered since the question."""
+            """Return the first proposer that has responded since the request and matches the predicate."""
             for answer in self._heard.values():
                 if answer.question >= question and test(answer.proposer, answer.leader):
                     return answer.proposer
             return None
 
-        # _hear() listens before ask() does, so each answer is in `_heard` by the time that `accept` is called.
+        # _hear() is registered before ask()'s listener, so each response is in `_heard` before `accept` is called.
         if first_that(wanted) is None:
             target = PROPOSERS if is_asking else ""  # Without a target, ask() only listens.
             await self._connection.ask(target, FindLeader(), until, accept=lambda *_: first_that(wanted))
@@ -111,24 +112,24 @@ class LeaderFinder:
         return None
 
     async def find(self, wanted: Wanted, deadline: float) -> ProposerId | None:
-        """Search again and again, until a proposer is `wanted` or the deadline has come."""
+        """Search repeatedly until a proposer matches `wanted` or the deadline passes."""
         while self._loop.now < deadline:
             if (found := await self.search(wanted, min(deadline, self._loop.now + SEARCH_SECONDS))) is not None:
                 return found
         return None
 
     def doubt(self, proposer: ProposerId | None) -> None:
-        """Note that a proposer has failed a call, so that the next call does not begin with that proposer."""
+        """Mark a proposer as suspected after a failed call, so that the next call does not start with it."""
         if self.leader == proposer:
             self.leader = None
         if self.owner == proposer:
             self.owner = None
 
     async def require_release(self, release: int, what: str, timeout: float, leaving: tuple[str, ...] = ()) -> None:
-        """Return once the cluster runs as this release of redpaxos, which the feature named in `what` needs.
+        """Wait until the cluster runs as this release of redpaxos, which the feature named in `what` requires.
 
-        The question asks the leader to turn the cluster to that release, without the members that are `leaving`.
-        Raises RejectedError if the cluster stays older, and NotDoneError if no leader answers.
+        The request asks the leader to finalize the upgrade to that release, ignoring the members that are `leaving`.
+        Raises RejectedError if the cluster stays on an older release, and NotDoneError if no leader responds.
         """
         connection = self._connection
         deadline = self._loop.now + timeout
@@ -150,7 +151,7 @@ class LeaderFinder:
             raise connection.silence(f"no leader answered within {timeout} s")
         if is_finalized():
             return
-        # The cluster has a leader. So it turns soon, or else it has a node that is old or down.
+        # The cluster has a leader, so it finalizes the upgrade soon, unless a node is outdated or down.
         if not await ask(min(deadline, self._loop.now + _UPGRADE_SECONDS), is_finalized):
             problem = f"{what} requires redpaxos 0.{release}, but the cluster runs as 0.{connection.release}"
             advice = (
@@ -160,14 +161,14 @@ class LeaderFinder:
             raise RejectedError(f"{problem}: {advice}")
 
     async def transfer(self, transferee: str, timeout: float) -> None:
-        """Make a node the leader, and return when it leads.
+        """Transfer leadership to a node, and wait until it is the leader.
 
-        Raises OutcomeUnknownError if it may still become the leader later.
+        Raises OutcomeUnknownError if the node may still become the leader later.
         """
         connection = self._connection
         deadline = self._loop.now + timeout
         open_attempts: set[int] = set()  # A leader may still act on these.
-        self._asked_at = -math.inf  # An answer from before this call may name a leader that has just handed over.
+        self._asked_at = -math.inf  # An earlier response may name a leader that has just stepped down.
         try:
             while (leader := await self.find(leads, deadline)) is not None:
                 if leader.node == transferee or await self._hand_over(leader, transferee, deadline, open_attempts):
@@ -181,10 +182,10 @@ class LeaderFinder:
             raise OutcomeUnknownError(f"{problem} ({connection.where})", request_id="") from error
 
     async def _hand_over(self, leader: ProposerId, transferee: str, deadline: float, open_attempts: set[int]) -> bool:
-        """Ask one leader to hand over, and return whether the transferee leads.
+        """Ask one leader to transfer leadership, and return whether the transferee is now the leader.
 
-        The message is repeated, but the leader acts on it once. The attempt is in `open_attempts` from its sending
-        until the leader gives a definite answer, so that transfer() can tell not done from unknown.
+        The message is resent, but the leader acts on it only once. The attempt stays in `open_attempts` from when it is
+        sent until the leader gives a definite response, so that transfer() can distinguish not done from unknown.
         """
         request = TransferLeadership(transferee, next(self._connection.numbers), leader.incarnation)
         heard = await self._connection.ask(
@@ -202,25 +203,25 @@ class LeaderFinder:
                 if answer.kind is not OutcomeKind.UNKNOWN:
                     open_attempts.discard(request.attempt)
                 if answer.kind in (OutcomeKind.NOT_DONE, OutcomeKind.UNKNOWN):
-                    # While an attempt is open, transfer() makes an OutcomeUnknownError of this.
+                    # If an attempt is open, transfer() converts this to OutcomeUnknownError.
                     raise NotDoneError(answer.reason)
-                return answer.kind is OutcomeKind.DONE  # Otherwise the node leads no more, and transfer() searches.
+                return answer.kind is OutcomeKind.DONE  # Otherwise the node no longer leads, so search again.
         return False
 
     def _hear(self, source: str, message: WireMessage) -> None:
-        """Note whom a proposer takes for the leader. A new leader tells its clients without a question."""
+        """Record the leader that a proposer reports. A new leader also announces itself to its clients unasked."""
         if not isinstance(message, LeaderInfo):
             return
         known_leader = self.leader
         if known_leader is not None and known_leader.node == source:
             if message.incarnation < known_leader.incarnation:
-                return  # The answer is from before the leader's restart.
+                return  # The response is from before the leader's restart.
             if message.leader != source:
-                self.leader = None  # The known leader says that it leads no more.
+                self.leader = None  # The known leader reports that it no longer leads.
         proposer = ProposerId(source, message.incarnation)
         self.last_heard_node = source
         self.last_heard_at = self._loop.now
-        self._heard.pop(source, None)  # So that the new answer comes last.
+        self._heard.pop(source, None)  # Move the new response to the end.
         self._heard[source] = _LastAnswer(self._question_count, proposer, message.leader)
         # A new leader's announcement may list no members. The owner then stays the same.
         self._owner_name = first_ballot_owner(message.members) or self._owner_name

@@ -1,8 +1,9 @@
 """Read the log page by page, up to an end that a quorum confirms.
 
-Any node gives the pages, and it may be behind. So a reader that has reached that node's end asks for the *confirmed
-end*: where the log ends at a node that has just answered a linearizable read. The reader goes on until it is there. If
-no quorum confirms an end, the reader logs a warning and stops at the node's end, so that a lone survivor can be read.
+Any node can serve the pages, but it may lag. A reader that reaches the end of that node's log therefore requests the
+*confirmed end*: the end of the log on a node that has just served a linearizable read. The reader continues until it
+gets there. If no quorum confirms an end, the reader logs a warning and stops at the node's end, so that a sole
+surviving node can still be read.
 
 `told_revision` is the highest revision that this client has seen.
 """
@@ -43,21 +44,21 @@ from redpaxos.rpc.thread import ClientThread
 log = logging.getLogger("redpaxos.log")
 
 _FOLLOW_SECONDS = 0.2
-"""How often a reader that follows the slots asks for new ones."""
+"""How often a reader that follows the log polls for new slots."""
 _BEHIND_SECONDS = 0.25
-"""How long a reader waits for a node that is behind, before it goes to the leader."""
+"""How long a reader waits for a lagging node before it switches to the leader."""
 _QUIET_SECONDS = 5.0
-"""A follower that gets nothing for this long has the end confirmed again, because its node may be cut off."""
+"""A following reader that is idle for this long confirms the end again, because its node may be partitioned."""
 _QUORUM_SECONDS = 10.0
-"""The longest wait for a quorum, of a read that can do without one."""
+"""The maximum wait for a quorum, for a read that does not require one."""
 _NO_QUORUM = "no quorum could confirm the end of the log"
 
 LoggedAction = OpenSession | Operations | CloseSession | ExpireSession | DigestRequest | MajorityDigest
-"""An action that gives no entry: a step in the life of a session, or a comparison of the replicas' states."""
+"""An action that creates no entry: a session event, or a comparison of the replicas' states."""
 
 
 class LoggedCommand(Struct, frozen=True):
-    """A proposed value. Its `revision` is 0 if it gave no entry, because its id was in use or a condition failed."""
+    """A proposed value. `revision` is 0 if it created no entry, because its id was in use or a condition failed."""
 
     revision: int
     id: str
@@ -65,7 +66,7 @@ class LoggedCommand(Struct, frozen=True):
 
 
 class LoggedSlot(Struct, frozen=True):
-    """What was chosen for a slot, and the ballot (round, node) at which it was. A slot without actions is a NOOP."""
+    """The actions chosen for a slot, and the ballot (round, node) that chose them. A slot without actions is a NOOP."""
 
     slot: int
     ballot: tuple[int, str]
@@ -73,7 +74,7 @@ class LoggedSlot(Struct, frozen=True):
 
 
 def logged_slot(slot: int, chosen: ChosenSlot) -> LoggedSlot:
-    """Return the contents of a slot in the form that callers get."""
+    """Convert a chosen slot to the LoggedSlot that callers receive."""
     # The slot has one revision for each of its commands, in their order. Other actions have none.
     revisions = iter(chosen.revisions)
     actions = tuple(
@@ -85,9 +86,10 @@ def logged_slot(slot: int, chosen: ChosenSlot) -> LoggedSlot:
 
 
 def skip_trimmed(read: Callable[[int], Iterator[Entry]], revision: int) -> Iterator[Entry]:
-    """Yield what `read` finds from this revision on, or from the oldest entry if the log begins later.
+    """Yield the entries that `read` returns from this revision on, or from the oldest entry if the log starts later.
 
-    Retention may move the beginning at any time. After the first entry that raises TrimmedError, so there is no gap.
+    Retention may trim the log at any time. Once an entry has been yielded, a trim raises TrimmedError rather than
+    leaving a gap.
     """
     while True:
         try:
@@ -102,27 +104,27 @@ def skip_trimmed(read: Callable[[int], Iterator[Entry]], revision: int) -> Itera
 
 
 class _End:
-    """How far one read has to go, in revisions or in slots."""
+    """The position that one read must reach, in revisions or in slots."""
 
     def __init__(self, confirm: Callable[[], int | None]) -> None:
-        self.position = 0  # The read is complete when it has everything below.
+        self.position = 0  # The read is complete when it has everything below this position.
         self._confirm = confirm
         self._due = -math.inf  # When to ask a quorum next.
         self._has_warned = False
 
     def note_progress(self) -> None:
-        """Put off the next confirmation, but not the first: a node that gives news is not cut off."""
+        """Defer the next confirmation, except the first: a node that delivers new entries is not partitioned."""
         if self._due != -math.inf:
             self._due = time.monotonic() + _QUIET_SECONDS
 
     def confirm_if_due(self) -> bool:
-        """Ask a quorum for the end, unless that was done lately. Return whether it was asked."""
+        """Ask a quorum for the end, unless that was done recently. Return whether a request was made."""
         if time.monotonic() < self._due:
             return False
         position = self._confirm()
         if position is not None:
             self.position = position
-        elif not self._has_warned:  # A follower warns once for each loss of the quorum.
+        elif not self._has_warned:  # A following reader warns once for each loss of quorum.
             _warn()
         self._has_warned = position is None
         self._due = time.monotonic() + _QUIET_SECONDS
@@ -134,21 +136,21 @@ def _warn() -> None:
 
 
 class LogReader:
-    """Reads the log for callers, which may share it.
+    """Reads the log. Several callers may share one reader.
 
-    A caller that names a `node` gets that node's view, unless it also `needs_quorum`.
+    A caller that names a `node` gets that node's view, unless it also sets `needs_quorum`.
     """
 
     def __init__(self, thread: ClientThread) -> None:
         self._thread = thread
         self._reads = thread.engine.reads
-        self.trimmed_end = 1  # This client has trimmed the log up to here. Some nodes may not know it yet.
-        self._unconfirmed_at = -math.inf  # When a read last gave up on a quorum, unless one has answered since.
+        self.trimmed_end = 1  # This client has trimmed the log up to here. Some nodes may lag behind.
+        self._unconfirmed_at = -math.inf  # When a read last failed to reach a quorum; reset by a success.
 
     def entries(
         self, from_revision: int | None, *, follow: bool, node: str, needs_quorum: bool, timeout: float
     ) -> Iterator[Entry]:
-        """Yield the entries from a revision on, or with None from the oldest one, as Client.entries() does."""
+        """Yield the entries from a revision, or from the oldest one if it is None. See Client.entries()."""
         read = partial(self._entries_from, follow=follow, node=node, needs_quorum=needs_quorum, timeout=timeout)
         if from_revision is not None:
             return read(from_revision)
@@ -164,7 +166,7 @@ class LogReader:
             raise TrimmedError(self.first_revision(node=node, needs_quorum=needs_quorum, timeout=timeout))
         revision = from_revision
         end = self._end(ReadLog(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
-        # One number for all questions that wait, so that a node that is asked again answers once.
+        # All long polls use the same number, so that a node responds only once to a repeated request.
         waiting = secrets.randbits(60)
         budget = TimeBudget(timeout)
         seconds = timeout
@@ -176,14 +178,14 @@ class LogReader:
             if page.entries:
                 end.note_progress()
                 budget.renew()
-            is_at_end = revision >= page.end_revision  # All that this node has is read.
-            # A node that is known to be behind has to catch up first, so that both waits do not add up.
+            is_at_end = revision >= page.end_revision  # All of this node's entries have been read.
+            # Let a node that is known to lag catch up first, so that the two waits do not add up.
             seems_complete = is_at_end and page.end_revision >= self._wanted_end(end, node)
             if seems_complete and end.confirm_if_due():
                 budget.renew()
             wanted_end = self._wanted_end(end, node)
             is_behind = page.end_revision < wanted_end
-            # The time limit runs only while the nodes are behind and give nothing.
+            # The timeout runs only while the nodes lag and deliver nothing.
             if not is_behind:
                 budget.renew()
             question = ReadLog(waiting, revision, waits=True)
@@ -193,11 +195,11 @@ class LogReader:
                 self._thread.run(self._reads.await_page, source, LOG, question, PAGE_SECONDS)
             elif is_at_end:
                 self._await_revision(source, question, wanted_end - 1, budget)
-            # After a node that is behind, the next read gets the rest of the budget, but at least the time for a page.
+            # If the node lags, the next read gets the remaining budget, but at least enough time for one page.
             seconds = max(budget.left, min(timeout, PAGE_SECONDS)) if is_behind else timeout
 
     def _await_revision(self, source: str, question: ReadLog, wanted: int, budget: TimeBudget) -> None:
-        """Wait a moment for a node that is behind to get further entries, and else turn to the leader.
+        """Wait briefly for a lagging node to get more entries, and switch to the leader if it does not.
 
         Raises NotDoneError once the budget is used up.
         """
@@ -207,7 +209,7 @@ class LogReader:
             self._give_up_on(source, f"revision {wanted}", left, budget)
 
     def _give_up_on(self, source: str, missing: str, left: float, budget: TimeBudget) -> None:
-        """Read at the leader from now on. Raises NotDoneError if no time is `left` for that."""
+        """Switch to reading from the leader. Raises NotDoneError if no time is `left`."""
         self._thread.run(self._reads.leave_for_leader, source)
         if not left:
             problem = f"node {source} has not learned {missing} within {budget.timeout} s"
@@ -241,25 +243,25 @@ class LogReader:
                     return
                 self._thread.pause(_FOLLOW_SECONDS)
                 budget.renew()
-            elif slot == first_slot:  # The node is behind, and has given nothing.
+            elif slot == first_slot:  # The node lags, and returned nothing.
                 self._give_up_on(source, f"slot {end.position - 1}", budget.left, budget)
                 self._thread.pause(PAUSE_SECONDS)
 
     def end_slot(self, *, node: str, needs_quorum: bool, timeout: float) -> int:
         """Return the first slot that is not executed yet, as Client.end_slot() does."""
-        # No slot is that high, so the page is empty and tells only the end.
+        # No slot is that high, so the page is empty and only reports the end.
         _, page = self._slots(END_SLOT, node, timeout)
         end = self._end(ReadSlots(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
         end.confirm_if_due()
         return max(page.end_slot, end.position)
 
     def learned(self, group: str, timeout: float) -> Entry | None:
-        """Return the decision of a decree's group as one node knows it, or None if none comes in `timeout` seconds."""
+        """Return one node's view of a decree's decision, or None if there is none within `timeout` seconds."""
         budget = TimeBudget(timeout)
-        # One number for all questions that wait, so that a node that is asked again answers once.
+        # All long polls use the same number, so that a node responds only once to a repeated request.
         waiting = ReadLog(secrets.randbits(60), first_revision=1, waits=True)
         while True:
-            # A decision is the only entry of its group. Even without time left, there is time to ask two nodes.
+            # A decision is the only entry of its group. Always allow enough time to try two nodes.
             source, page = self._entries(group, revision=1, node="", timeout=max(budget.left, 2 * PAGE_SECONDS))
             if page.entries:
                 return page.entries[0]
@@ -272,13 +274,13 @@ class LogReader:
         """Return the first revision that is not trimmed."""
         first = self.trimmed_end
         try:
-            # Only the error matters: a trimmed log refuses revision 1, and says where it begins.
+            # Only the error matters: a trimmed log rejects revision 1, and reports where it starts.
             self._entries(LOG, revision=1, node=node, timeout=timeout)
         except TrimmedError as error:
             first = max(error.first_revision, first)
         if node and not needs_quorum:
             return first
-        # A node that is behind may not know of the latest trim.
+        # A lagging node may not have applied the latest trim.
         match self._confirmed(ReadLog(0, first), node, timeout, needs_quorum=needs_quorum):
             case LogStart(first_revision=confirmed):
                 return confirmed
@@ -288,18 +290,18 @@ class LogReader:
 
     def end_revision(self, *, node: str, needs_quorum: bool, timeout: float) -> int:
         """Return the first revision that does not exist yet, as Client.end_revision() does."""
-        # No revision is that high, so the page is empty and tells only the end.
+        # No revision is that high, so the page is empty and only reports the end.
         _, page = self._entries(LOG, END_SLOT, node, timeout)
         end = self._end(ReadLog(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
         end.confirm_if_due()
         return max(page.end_revision, self._wanted_end(end, node))
 
     def _wanted_end(self, end: _End, node: str) -> int:
-        """Return the revision that a read has to reach. What this client was told counts, unless it names a node."""
+        """Return the revision that a read must reach. Unless it names a node, that covers all this client has seen."""
         return end.position if node else max(end.position, self._reads.told_revision + 1)
 
     def _end(self, question: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool) -> _End:
-        """Return the end of a new read, in the unit of the question. No quorum is asked yet."""
+        """Create the end of a new read, in the unit of the request. This does not contact a quorum yet."""
 
         def confirm() -> int | None:
             if node and not needs_quorum:
@@ -314,10 +316,10 @@ class LogReader:
     def _confirmed(
         self, question: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool
     ) -> LogPage | SlotsPage | LogStart | None:
-        """Return the answer of a node that a quorum confirms, or None. With `needs_quorum`, raise NotDoneError."""
+        """Return a page that a quorum confirms. Without one, return None, or raise NotDoneError if `needs_quorum`."""
         seconds = timeout
         if not needs_quorum:
-            # A program that reads a lone survivor again and again waits long only the first time.
+            # A program that repeatedly reads a sole surviving node waits long only the first time.
             has_just_waited = time.monotonic() - self._unconfirmed_at < _QUORUM_SECONDS
             seconds = min(timeout, PAGE_SECONDS if has_just_waited else _QUORUM_SECONDS)
         page = self._thread.run(self._reads.confirmed_page, question, node, seconds)
@@ -328,9 +330,9 @@ class LogReader:
         return page
 
     def _entries(self, group: str, revision: int, node: str, timeout: float) -> tuple[str, LogPage]:
-        """Return the node that has answered, and its page of the group's entries from this revision on."""
+        """Return the responding node, and its page of the group's entries from this revision on."""
         check_type("node", node or "", str)
-        # The answer repeats the number, so a random one tells it from the answers to other questions.
+        # The response echoes the number, so a random number distinguishes it from responses to other requests.
         question = ReadLog(secrets.randbits(60), revision)
         return read_within(
             self._thread,
@@ -339,7 +341,7 @@ class LogReader:
         )
 
     def _slots(self, slot: int, node: str, timeout: float) -> tuple[str, SlotsPage]:
-        """Return the node that has answered, and its page of the log's slots from this one on."""
+        """Return the responding node, and its page of the log's slots from this one on."""
         check_type("node", node or "", str)
         question = ReadSlots(secrets.randbits(60), slot)
         return read_within(

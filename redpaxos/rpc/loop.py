@@ -1,9 +1,10 @@
-"""Run coroutines and timers on one thread.
+"""A minimal event loop that runs coroutines and timers on one thread.
 
-The loop's owner calls run_pass() whenever something has happened or is due, and passes the time. So the same code runs
-in real and in simulated time. A *task* is a coroutine that the loop runs, known by the reply that gets its result.
+The loop's owner calls run_pass() with the current time whenever an event occurs or a timer is due. The same code
+therefore runs in real and in simulated time. A *task* is a coroutine that the loop runs. It is identified by the reply
+that receives its result.
 
-A reply calls its *wakers* when it gets its result.
+A reply calls its *wakers* when it is done.
 """
 
 import heapq
@@ -22,33 +23,33 @@ T = TypeVar("T")
 
 Work: TypeAlias = Coroutine[None, None, T]
 Timer: TypeAlias = list[Any]
-"""A list, which a heap compares fast: the due time, a number that breaks ties, and the function (None if cancelled)."""
+"""[due time, tie-breaker, callback or None if cancelled]. It is a list because a heap compares lists quickly."""
 # Indexes into a Timer.
 _DUE = 0
 _ACT = 2
 
 _SPARE_TIMER_COUNT = 1024
-"""A cancelled timer stays in the heap. The loop drops such timers when the heap has doubled, and grown by this many."""
+"""Cancelled timers stay in the heap until it has grown to twice its size plus this count."""
 
 
 class Loop:
     """The tasks and timers of one client."""
 
     def __init__(self, now: float) -> None:
-        self.now = now  # When the present pass began.
-        self.on_failure: Callable[[BaseException], object] = log_failure  # Gets every unexpected exception.
+        self.now = now  # When the current iteration started.
+        self.on_failure: Callable[[BaseException], object] = log_failure  # Receives every unexpected exception.
         self._tasks: dict[Reply[Any], Work[Any]] = {}
         self._ready: deque[Callable[[], object]] = deque()
-        self.soon = self._ready.append  # Has a function called in this pass, after those that are ready now.
+        self.soon = self._ready.append  # Schedules a function for this iteration, after those already queued.
         self._current: Reply[Any] = Reply()  # The task that is running, or ran last; at first a placeholder.
         self._timers: list[Timer] = []
         self._timer_limit = _SPARE_TIMER_COUNT  # With more timers than this, the cancelled ones are dropped.
-        # Numbers the timers, so that those of the same time keep their order.
+        # Numbers the timers, so that timers with the same due time keep their order.
         self._numbers = count()
         self.is_closed = False
 
     def start(self, work: Work[T], task: Reply[T] | None = None) -> Reply[T]:
-        """Run a coroutine in this pass, and return the reply that gets its result or error."""
+        """Start a coroutine in this iteration, and return the reply that receives its result or error."""
         if task is None:
             task = Reply()
         self._tasks[task] = work
@@ -58,23 +59,24 @@ class Loop:
         return task
 
     def cancel(self, task: Reply[Any]) -> None:
-        """End another task where it waits, if it still runs. Its `finally` blocks run, and must not wait."""
+        """Cancel another task, unless it has finished. Its `finally` blocks run, and must not await anything."""
         if (work := self._tasks.pop(task, None)) is not None:
             work.close()
             task.finish(error=NotDoneError(CLOSED if self.is_closed else "the call was abandoned"))
 
     def close(self) -> None:
-        """End all tasks. Each gets NotDoneError where it waits, so that the task can say what became of its request."""
+        """Stop all tasks. NotDoneError is thrown into each task, so that it can report the outcome of its request."""
         self.is_closed = True
         for task in list(self._tasks):
             self._step(task, NotDoneError(CLOSED))
-            self.cancel(task)  # The task may have caught the error, and wait again.
+            self.cancel(task)  # The task may have caught the error and be waiting again.
         self._timers.clear()
 
     def at(self, due: float, act: Callable[[], object]) -> Timer:
-        """Call `act` in the first pass at or after `due`."""
+        """Call `act` in the first iteration at or after `due`."""
         if len(self._timers) > self._timer_limit:
-            self._timers = sorted(timer for timer in self._timers if timer[_ACT] is not None)  # Sorted is a heap too.
+            # A sorted list is a heap.
+            self._timers = sorted(timer for timer in self._timers if timer[_ACT] is not None)
             self._timer_limit = 2 * len(self._timers) + _SPARE_TIMER_COUNT
         timer = [due, next(self._numbers), act]
         heapq.heappush(self._timers, timer)
@@ -82,9 +84,9 @@ class Loop:
 
     @types.coroutine
     def wait(self, reply: Reply[Any], until: float = math.inf) -> Generator[None, None, bool]:
-        """Suspend the running task until the reply is done or the time has come, and return whether the reply is done.
+        """Suspend the current task until the reply is done or `until` is reached, and return whether it is done.
 
-        The loop's own thread has to finish the reply.
+        The reply must be finished on the loop's own thread.
         """
         if not reply.outcomes and until > self.now:
             resume = partial(self._step, self._current)
@@ -92,7 +94,7 @@ class Loop:
             reply.wakers[wake] = None
             timer = self.at(until, wake) if until < math.inf else None
             try:
-                # The task may be resumed too early, if both the reply and the timer of its last wait have woken it.
+                # The task may be resumed early if both the reply and the timer of its previous wait woke it.
                 while not reply.outcomes and until > self.now:
                     yield
             finally:
@@ -102,15 +104,13 @@ class Loop:
         return bool(reply.outcomes)
 
     async def sleep(self, until: float) -> None:
-        """Let other tasks run until then."""
-        await self.wait(Reply(), until)  # Nothing finishes this reply, so only the time ends the wait.
+        """Suspend the current task until the given time."""
+        await self.wait(Reply(), until)  # Nothing finishes this reply, so the wait always times out.
 
     def run_pass(self, now: float, acts: Iterable[Callable[[], object]] = ()) -> float:
-        """Run the tasks that are ready, these functions, and the timers that are due.
+        """Run one iteration: the ready tasks, then `acts`, then the due timers. Return when the next timer is due.
 
-        Return when the next timer is due.
-
-        Timers come last, because an answer that has arrived counts more than its deadline.
+        Timers run last, so that a response that has already arrived takes priority over its deadline.
         """
         self.now = now
         ready = self._ready
@@ -128,14 +128,14 @@ class Loop:
                     continue  # The timer was cancelled.
             try:
                 act()
-            except BaseException as error:  # Not even SystemExit may end the thread, which all calls need.
+            except BaseException as error:  # Not even SystemExit may stop the thread, which all calls depend on.
                 self.on_failure(error)
         return math.inf
 
     def _step(self, task: Reply[Any], error: Exception | None = None) -> None:
-        """Run a task until it waits or ends. With `error`, raise that where the task waits."""
+        """Run a task until it suspends or finishes. If `error` is given, throw it into the task."""
         if (work := self._tasks.get(task)) is None:
-            return  # The task has ended, or was cancelled, since it was woken.
+            return  # The task finished or was cancelled after it was woken.
         self._current = task
         try:
             if error is None:
@@ -147,12 +147,12 @@ class Loop:
             task.finish(end.value)
         except Exception as failure:
             del self._tasks[task]
-            if not isinstance(failure, RedpaxosError):  # An error of redpaxos is an outcome, and any other is a bug.
+            if not isinstance(failure, RedpaxosError):  # A RedpaxosError is a normal outcome; anything else is a bug.
                 self.on_failure(failure)
             task.finish(error=failure)
 
 
 def cancel_timer(timer: Timer | None) -> None:
-    """Keep a timer from running out, if there is one."""
+    """Cancel a timer. None is ignored."""
     if timer is not None:
         timer[_ACT] = None

@@ -1,4 +1,4 @@
-"""Let a read without a time limit outlast an outage, without hiding the outage or a replaced cluster."""
+"""Retry a read that has no time limit through an outage, without hiding the outage or a replaced cluster."""
 
 import logging
 from collections.abc import Callable
@@ -16,9 +16,9 @@ log = logging.getLogger("redpaxos")
 
 
 def read_within(thread: ClientThread, timeout: float | timedelta, read: Callable[[float], T]) -> T:
-    """Return `read(seconds)`. If `timeout` is infinite, retry until the cluster answers, and warn once.
+    """Return `read(seconds)`. If `timeout` is infinite, retry until the cluster responds, and warn once.
 
-    The retries end with NotDoneError when the client is closed, or when only another cluster answers.
+    Raises NotDoneError when the client is closed, or when only a foreign cluster responds.
     """
     seconds = thread.seconds(timeout)
     if seconds < FOREVER_SECONDS:
@@ -29,11 +29,11 @@ def read_within(thread: ClientThread, timeout: float | timedelta, read: Callable
         try:
             return read(seconds)
         except NotDoneError as error:
-            is_silence = type(error) is NotDoneError  # A subclass, such as OtherClusterError, is a final answer.
+            is_silence = type(error) is NotDoneError  # A subclass, such as OtherClusterError, is not retried.
             if not is_silence or thread.is_closing or not can_wait():
                 raise
             if not has_warned:
                 log.warning("a read without a timeout is still waiting for the cluster: %s", str(error))
                 has_warned = True
-        seconds = TIMEOUT_SECONDS  # The client's timeout may be too short for any answer.
+        seconds = TIMEOUT_SECONDS  # The client's timeout may be too short for any response.
         thread.pause(PAUSE_SECONDS)

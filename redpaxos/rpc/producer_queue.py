@@ -1,11 +1,11 @@
 """Append a producer's values in order, in batches.
 
-One batch is in flight at a time, and the values that arrive meanwhile form the next. So no retry can change the order,
-and whatever follows a failed batch has certainly not been sent.
+One batch is in flight at a time, and the values that arrive meanwhile form the next batch. A retry therefore cannot
+change the order, and the values after a failed batch have definitely not been sent.
 
-A batch's id is the producer's id with the number of the batch's first value. If the log has that id already, its
-entries are matched with the values, however many they are, and the next batch begins behind them. So a producer with
-the id and the values of an earlier one continues where that one stopped, even if a batch of it is still in flight.
+A batch's id is the producer's id plus the number of the batch's first value. If the log already has that id, all of its
+entries are matched against the values, and the next batch starts after them. A producer with the same id and values as
+an earlier one thus resumes where that one stopped, even if one of its batches is still in flight.
 """
 
 from collections import deque
@@ -34,27 +34,27 @@ class _Value(NamedTuple):
 
 
 class ProducerQueue:
-    """The values of one producer that have no outcome yet. Other threads may only read its public attributes."""
+    """The pending values of one producer. Other threads may only read its public attributes."""
 
     def __init__(self, engine: Engine, producer_id: str, if_last_revision: int | None, timeout: float) -> None:
         self.values: deque[_Value] = deque()
         self.size_bytes = 0
-        self.error: Exception | None = None  # Of the first value that failed.
-        self.progress: Reply[None] = Reply()  # Is finished and replaced whenever values have left the queue.
+        self.error: Exception | None = None  # The error of the first value that failed.
+        self.progress: Reply[None] = Reply()  # Finished and replaced whenever values leave the queue.
         self._engine = engine
         self._id = producer_id
         self._if_last_revision = if_last_revision  # The condition of the next batch.
         self._timeout = timeout
         self._batch_bytes = _BATCH_BYTES
         self._committed_count = 0
-        self._offered_count = 0  # How many values, from the first on, share the error if this step fails.
-        self._entries: deque[Entry] = deque()  # The entries of the last batch that are not matched with a value yet.
-        self._matched: list[bytes] = []  # The values of that batch that were matched, and the one that is next.
+        self._offered_count = 0  # How many leading values get the error if the current step fails.
+        self._entries: deque[Entry] = deque()  # The entries of the last batch that are not yet matched to a value.
+        self._matched: list[bytes] = []  # The values of that batch matched so far, including the current one.
         self._task: Reply[None] | None = None
         self._is_abandoned = False
 
     def add(self, text: bytes, future: Reply[Decision]) -> None:
-        """Queue a value, whose entry or error the future gets."""
+        """Queue a value. The future receives its entry or error."""
         if self.error is None and self._engine.loop.is_closed:
             self.error = NotDoneError(CLOSED)
         if self.error is not None:
@@ -68,14 +68,14 @@ class ProducerQueue:
                 self._engine.producer_tasks[self._task] = None
 
     def notify_flushed(self, flushed: Reply[None]) -> None:
-        """Finish the reply once the values that are queued now have their outcomes, and their callbacks have run."""
+        """Finish the reply once all currently queued values have an outcome, and their callbacks have run."""
         if self.values:
             self.values[-1].future.wakers[partial(self._engine.loop.soon, flushed.finish)] = None
         else:
             flushed.finish()
 
     def abandon(self) -> None:
-        """Send no further batch, and do not let the end of the client wait for the one in flight."""
+        """Stop sending batches. Closing the client will not wait for the batch in flight."""
         self._is_abandoned = True
         if self._task is not None:
             self._engine.producer_tasks.pop(self._task, None)
@@ -116,7 +116,7 @@ class ProducerQueue:
                 is_gated = self._engine.connection.release < APPEND_RELEASE
                 if len(texts) == 1 or is_gated or isinstance(error, ConflictError):
                     raise
-                # The nodes may have a lower size limit. Smaller batches either fit, or isolate the value that cannot.
+                # The nodes may have a lower size limit. Smaller batches either fit, or isolate the oversized value.
                 self._batch_bytes = sum(map(len, texts)) // 2
 
     def _next_batch(self) -> tuple[bytes, ...]:
@@ -131,16 +131,19 @@ class ProducerQueue:
         return tuple(texts)
 
     def _is_trimmed_form(self, stored: bytes) -> bool:
-        """Return whether this may be what a trim has left of the next value.
+        """Return whether `stored` could be the trimmed form of the next value.
 
-        The values between the first and the last of a trimmed batch have no digest. The last digest covers them.
+        In a trimmed batch, the values between the first and the last have no digest. The last digest covers them.
         """
         if stored == trimmed_value(self._matched[-1]):
             return True
         return stored == (NO_DIGEST if self._entries else trimmed_values(self._matched)[-1])
 
     def _match_entries(self) -> None:
-        """Give the first values their entries. Raises IdUsedError if an earlier producer had another value there."""
+        """Match the leading values to their entries.
+
+        Raises IdUsedError if an earlier producer sent a different value.
+        """
         self._offered_count = 1
         while self._entries and self.values:
             entry = self._entries.popleft()
@@ -161,7 +164,7 @@ class ProducerQueue:
             future.finish(decision)
 
     def _fail(self, error: Exception) -> None:
-        """End the values that were offered with the error, and all later ones as not done."""
+        """Fail the values of the current step with the error, and all later values with NotDoneError."""
         self.error = error
         failed = self.values
         self.values = deque()

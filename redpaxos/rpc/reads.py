@@ -1,9 +1,9 @@
-"""Read state machines and the log. A node answers without a write.
+"""Read state machines and the log. A node serves reads without writing anything.
 
-A read changes nothing, so the client may repeat it at any node, and its outcome is never unknown. An answer that is not
-`known` means that the node cannot answer now, and that the client should ask again.
+A read changes nothing, so the client may retry it on any node, and its outcome is never unknown. A response with
+`known` unset means that the node cannot serve the read now, and that the client should retry.
 
-A read has room in the client's window (window.py) for all its tries.
+A read keeps one reservation in the client's window (window.py) for all its attempts.
 """
 
 import math
@@ -31,7 +31,7 @@ from redpaxos.rpc.window import Guess, Room, Window
 Page = TypeVar("Page", LogPage, SlotsPage)
 
 Consistency = Literal["linearizable", "session", "stale"]
-"""What the answer to a query reflects.
+"""What the result of a query reflects.
 
 - "linearizable": every write that was done before the call, by any client.
 - "session": everything that this client has written, read or watched before. Any node that has executed it answers.
@@ -40,25 +40,25 @@ Consistency = Literal["linearizable", "session", "stale"]
 
 PAGE_SECONDS = 1.0
 """How long the client waits for one node's page of the log."""
-# The *patience* is how long a read waits for one node. It doubles with each try.
+# How long a read waits for one node. The timeout doubles with each attempt.
 _FIRST_PATIENCE_SECONDS = 0.25
 _LAST_PATIENCE_SECONDS = 2.0
-# The pause after a node has said that it cannot answer. For a watch it doubles each time.
+# The backoff after a node declines a read. For a watch, it doubles each time.
 _FIRST_PAUSE_SECONDS = 0.02
 _LAST_PAUSE_SECONDS = 2.0
 _WATCH_SECONDS = 2.0
-"""How long a watch waits for one node. A node answers sooner than this, even if nothing has changed."""
+"""How long a watch waits for one node. A node responds sooner than this, even if nothing has changed."""
 _LEAST_ANSWER_BYTES = 1024
 _UNLIMITED_ANSWER_BYTES = 256 * 1024
-"""The least room for an answer that a node sends whatever its size: a page of the log, or any before ROOM_RELEASE."""
+"""The minimum reservation for a response that nodes send regardless of size: a log page, or any before ROOM_RELEASE."""
 _SLOW_BYTES_PER_SECOND = 4 * 1024 * 1024
-"""A read waits longer for its answer by the time that the other answers would take at this speed."""
+"""A read extends its timeout by the time that the other responses in flight would take at this rate."""
 _NO_KEYS = encode(Range("", limit=0))
-"""The cheapest question, for a read that matters only because a quorum confirms it. Every release answers it."""
+"""The cheapest query, for a read that is needed only for its quorum confirmation. Every release supports it."""
 
 
 class Reads:
-    """The reads of one client. With `only_node`, it reads the log nowhere else."""
+    """Sends the reads of one client. If `only_node` is set, the log is read only from that node."""
 
     def __init__(self, connection: Connection, leaders: LeaderFinder, window: Window, only_node: str) -> None:
         self._connection = connection
@@ -66,29 +66,30 @@ class Reads:
         self._leaders = leaders
         self._window = window
         self._guesses: defaultdict[str, Guess] = defaultdict(Guess)  # By machine.
-        self._watch_count = 0  # How many watches wait at nodes.
-        # The questions that wait at a node for an entry, by node, group and revision. Each reply gets the answer.
+        self._watch_count = 0  # The number of watches that are waiting on nodes.
+        # The long polls for a log entry, by node, group and revision. Each reply receives the response.
         self._log_waits: dict[Hashable, Reply[Heard | None]] = {}
         self._only_node = only_node
-        self._any_node = ""  # The node for reads that need no leader, while it answers.
-        # Flips whenever a watch has failed: any node may be far behind, and the leader may have no room for watches.
+        self._any_node = ""  # The node for reads that need no leader, as long as it responds.
+        # Toggled whenever a watch fails: an arbitrary node may lag, and the leader may have no capacity for watches.
         self._waits_at_leader = False
-        # The highest revision of the log that this client was told of. Some nodes may not have it yet.
+        # The highest log revision that this client has seen. Some nodes may not have it yet.
         self.told_revision = 0
-        self.patience_seconds = math.inf  # A watch ends when only another cluster has answered for this long.
+        self.patience_seconds = math.inf  # A watch fails once only a foreign cluster has responded this long.
 
     async def ask(self, machine: str, question: bytes, consistency: Consistency, node: str, timeout: float) -> bytes:
-        """Return the machine's answer, from `node` if that is given.
+        """Query a state machine, on `node` if given, and return the result.
 
-        Raises NotDoneError if no node could answer, and RejectedError if the query is not allowed.
+        Raises NotDoneError if no node could respond, and RejectedError if the query is not allowed.
         """
         connection = self._connection
         is_linearizable = consistency == "linearizable"
-        # The node has to have executed the slots below this one: for a session, all that earlier answers reflected.
+        # The node must have executed all slots below this one. For "session", that is all that earlier responses
+        # reflected.
         from_slot = connection.seen_slot if consistency == "session" else 0
         read = Read(next(connection.numbers), machine, question, is_linearizable, from_slot=from_slot)
         least_bytes = _LEAST_ANSWER_BYTES if connection.release >= ROOM_RELEASE else _UNLIMITED_ANSWER_BYTES
-        flow_key = node, machine, consistency  # A node may be able to answer one kind of read, and not another.
+        flow_key = node, machine, consistency  # A node may be able to serve one kind of read but not another.
         room = Room(flow_key, len(question), self._guesses[machine], least_bytes)
         answer_bytes = None
         self._window.take(room)
@@ -100,7 +101,7 @@ class Reads:
             self._window.give_back(room, answer_bytes)
 
     async def _keep_asking(self, room: Room, read: Read, node: str, timeout: float) -> bytes:
-        """Wait for the room, and then ask one node after the other until one answers."""
+        """Wait for the reservation, and then try one node after another until one responds."""
         window = self._window
         loop = self._loop
         leaders = self._leaders
@@ -109,8 +110,8 @@ class Reads:
         deadline = began + timeout
         patience = _FIRST_PATIENCE_SECONDS
         has_failed = False
-        was_declined = False  # Whether a node has said that it cannot answer.
-        delay = ""  # What the read waits for, if a node has said so.
+        was_declined = False  # Whether a node has declined the read.
+        delay = ""  # What the read is waiting for, if a node reported that.
         while loop.now < deadline:
             if room.turn is not None and not await window.wait(room, deadline):
                 raise self._connection.crowding(timeout)
@@ -133,7 +134,7 @@ class Reads:
                 was_declined = True
                 delay = answer.delay or delay
                 await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
-            # This node has not helped, so the next try searches again.
+            # This node did not serve the read, so the next attempt searches again.
             leaders.doubt(leader)
             self.leave(target)
             patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
@@ -145,7 +146,7 @@ class Reads:
             asked = f"node {node} could not" if node else "no node could"
             advice = "redpaxos status shows the leader, and which nodes have no state"
             raise NotDoneError(f"{asked} answer within {timeout} s: {advice} ({self._connection.where})")
-        # A proposer has answered during this call, so the connection works, and only a leader is missing.
+        # A proposer has responded during this call, so the connection works, and only a leader is missing.
         if needs_leader and leaders.last_heard_at >= began:
             problem = f"no quorum answered within {timeout} s, though node {leaders.last_heard_node} is up"
             raise NotDoneError(f"{problem}: redpaxos status shows which nodes are down ({self._connection.where})")
@@ -154,10 +155,10 @@ class Reads:
     async def _search(
         self, read: Read, deadline: float, *, has_failed: bool
     ) -> tuple[ProposerId | None, str, Heard | None]:
-        """Return the leader if the read needs it, the node to ask, and the answer to an earlier try if that has come.
+        """Return the leader if the read needs it, the node to try, and any late response to an earlier attempt.
 
-        The answer to a search comes behind all that Redis still keeps for this client. So an answer that was only slow
-        arrives during the search, and is not sent twice.
+        The response to a search is queued behind everything that Redis has buffered for this client. A response that
+        was merely slow therefore arrives during the search, and is not requested twice.
         """
         late = None
 
@@ -176,14 +177,14 @@ class Reads:
         return leader, target, late
 
     async def watch(self, machine: str, question: bytes, node: str, timeout: float) -> bytes | None:
-        """Leave a query waiting at a node, and return the machine's answer; None after `timeout` seconds.
+        """Long-poll a node with a query, and return the result, or None after `timeout` seconds.
 
-        The node answers as soon as the machine has news, and after a while also without any.
+        The node responds as soon as the state machine has a change to report, or after a while if it has none.
         """
         loop = self._loop
         deadline = loop.now + timeout
         pause = _FIRST_PAUSE_SECONDS
-        # A repetition has the same number, so that a node answers only once.
+        # Retries use the same number, so that a node responds only once.
         read = Read(next(self._connection.numbers), machine, question, linearizable=False, waits=True)
         while loop.now < deadline:
             search_until = min(deadline, loop.now + _WATCH_SECONDS)
@@ -191,21 +192,21 @@ class Reads:
             answer = await self._wait_at(target, read, deadline)
             if answer is not None and answer.known:
                 return answer.body
-            # A cluster of the same name with another id may have replaced this client's, as after a restore.
+            # A cluster with the same name but another id may have replaced this client's, for example after a restore.
             other = self._connection.other_cluster
             if other is not None and loop.now - other.first_heard_at >= self.patience_seconds:
                 raise self._connection.silence("the watch has ended")
-            # The node has failed the watch, so the next try uses the other kind: the leader, or any node.
+            # The watch failed on this node, so the next attempt switches between the leader and an arbitrary node.
             if self._any_node == target:
                 self._any_node = ""
                 self._waits_at_leader = not self._waits_at_leader
-            if answer is not None:  # The node has no room for the query.
+            if answer is not None:  # The node has no capacity for the query.
                 await loop.sleep(min(deadline, loop.now + pause * self._connection.random.uniform(0.5, 1.0)))
                 pause = min(2 * pause, _LAST_PAUSE_SECONDS)
         return None
 
     async def _wait_at(self, node: str, read: Read, deadline: float) -> Answer | None:
-        """Leave a query waiting at one node, and return its answer. Take room for an answer beyond the allowance."""
+        """Long-poll one node, and return its response. Reserve window space if the response exceeds the allowance."""
         loop = self._loop
         self._watch_count += 1
         try:
@@ -215,7 +216,7 @@ class Reads:
             self._watch_count -= 1
         answer = self._answer_in(heard)
         while answer is not None and answer.needed_bytes:
-            # Further changes may come meanwhile, so the room is for twice that answer.
+            # More changes may occur meanwhile, so reserve twice the size.
             with self._room((node, "watches"), 2 * answer.needed_bytes) as room:
                 await self._window.wait(room, deadline)  # At the deadline nothing is sent.
                 heard = await self._send(node, read, room.answer_bytes, min(deadline, loop.now + _WATCH_SECONDS))
@@ -223,15 +224,15 @@ class Reads:
         return answer
 
     def _send(self, node: str, read: Read, room_bytes: int, until: float) -> Work[Heard | None]:
-        """Ask one node once. Tell it the room for the answer, if the cluster heeds that."""
+        """Send a read to one node, once. Include the size limit for the response, if the cluster supports that."""
         if self._connection.release >= ROOM_RELEASE:
             read = replace(read, room_bytes=room_bytes)
         return self._connection.ask(node, read, until)
 
     async def watch_leader(self, machine: str, question: bytes, timeout: float) -> bytes | None:
-        """Leave a query waiting at the leader, once, and return the answer; None if there is none.
+        """Long-poll the leader once, and return the result, or None if there is none.
 
-        Rival clients, such as the workers of a queue, all wait at the leader, so that it can wake just one of them.
+        Competing clients, such as the workers of a queue, all wait on the leader, so that it can wake just one of them.
         """
         leader = self._leaders.leader
         until = self._loop.now + min(timeout, _WATCH_SECONDS)
@@ -243,21 +244,21 @@ class Reads:
             answer = self._answer_in(heard)
         finally:
             if answer is None and node:
-                # An empty query with the same number replaces this one, so that the node wakes a rival instead.
+                # Cancel the query with an empty one of the same number, so that the node wakes another client instead.
                 self._connection.send(node, LOG, Read(read.number, machine, b"", linearizable=False, waits=True))
         if answer is None:
             return None
         if answer.known:
             return answer.body
-        await self._loop.sleep(until)  # The node has no room for the query, and the caller would ask again at once.
+        await self._loop.sleep(until)  # The node has no capacity for the query; prevent an immediate retry.
         return None
 
     async def read_page(
         self, group: str, question: ReadLog | ReadSlots, kind: type[Page], node: str, timeout: float
     ) -> tuple[str, Page]:
-        """Return a page of the log, and the node that sent it: the named one, or any. That node may be behind.
+        """Return a page of the log and the node that sent it, which is `node` if given. That node may lag.
 
-        Raises NotDoneError if none answers.
+        Raises NotDoneError if no node responds.
         """
         deadline = self._loop.now + timeout
         with self._room((node, "pages"), _UNLIMITED_ANSWER_BYTES) as room:
@@ -274,9 +275,9 @@ class Reads:
     async def confirmed_page(
         self, question: ReadLog | ReadSlots, node: str, timeout: float
     ) -> LogPage | SlotsPage | LogStart | None:
-        """Return the answer of a node that has executed every slot that was chosen before this call.
+        """Return a page from a node that has executed every slot chosen before this call.
 
-        That node is the named one, or the leader. Returns None if no quorum confirms it in time.
+        The page comes from `node` if given, or else from the leader. Returns None if no quorum confirms it in time.
         """
         loop = self._loop
         deadline = loop.now + timeout
@@ -301,7 +302,10 @@ class Reads:
     async def _page_after_read(
         self, node: str, question: ReadLog | ReadSlots, patience: float, deadline: float
     ) -> WireMessage | None:
-        """Ask one node once for a linearizable read, and then for the page. Return None if either fails."""
+        """Send one node a linearizable read, and then request the page, without retries.
+
+        Return None if either fails.
+        """
         connection = self._connection
         incarnations = []
 
@@ -315,22 +319,22 @@ class Reads:
             return heard[1] if heard is not None else None
 
         answer = await ask(Read(next(connection.numbers), KEY_VALUE, _NO_KEYS, linearizable=True))
-        # A node without a key-value store says so in the body, but also only after the quorum's confirmation.
+        # A node without a key-value store reports that in the body, but only after the quorum has confirmed the read.
         is_confirmed = isinstance(answer, Answer) and (answer.known or bool(answer.body))
         if not is_confirmed:
             return None
-        # With a number of its own, the question cannot get a late answer to an earlier try.
+        # A new number ensures that a late response to an earlier attempt does not match this request.
         with self._room((node, "pages"), _UNLIMITED_ANSWER_BYTES) as room:
             await self._window.wait(room, deadline)  # At the deadline nothing is sent.
             page = await ask(replace(question, number=next(connection.numbers)))
-        # Learned slots are not synced, so a node that has restarted between its two answers may have lost some.
+        # Learned slots are not synced, so a node that has restarted between its two responses may have lost some.
         has_restarted = incarnations[0] != incarnations[-1]
         return None if has_restarted else page
 
     async def await_page(
         self, node: str, group: str, question: ReadLog | ReadSlots, timeout: float
     ) -> WireMessage | None:
-        """Ask one node once, and return its page, or None if there is none in time."""
+        """Request a page from one node, without retries. Return None on timeout."""
         until = self._loop.now + timeout
         if isinstance(question, ReadLog) and question.waits:
             heard = await self._await_entry(node, group, question, until)
@@ -339,7 +343,7 @@ class Reads:
         match heard:
             case None:
                 return None
-            case _, LogStart(first_revision=first):  # The node no longer has what was asked for.
+            case _, LogStart(first_revision=first):  # The node no longer has the requested entries.
                 raise TrimmedError(first) if group == LOG else ForgottenError(FORGOTTEN_REASON)
             case _, page:
                 entries = page.entries if isinstance(page, LogPage) else ()
@@ -348,10 +352,10 @@ class Reads:
                 return page
 
     async def _await_entry(self, node: str, group: str, question: ReadLog, until: float) -> Heard | None:
-        """Leave a question waiting at a node, or share the answer to an equal one.
+        """Long-poll a node for an entry, or share the response to an identical request.
 
-        Such a question takes no room, because it may wait for long. So a new entry must come only once, however many
-        callers follow the log.
+        A long poll reserves no window space, because it may wait a long time. A new entry must therefore be sent only
+        once, however many callers follow the log.
         """
         key = node, group, question.first_revision
         while (shared := self._log_waits.get(key)) is not None:
@@ -370,20 +374,20 @@ class Reads:
         return heard
 
     def leave(self, node: str) -> None:
-        """Let the next read look for a node again, because this one has not helped."""
+        """Stop using this node after a failed read, so that the next read searches for a node."""
         if self._any_node == node:
             self._any_node = ""
 
     async def leave_for_leader(self, node: str) -> None:
-        """Let the next reads go to the leader, because this node stays behind, and may again be the first to answer."""
+        """Send the next reads to the leader, because this node keeps lagging and might again respond first."""
         self.leave(node)
         await self._find_any(self._loop.now + SEARCH_SECONDS, prefers_leader=True)
 
     async def _find_any(self, deadline: float, *, prefers_leader: bool = False) -> str:
-        """Return the node for reads that need no leader; empty if no node has answered by the deadline.
+        """Return the node for reads that need no leader, or an empty string if no node responds by the deadline.
 
-        A search takes the first node that answers. That node may be far behind, which a leader never is, so a caller
-        whose read has failed `prefers_leader`.
+        A search selects the first node that responds. That node may lag far behind, which a leader never does, so a
+        caller whose read has failed sets `prefers_leader`.
         """
         wanted = leads if prefers_leader else answers
         while not self._any_node and self._loop.now < deadline:
@@ -394,7 +398,7 @@ class Reads:
 
     @contextmanager
     def _room(self, flow_key: Hashable, answer_bytes: int) -> Iterator[Room]:
-        """Ask for room for an answer of this size, and give it back at the end."""
+        """Request window space for a response of this size, and release it on exit."""
         room = Room(flow_key, 0, Guess(answer_bytes))
         self._window.take(room)
         try:
@@ -403,16 +407,19 @@ class Reads:
             self._window.give_back(room)
 
     def _answer_in(self, heard: Heard | None) -> Answer | None:
-        """Return a node's answer, if there is one. Raises RejectedError if it says why no node can answer."""
+        """Extract the Answer from a response, if any.
+
+        Raises RejectedError if it says that no node can serve the query.
+        """
         if heard is None:
             return None
         _, answer = heard
         if not isinstance(answer, Answer):
             return None
         if answer.known:
-            # The answer reflects the slots below `end_slot`. A later read with "session" must reflect them too.
+            # The result reflects the slots below `end_slot`. A later read with "session" must reflect them too.
             self._connection.seen_slot = max(self._connection.seen_slot, answer.end_slot)
-        elif answer.body:  # An answer that is not `known` has a body only to say why the query is refused for good.
+        elif answer.body:  # Without `known`, a body is the reason why the query is permanently rejected.
             raise RejectedError(answer.body.decode(errors="replace"))
         return answer
 

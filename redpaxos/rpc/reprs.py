@@ -1,10 +1,10 @@
-"""Give clients, locks and recipes their repr."""
+"""The repr of clients, locks and recipes."""
 
 
 class Described:
-    """A base that makes a repr such as `<Lock 'job', not held, ttl 10 s, cluster 'demo' on db:6379 at 0x7f01>`.
+    """A base class for a repr such as `<Lock 'job', not held, ttl 10 s, cluster 'demo' on db:6379 at 0x7f01>`.
 
-    The memory address stays in the repr, because by it `once` refuses a key that differs between processes.
+    The repr includes the memory address, which `once` uses to detect and reject a key that differs between processes.
     """
 
     def _describe(self) -> str:

@@ -1,9 +1,9 @@
-"""Run a client's engine on one thread, and take work for the engine from anywhere.
+"""Run a client's engine on one thread, and accept work for the engine from anywhere.
 
-A caller only appends to the inbox and wakes that thread. So a caller takes no lock, starts no thread, and can leave
-nothing half changed. That makes post() safe in a signal handler, in the collector and in an exit handler, wherever
-these interrupt the program. The client's thread works in passes: it empties the inbox, runs the engine, and sleeps.
-A transport may take the place of that thread, and may hand the passes on to an event loop (transport/redis/on_loop.py).
+A caller only appends to the inbox and wakes that thread. It takes no lock, starts no thread, and cannot leave state
+half updated. post() is therefore safe in a signal handler, a finalizer or an exit handler, wherever these interrupt the
+program. In each loop iteration, the client's thread drains the inbox, runs the engine, and sleeps. A transport may run
+the iterations on its own thread instead, or on an event loop (transport/redis/on_loop.py).
 """
 
 import atexit
@@ -47,12 +47,12 @@ from redpaxos.transport.base import HostingTransport, Transport
 T = TypeVar("T")
 
 _REPEAT_SECONDS = 0.25
-"""answers() sends its question again after this long without any answer."""
+"""answers() resends its request after this long without a response."""
 _GATHER_COUNT = 8
-"""With this many operations under way, the client *gathers* new ones for a moment, and sends them together."""
+"""With this many operations in flight, the client briefly delays new ones to send them in a batch."""
 _GATHER_SECONDS = 0.001
 _FLUSH_MARGIN_SECONDS = 1.0
-"""The end of the process waits this much longer than a flush, so that the flush can log its failure."""
+"""Process exit waits this much longer than a flush, so that the flush can log its failure."""
 _CANNOT_WAIT = (
     "it was called where it cannot wait for an answer: in a callback or finalizer on a redpaxos thread, or during"
     " interpreter shutdown"
@@ -60,14 +60,14 @@ _CANNOT_WAIT = (
 
 
 class _Link(NamedTuple):
-    """One answer in a chain of replies, by which the client's thread hands answers to a caller without a lock."""
+    """One response in a linked list of replies, which passes responses to a caller without a lock."""
 
     heard: Heard
-    following: "Reply[_Link | None]"  # Gets the next link, or None at the end of the chain.
+    following: "Reply[_Link | None]"  # Receives the next link, or None at the end of the list.
 
 
 class ClientThread:
-    """The thread of one client. If the transport has a thread to share, the client runs there, as its *guest*."""
+    """The thread of one client. If the transport can share its thread, the client runs there as its *guest*."""
 
     def __init__(
         self,
@@ -91,17 +91,17 @@ class ClientThread:
         self.where = self.engine.connection.where  # The cluster and its servers, for errors and reprs.
         self._process = os.getpid()
 
-        self.must_be_closed = True  # Whether a program that drops the client without closing it is warned.
-        self.is_closing = False  # From the request to close on.
-        self.is_closed = False  # Once the client waits for its unlocks no more.
-        self._may_end = False  # Once it waits for the cluster no more. The present pass then calls end().
-        self._has_begun_end = False  # Keeps end() from running twice, since its own passes call it.
+        self.must_be_closed = True  # Whether to warn if the program drops the client without closing it.
+        self.is_closing = False  # Set when close is requested.
+        self.is_closed = False  # Set once the client stops waiting for its unlocks.
+        self._may_end = False  # Set once it stops waiting for the cluster. The current iteration then calls end().
+        self._has_begun_end = False  # Keeps end() from running twice, since the iterations that it runs call it.
         self._ended: Reply[None] = Reply()  # Done when the transport is closed too.
 
-        # Each entry has a function, its arguments, and the reply that is refused if the function is never called.
+        # Each entry holds a function, its arguments, and the reply to fail if the function is never called.
         self.inbox: deque[tuple[Callable[..., object], tuple[Any, ...], Reply[Any] | None]] = deque()
-        self.posted_bytes = 0  # About the size of the operations in the inbox.
-        # The thread numbers its sleeps, and a caller notes which one it has ended. So a thousand posts wake it once.
+        self.posted_bytes = 0  # The approximate size of the operations in the inbox.
+        # The thread numbers its sleeps, and a caller records which one it interrupted, so many posts cause one wakeup.
         self._sleep_count = 1
         self._woken_count = 0
         self._is_gathering = False  # Whether the thread wakes soon by itself, so that operations need not wake it.
@@ -132,25 +132,25 @@ class ClientThread:
 
     @property
     def state(self) -> str:
-        """Whether the client can be used, in words."""
+        """A short description of whether the client is usable."""
         if self.is_forked:
             return "of the parent process"
         return "closed" if self.is_closing else "open"
 
     def check_process(self) -> None:
-        """Raise RejectedError in a fork."""
+        """Raise RejectedError in a forked child."""
         if os.getpid() != self._process:
             raise RejectedError(FORKED)
 
     def seconds(self, timeout: float | timedelta) -> float:
         """Return a call's time limit: its own `timeout`, or else the client's.
 
-        Raises RejectedError if it is no number of seconds.
+        Raises RejectedError if it is not a valid number of seconds.
         """
         return self._timeout if timeout is CLIENT_TIMEOUT else checked_seconds("timeout", timeout)
 
     def why_silent(self) -> str:
-        """Return why there is no answer, as Connection.why_silent() does."""
+        """Explain a missing response; see Connection.why_silent()."""
         return self.engine.connection.why_silent()
 
     # ---- for callers -------------------------------------------------------------------------------------------------
@@ -158,10 +158,10 @@ class ClientThread:
     def post(
         self, act: Callable[..., object], *arguments: Any, reply: Reply[Any] | None = None, may_gather: bool = False
     ) -> bool:
-        """Have the client's thread call `act`, after all that was posted before. Returns False in a fork.
+        """Schedule `act` on the client's thread, after everything posted earlier. Returns False in a forked child.
 
-        If the client has ended, `reply` gets NotDoneError instead. With `may_gather`, `act` may wait a millisecond for
-        further operations, while many are under way.
+        If the client has shut down, `reply` fails with NotDoneError instead. With `may_gather`, `act` may be delayed by
+        a millisecond for batching while many operations are in flight.
         """
         if os.getpid() != self._process:
             return False
@@ -175,22 +175,22 @@ class ClientThread:
         wakes_in_time = may_gather and self._is_gathering
         if not is_woken and not wakes_in_time:
             self._wake()
-            # Only after the waking, so that the next caller wakes the thread if an exception comes between.
+            # Set this after waking, so that if an exception intervenes, the next caller wakes the thread.
             self._woken_count = sleep_count
         return True
 
     def start(self, task: Reply[T], work: Callable[..., Work[T]], /, *arguments: Any) -> None:
-        """Have the client's thread run a coroutine function, whose result or error `task` gets."""
+        """Start a coroutine function on the client's thread. `task` receives its result or error."""
         self.post(lambda: self.engine.loop.start(work(*arguments), task), reply=task)
 
     def result_of(self, reply: Reply[T]) -> T:
-        """Wait for a reply that the client's thread finishes in time by itself, and return its result."""
+        """Wait for a reply whose timeout the client's thread enforces, and return its result."""
         if not wait_for(reply):
             raise OutcomeUnknownError(f"the call continues in the background, because {_CANNOT_WAIT}", request_id="")
         try:
             return reply.take()
         finally:
-            del reply  # The reply has the error, whose traceback has this frame. That would be a reference cycle.
+            del reply  # Break the reference cycle from the reply to the error, its traceback and this frame.
 
     def run(self, work: Callable[..., Work[T]], /, *arguments: Any) -> T:
         """Run a coroutine function on the client's thread, and return its result.
@@ -202,19 +202,19 @@ class ClientThread:
         try:
             self.start(task, work, *arguments)
             return self.result_of(task)
-        except BaseException:  # Also Ctrl-C and a cancellation. Cancelling a task that has ended does nothing.
+        except BaseException:  # Includes Ctrl-C and cancellation. Cancelling a finished task does nothing.
             self.post(self.engine.loop.cancel, task)
             raise
 
     def check_waiting(self) -> None:
-        """Raise an error if this caller cannot get an answer."""
+        """Raise an error if this caller cannot wait for a response."""
         if os.getpid() != self._process:
             raise RejectedError(FORKED)
         if not can_wait():
             raise NotDoneError(f"the call was not made, because {_CANNOT_WAIT}")
 
     def answers(self, target: str, message: WireMessage, timeout: float) -> Iterator[Heard]:
-        """Ask until there is an answer, and yield every answer that comes within `timeout` seconds.
+        """Resend a request until there is a response, and yield every response that arrives within `timeout` seconds.
 
         Raises NotDoneError if nothing could be sent.
         """
@@ -224,23 +224,23 @@ class ClientThread:
         topic = topic_of(LOG, message)
         task: Reply[None] = Reply()
         unread: Reply[_Link | None] = Reply()  # The caller's end of the chain.
-        last = unread  # The end at which the client's thread adds answers.
+        last = unread  # The end to which the client's thread appends responses.
 
         def collect(source: str, answer: WireMessage) -> None:
-            """Add an answer to the chain."""
+            """Append a response to the chain."""
             nonlocal last
             former = last
             last = Reply()
             former.finish(_Link((source, answer), last))
 
         async def ask() -> None:
-            """Send the question, and collect the answers until the time is over."""
+            """Send the request, and collect responses until the timeout."""
             sent: Reply[None] = Reply()
             deadline = loop.now + timeout
             connection.listen(topic, collect)
             try:
                 await connection.ask(target, message, deadline, repeat_seconds=_REPEAT_SECONDS, on_sent=sent.finish)
-                await loop.sleep(deadline)  # ask() returns at the first answer, and collect() gets the others.
+                await loop.sleep(deadline)  # ask() returns at the first response, and collect() gets the others.
             finally:
                 connection.stop_listening(topic, collect)
             if timeout > 0 and not sent.done():  # With a timeout of 0, ask() does not even try to send.
@@ -264,14 +264,14 @@ class ClientThread:
             raise NotDoneError(CLOSED)
 
     def require_release(self, release: int, what: str, timeout: float, leaving: tuple[str, ...] = ()) -> None:
-        """Return once the cluster runs as this release, as LeaderFinder.require_release() does."""
+        """Wait until the cluster runs as this release; see LeaderFinder.require_release()."""
         if self.engine.connection.release < release:
             self.run(self.engine.leaders.require_release, release, what, timeout, leaving)
 
     def close(self) -> None:
-        """Close the client and its transport, and wait for that where waiting is possible.
+        """Close the client and its transport, and wait for completion if this thread can wait.
 
-        The client's thread takes all the steps, so they keep their order even if the caller stops waiting.
+        The client's thread performs all the steps, so they run in order even if the caller stops waiting.
         """
         if self.is_forked:
             return
@@ -282,18 +282,18 @@ class ClientThread:
             self._thread.join()  # The thread has nothing left to do but close its sockets.
 
     def close_soon(self, *, confirms: bool = False) -> None:
-        """Have the client's thread close the client, after its leaders' work and the unlocks that are under way.
+        """Close the client in the background, after its leaders' work has stopped and pending unlocks have finished.
 
-        If it `confirms`, that thread also waits for the cluster to release what the client still holds.
+        With `confirms`, the client's thread also waits for the cluster to release what the client still holds.
         """
         # Nothing waits for this reply; close() waits for `_ended`.
         self.start(Reply(), self._close, threading.current_thread(), confirms)
-        self.is_closing = True  # Only now, so that no exception can leave a client that is closing for ever.
+        self.is_closing = True  # Set last, so that an exception cannot leave the client closing forever.
 
     # ---- on the client's thread --------------------------------------------------------------------------------------
 
     def run_pass(self) -> float:
-        """Run one pass: do what was posted or is due. Return the seconds until the next pass; 0 or less for at once.
+        """Run posted work and due timers. Return the seconds until the next iteration; 0 or less means immediately.
 
         A transport that hosts the client calls this method and end(); see Guest in transport/base.py.
         """
@@ -303,43 +303,46 @@ class ClientThread:
         self._is_gathering = False
         self.posted_bytes = 0
         loop.now = time.monotonic()
-        for _ in range(len(inbox)):  # Later posts wait for the next pass, so busy callers cannot starve the engine.
+        for _ in range(len(inbox)):  # Later posts wait an iteration, so busy callers cannot starve the engine.
             act, arguments, _reply = inbox.popleft()
             try:
                 act(*arguments)
-            except BaseException as error:  # Not even SystemExit may end the thread, which all calls need.
+            except BaseException as error:  # Not even SystemExit may stop the thread, which all calls depend on.
                 loop.on_failure(error)
         due = loop.run_pass(loop.now)
         if self._may_end:
             self.end()
             return 0.0
-        # The count changes before the look at the inbox, so a post is either seen here or wakes the thread.
+        # Increment the count before checking the inbox, so that a post is either seen here or wakes the thread.
         self._sleep_count += 1
-        # A busy client wakes by itself in a moment, so the operations that come until then travel together.
+        # A busy client wakes again shortly, so the operations that arrive until then are sent in one batch.
         self._is_gathering = has_new_operations and self.engine.sessions.open_count >= _GATHER_COUNT
         seconds = 0.0 if inbox else due - time.monotonic()
         return min(seconds, _GATHER_SECONDS) if self._is_gathering else seconds
 
     def end(self) -> None:
-        """End all calls, refuse later ones, and close the transport; idempotent."""
+        """Fail all calls, reject later ones, and close the transport. This is idempotent."""
         if self._has_begun_end:
             return
         self.is_closing = True
         self.is_closed = True
         self._may_end = True
         self._has_begun_end = True
-        # Tell each holder that its lock is lost, and then end the calls.
+        # Notify each holder that its lock is lost, and then fail the calls.
         last_acts = [*(kept.set for kept in self.locks.kept), self.engine.close]
         self.inbox.extend((act, (), None) for act in last_acts)
         self.run_pass()
-        self.run_pass()  # For what the first pass has posted, such as the callbacks of lost locks.
-        _open.discard(self)  # The end of the process need not wait for this client.
+        self.run_pass()  # Run what the first iteration posted, such as the callbacks of lost locks.
+        _open.discard(self)  # Process exit need not wait for this client.
         self.transport.close()
         self._ended.finish()
         self._refuse_posted()
 
     def _run(self, bell: Bell) -> None:
-        """Run passes until the client is closed. This is the client's own thread, if no transport hosts it."""
+        """Run the loop until the client is closed.
+
+        This is the body of the client's thread, if no transport hosts it.
+        """
         try:
             while not self._may_end:
                 next_pass_seconds = self.run_pass()
@@ -348,30 +351,30 @@ class ClientThread:
             self.end()
 
     def _deliver(self, channel: str, payload: bytes) -> None:
-        """Take a payload from the transport, for the engine's next pass."""
+        """Queue a payload from the transport for the engine's next iteration."""
         hear = self.engine.connection.hear
         if self._is_guest:
-            self.inbox.append((hear, (channel, payload), None))  # The host runs a pass after each delivery.
+            self.inbox.append((hear, (channel, payload), None))  # The host runs the loop after a delivery.
         else:
             self.post(hear, channel, payload)
 
     def _refuse_posted(self) -> None:
-        """Empty the inbox of a client that has ended, and tell the callers that their work was not done."""
-        with suppress(IndexError):  # Several threads may do this together, so only popleft() tells that it is empty.
+        """Drain the inbox of a client that has shut down, and fail each reply with NotDoneError."""
+        with suppress(IndexError):  # Several threads may drain concurrently, so only popleft() can detect the end.
             while True:
                 _act, _arguments, reply = self.inbox.popleft()
                 if reply is not None:
                     reply.finish(error=NotDoneError(CLOSED))
 
     async def _close(self, closer: threading.Thread, confirms: bool) -> None:
-        """Let the leaders and holders end, and then have the client ended. `closer` has asked for that."""
+        """Wait for the leaders and holders to stop, and then close the sessions. `closer` requested the close."""
         self.is_closing = True
         await self.engine.flush_producers(self._timeout)  # First, because the values may depend on a lock.
         await self.locks.prepare_close(closer)
-        self.inbox.append((self._close_sessions, (confirms,), None))  # It ends all tasks, so it cannot run in one.
+        self.inbox.append((self._close_sessions, (confirms,), None))  # It stops all tasks, so it cannot run in one.
 
     def _close_sessions(self, confirms: bool) -> None:
-        """End all calls and sessions. If it `confirms`, keep the transport until what the sessions hold is released."""
+        """Stop all calls and sessions. With `confirms`, keep the transport open until the cluster confirms that."""
         if self.is_closed:
             return
         self.is_closed = True
@@ -380,12 +383,12 @@ class ClientThread:
         if not (confirms and holding):
             self._allow_end()
             return
-        # A release that prepare_close() has waited for in vain gets no more time.
+        # Do not wait again for a release that has already timed out in prepare_close().
         has_waited = self.locks.has_only_overdue_removals and not any(each.has_ephemeral_writes for each in holding)
         seconds = 0.0 if has_waited else min(CONFIRM_SECONDS, self._timeout)
         keep_alives = [session.next_keep_alive() for session in holding]
         try:
-            for kept in list(self.locks.kept):  # Each holder is told before another can get its lock.
+            for kept in list(self.locks.kept):  # Notify each holder before another client can get its lock.
                 kept.set()
             engine.close()
         finally:
@@ -398,14 +401,14 @@ class ClientThread:
 # ---- the end of the process ------------------------------------------------------------------------------------------
 
 _open: set[ClientThread] = set()
-_prepared_processes: set[int] = set()  # The ids of the processes that _watch_exit() has looked at.
+_prepared_processes: set[int] = set()  # The ids of the processes that _watch_exit() has already handled.
 
 AFTER_LAST_UNLOCK: list["WeakMethod[Callable[[], None]]"] = []
-"""Methods that end this process's nodes at its exit. They run last, as exit handlers and unlocks may need the nodes."""
+"""Methods that stop this process's nodes at exit. They run last, as exit handlers and unlocks may need the nodes."""
 
 
 def _watch_exit(thread: ClientThread) -> None:
-    """Have the end of this process wait for the unlocks of this client."""
+    """Make process exit wait for this client's unlocks."""
     _open.add(thread)
     util = sys.modules.get("multiprocessing.util")
     if util is None or os.getpid() in _prepared_processes:
@@ -424,7 +427,7 @@ def _prepare_exit(*, is_last: bool) -> None:
 
 
 def _run_on_all(work: Callable[[ClientThread], Work[None]], margin_seconds: float = 0.0) -> None:
-    """Run a coroutine on all clients at the same time, and wait for each up to its timeout and the margin."""
+    """Run a coroutine on all clients concurrently, and wait for each up to its timeout plus the margin."""
     tasks: dict[ClientThread, Reply[None]] = {thread: Reply() for thread in _open.copy() if not thread.is_forked}
     for thread, task in tasks.items():
         thread.start(task, work, thread)
@@ -433,10 +436,10 @@ def _run_on_all(work: Callable[[ClientThread], Work[None]], margin_seconds: floa
 
 
 class _ExitHandler:
-    """Prepares the exit twice, because the program's own exit handlers may run after this one, and use locks.
+    """Runs the exit cleanup twice, because the program's own exit handlers may run after this one and use locks.
 
-    Python calls this object as an exit handler. After the last handler, Python drops them all while threads still run,
-    and so `__del__` is the last chance.
+    Python calls this object as an exit handler. After the last handler, Python drops all handlers while threads are
+    still running, so `__del__` is the last chance to clean up.
     """
 
     _is_ending = False
@@ -446,10 +449,10 @@ class _ExitHandler:
         _prepare_exit(is_last=False)
 
     def __del__(self) -> None:
-        """At the exit, give up the locks that are left, and then end the nodes of this process."""
+        """At exit, release the remaining locks, and then stop the nodes of this process."""
         if self._is_ending:
             _prepare_exit(is_last=True)
-            # The newest node ends first. A weak method gives None once its node is collected.
+            # The newest node stops first. A weak method returns None once its node is garbage collected.
             for method in reversed(AFTER_LAST_UNLOCK):
                 if (end := method()) is not None:
                     end()

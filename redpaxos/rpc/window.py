@@ -1,15 +1,17 @@
-"""Limit the bytes that a client has under way: its requests, and the answers that they will bring.
+"""Limit the bytes that a client has in flight: its requests, and their expected responses.
 
-Redis keeps what a client has not read yet, and cuts the client off if that is too much. So a request first takes *room*
-in the window, for itself and for its answer, and keeps the room until it ends. Renewals of sessions need none.
+Redis buffers what a client has not read yet, and disconnects the client if the buffer grows too large. A request
+therefore reserves space in the window for itself and its response, and holds this *reservation* until it finishes.
+Keep-alives need no reservation.
 
-- The size of an answer is not known beforehand, so the room has a *guess*. A node keeps a larger answer to a read back
-  and names its size; the client then takes that much room and asks again.
-- A *flow* is a row of requests that wait for room in order: the operations of one session, or the reads of one kind.
+- The size of a response is not known in advance, so a reservation uses an estimate. If a read's response is larger,
+  the node withholds it and reports its size; the client then reserves that much and retries.
+- A *flow* is a FIFO queue of requests that wait for space: the operations of one session, or the reads of one kind.
   Flows take turns, so a thousand reads do not delay an unlock.
-- A flow that has no room at all may *overdraw* the window with one request. So a request of any size is sent, and a
-  flow whose node is away does not stop the others.
-- A watch may wait for long, so it takes room only to fetch a large answer. Small answers have an *allowance*.
+- A flow that holds no space may *overdraw* the window with one request. Thus a request of any size can be sent, and
+  a flow whose node is down does not block the others.
+- A watch may wait a long time, so it reserves space only to fetch a large response. Responses up to an *allowance*
+  need no reservation.
 """
 
 from collections import OrderedDict
@@ -23,72 +25,73 @@ from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.loop import Loop
 
 FIRST_GUESS_BYTES = 512 * 1024
-"""The guess before any answer has come. The window then has room for a few values of the largest size."""
+"""The estimate before any response has arrived. The window then fits a few values of the maximum size."""
 _LEAST_ALLOWANCE_BYTES = 256
-"""Enough for the answer that nothing has changed."""
+"""Enough for a response that reports no changes."""
 
 
 class RequestFlow(Protocol):
-    """Requests that wait for room in order."""
+    """A FIFO queue of requests that wait for window space."""
 
     def take_turn(self) -> bool:
-        """Send the waiting requests that fit, and return whether others still wait for room."""
+        """Send the waiting requests that fit, and return whether others are still waiting."""
 
 
 class Guess:
-    """How large the next answer of some kind may be."""
+    """An estimate of the size of the next response of some kind."""
 
     def __init__(self, size_bytes: int = FIRST_GUESS_BYTES) -> None:
         self.size_bytes = size_bytes
 
     def learn(self, answer_bytes: int, *, is_crowded: bool) -> None:
-        """Rise above a larger answer at once. Shrink slowly, and only while the guess makes other requests wait.
+        """Grow immediately after a larger response. Shrink slowly, and only while other requests wait for space.
 
-        So a client that has made lone calls for hours still begins a sudden burst with care.
+        Thus a client that has made one call at a time for hours is still conservative at the start of a sudden burst.
         """
         kept_bytes = self.size_bytes * 7 // 8 if is_crowded else self.size_bytes
         self.size_bytes = max(kept_bytes, answer_bytes * 5 // 4)
 
 
 class Room(Struct, eq=False):
-    """The room of a request that a task sends. The answer gets as much as the `guess`, and at least `least_bytes`."""
+    """The window space of one request. The response gets the size in `guess`, and at least `least_bytes`."""
 
     flow_key: Hashable  # Requests with the same key form a flow.
     request_bytes: int
     guess: Guess
     least_bytes: int = 0
-    answer_bytes: int = 0  # The room for the answer, once it is taken.
-    turn: Reply[None] | None = None  # While the request waits for its room; is finished when that is taken.
+    answer_bytes: int = 0  # The space for the response, once it is reserved.
+    turn: Reply[None] | None = None  # Set while the request waits for space; finished when it is granted.
 
 
 class Window:
-    """The room of one client.
+    """The flow control window of one client.
 
-    A task calls take(), and in a `finally` give_back(). A session is a flow by itself, and changes `used_bytes`.
+    A task calls take(), and give_back() in a `finally`. A session is a flow of its own, and updates `used_bytes`
+    directly.
     """
 
     def __init__(self, loop: Loop, limit_bytes: int) -> None:
         self.limit_bytes = limit_bytes
         self.used_bytes = 0
-        self.turns: dict[RequestFlow, None] = {}  # The flows that wait for room; the first one has its turn.
+        self.turns: dict[RequestFlow, None] = {}  # The flows that wait for space; it is the first one's turn.
         self._loop = loop
         self._is_offer_due = False
-        # Of the flows of tasks, by their keys: how many requests have room, if any, and those that wait, if any.
+        # For the flows of tasks, by key: the number of granted requests, if any, and the waiting requests, if any.
         self._taken_counts: dict[Hashable, int] = {}
         self._queues: dict[Hashable, _RoomQueue] = {}
 
     @property
     def may_overdraw(self) -> bool:
-        """Whether a flow that has no room may send one request, whatever its size."""
+        """Whether a flow that holds no space may send one request, whatever its size."""
         return self.used_bytes < 2 * self.limit_bytes
 
     def free_bytes(self, flow: RequestFlow) -> int:
-        """Return how much room this flow may take now, which is none while it is another flow's turn."""
+        """Return how many bytes this flow may reserve now, which is 0 during another flow's turn."""
         has_turn = next(iter(self.turns), flow) is flow
         return self.limit_bytes - self.used_bytes if has_turn else 0
 
     def allowance(self, watch_count: int) -> int:
-        """Return how large an answer a watch may get without room, if it is the last of so many that wait.
+        """Return the largest response that a new watch may get without a reservation, if `watch_count` are waiting.
 
         The allowances of 10,000 watches add up to about one window.
         """
@@ -97,12 +100,12 @@ class Window:
     # ---- the requests of tasks ---------------------------------------------------------------------------------------
 
     def take(self, room: Room) -> None:
-        """Give a request its room, or a place among those that wait for it."""
+        """Reserve space for a request, or queue the request until there is space."""
         key = room.flow_key
         answer_bytes = max(room.guess.size_bytes, room.least_bytes)
         used_bytes = self.used_bytes + room.request_bytes + answer_bytes
         if not self.turns and used_bytes <= self.limit_bytes:
-            # No request waits, which is the usual case.
+            # The common case: no request is waiting.
             room.answer_bytes = answer_bytes
             self.used_bytes = used_bytes
             self._taken_counts[key] = self._taken_counts.get(key, 0) + 1
@@ -110,11 +113,11 @@ class Window:
             self._queue_up(room).take_turn()
 
     async def wait(self, room: Room, deadline: float) -> bool:
-        """Wait until the request has its room, and return True; False at the deadline."""
+        """Wait until the reservation is granted, and return True. Return False at the deadline."""
         return room.turn is None or await self._loop.wait(room.turn, deadline)
 
     def give_back(self, room: Room, answer_bytes: int | None = None) -> None:
-        """Free the room of a request, or its place among those that wait. Its answer's size improves the guess."""
+        """Release a reservation, or remove it from its queue. The size of the response updates the estimate."""
         key = room.flow_key
         if answer_bytes is not None:
             room.guess.learn(answer_bytes, is_crowded=key in self._queues)
@@ -129,15 +132,15 @@ class Window:
             self.offer_soon()
 
     def enlarge(self, room: Room, answer_bytes: int) -> None:
-        """Give the room back, and ask for enough for an answer of this size, ahead of the flow's other requests."""
+        """Replace a reservation with one that fits a response of this size, ahead of the flow's other requests."""
         self.give_back(room, answer_bytes)
-        room.least_bytes = answer_bytes * 5 // 4  # The answer may grow meanwhile.
+        room.least_bytes = answer_bytes * 5 // 4  # The response may grow meanwhile.
         queue = self._queue_up(room)
         queue.rooms.move_to_end(room, last=False)
         queue.take_turn()
 
     def _queue_up(self, room: Room) -> "_RoomQueue":
-        """Let a request wait behind the others of its flow."""
+        """Append a request to the queue of its flow."""
         key = room.flow_key
         if key not in self._queues:
             self._queues[key] = _RoomQueue(partial(self._serve, key))
@@ -146,7 +149,7 @@ class Window:
         return self._queues[key]
 
     def _serve(self, key: Hashable) -> bool:
-        """Give room to the waiting requests of one flow that fit, and return whether others still wait."""
+        """Grant space to the waiting requests of one flow that fit, and return whether others are still waiting."""
         queue = self._queues[key]
         free_bytes = self.free_bytes(queue)
         while queue.rooms:
@@ -166,7 +169,7 @@ class Window:
         return False
 
     def _grant(self, room: Room) -> None:
-        """Count the room of a request that has waited, and wake its task."""
+        """Account for the space of a queued request, and wake its task."""
         assert room.turn is not None
         self.used_bytes += room.request_bytes + room.answer_bytes
         self._taken_counts[room.flow_key] = self._taken_counts.get(room.flow_key, 0) + 1
@@ -176,19 +179,19 @@ class Window:
     # ---- taking turns ------------------------------------------------------------------------------------------------
 
     def await_turn(self, flow: RequestFlow) -> None:
-        """Have the flow's take_turn() called whenever there may be room, until it waits no more."""
+        """Register a flow, so that its take_turn() is called whenever there may be space, until it stops waiting."""
         if flow not in self.turns:
             self.turns[flow] = None
             self.offer_soon()
 
     def end_turn(self, flow: RequestFlow) -> None:
-        """Let the next flow have its turn, because this one has taken room or needs none."""
+        """Pass the turn to the next flow, because this one has reserved space or needs none."""
         if flow in self.turns:
             del self.turns[flow]
             self.offer_soon()
 
     def offer_soon(self) -> None:
-        """Offer the free room to the flows that wait, later in this pass."""
+        """Offer the free space to the waiting flows, later in this loop iteration."""
         if not self._is_offer_due:
             self._is_offer_due = True
             self._loop.soon(self._offer)
@@ -201,12 +204,12 @@ class Window:
 
 
 class _RoomQueue:
-    """A flow of tasks, while some of its requests wait for room."""
+    """The queue of a flow of tasks. It exists only while some of its requests wait for space."""
 
     def __init__(self, serve: Callable[[], bool]) -> None:
         self.rooms: OrderedDict[Room, None] = OrderedDict()
         self._serve = serve
 
     def take_turn(self) -> bool:
-        """Give room to the requests that fit, and return whether others still wait."""
+        """Grant space to the requests that fit, and return whether others are still waiting."""
         return self._serve()

@@ -1,4 +1,4 @@
-"""Convert a duration that a program passes to seconds. Every public function does so, and all others take seconds."""
+"""Convert a user's duration to seconds. Public functions do this conversion; all other functions take seconds."""
 
 from datetime import timedelta
 from typing import TypeVar, overload

@@ -1,7 +1,7 @@
 """Inspect a user's function without failing on its annotations.
 
-From Python 3.14 on, annotations are evaluated when they are read. They may name what only a type checker imports, or
-what is defined later, and then `inspect.signature()` and `__annotations__` raise NameError.
+From Python 3.14 on, annotations are evaluated when they are read. They may use names that are imported only for type
+checking, or defined later. In that case `inspect.signature()` and `__annotations__` raise NameError.
 """
 
 import inspect
@@ -14,7 +14,7 @@ if sys.version_info >= (3, 14):
 
 
 def signature_of(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
-    """Return the signature, for its parameters alone: its annotations may be text."""
+    """Return the signature. Use it only for its parameters, because its annotations may be strings."""
     if sys.version_info >= (3, 14):
         return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
     return inspect.signature(function, follow_wrapped=follow_wrapped)

@@ -1,6 +1,6 @@
-"""Read text as people and other programs save it, and show it safely.
+"""Decode, parse and safely display text that users and other programs provide.
 
-It may have a byte order mark, be in UTF-16, or have the line ends of Windows.
+Input may have a byte order mark, be in UTF-16, or have Windows line endings.
 """
 
 import codecs
@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 _BYTE_ORDER_MARK = "\ufeff"
-# The largest value that any cluster takes fits, even in UTF-32 or with every character escaped.
+# Large enough for the largest value that any cluster accepts, even in UTF-32 or with every character escaped.
 _INPUT_BYTES = 64 * 1024 * 1024
 _PIECE_BYTES = 1024 * 1024
 _UNIT_MILLISECONDS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
@@ -27,9 +27,9 @@ SIZE_EXAMPLES = "500MB or 2GiB"
 
 
 def read_all(stream: BinaryIO) -> bytes:
-    """Return the rest of a buffered stream.
+    """Read the rest of a buffered stream.
 
-    Raise OSError with EFBIG once it is too long for any use, before it fills the memory.
+    Raises OSError with EFBIG if it exceeds the size limit, before it can exhaust memory.
     """
     content = stream.read(_INPUT_BYTES + 1)
     _check_size(len(content))
@@ -42,22 +42,22 @@ def _check_size(size_bytes: int) -> None:
 
 
 def read_file(path: str | Path) -> bytes:
-    """Return the content of a file that a user has named, which may be a dump or an endless device. Raises OSError."""
+    """Read a user-specified file, with a size limit in case it is a dump or an endless device. Raises OSError."""
     with open(path, "rb") as file:
         return read_all(file)
 
 
 def has_byte_order_mark(content: bytes) -> bool:
     """Return whether the content begins with a byte order mark."""
-    # These three names come only for a mark. Without one, the name is "utf-8", or ends in the byte order.
+    # These three names are returned only if there is a BOM. Otherwise the name is "utf-8", or ends in the byte order.
     return json.detect_encoding(content) in ("utf-8-sig", "utf-16", "utf-32")
 
 
 def to_utf8(content: bytes) -> bytes:
-    """Return in UTF-8 the text whose byte order mark names its encoding, or which else is UTF-8 already.
+    """Convert text to UTF-8 from the encoding that its byte order mark indicates. Without one, it must be UTF-8.
 
-    It is converted in pieces, because one emoji makes Python keep four bytes for each character of a text.
-    Raise ValueError with the cause if it is no such text, and OSError as read_all() does.
+    The text is converted in chunks, because one emoji makes Python use four bytes for every character of a string.
+    Raises ValueError with the cause if the text is invalid, and OSError as read_all() does.
     """
     if b"\0" in content and not has_byte_order_mark(content):
         raise ValueError("it contains NUL bytes, like UTF-16 without a byte order mark: save it as UTF-8")
@@ -69,7 +69,7 @@ def to_utf8(content: bytes) -> bytes:
         try:
             converted.write(decoder.decode(content[start:end], final=end == len(content)).encode())
         except UnicodeDecodeError as error:
-            place = end - len(error.object) + error.start  # The error has the bytes up to the piece's end.
+            place = end - len(error.object) + error.start  # The error holds the bytes up to the chunk's end.
             line = content.count(b"\n", 0, place) + 1
             raise ValueError(f"line {line} is not {encoding.removesuffix('-sig').upper()}: save it as UTF-8") from error
         _check_size(converted.tell())
@@ -82,14 +82,14 @@ def decode_text(content: bytes) -> str:
 
 
 def trimmed(text: str) -> str:
-    """Return the text without the byte order mark and the carriage return that `$(cat FILE)` leaves at its ends."""
+    """Strip the leading byte order mark and the trailing carriage return that `$(cat FILE)` leaves in the text."""
     return text.lstrip(_BYTE_ORDER_MARK).removesuffix("\r")
 
 
 def parse_duration(given: str | float, unit: str = "s") -> float:
     """Return a duration such as "1h30m" as a number of `unit`, which is also the unit of a plain number.
 
-    Invalid text gives NaN, which fails every range check. Units are lower case, since "1M" could mean a month.
+    Invalid text returns NaN, which fails every range check. Units are lower case, since "1M" could mean a month.
     """
     try:
         return float(given)
@@ -102,7 +102,7 @@ def parse_duration(given: str | float, unit: str = "s") -> float:
 
 
 def parse_size(text: str) -> int | None:
-    """Return the bytes of a size such as "64MiB", or None if it is invalid. KB is 1000 bytes, and KiB is 1024."""
+    """Parse a size such as "64MiB" into bytes, or return None if it is invalid. KB is 1000 bytes, and KiB is 1024."""
     found = re.fullmatch(_SIZE, text.strip())
     if found is None:
         return None
@@ -113,22 +113,22 @@ def parse_size(text: str) -> int | None:
 
 
 def shortened(text: str, count: int = 60) -> str:
-    """Return the text, or else its two ends with `count` characters together.
+    """Elide the middle of a long text, keeping `count` characters in total.
 
-    So a message echoes little of a large input.
+    This keeps a message from echoing much of a large input.
     """
     return text if len(text) <= count else f"{text[: count // 2]}…{text[-(count // 2) :]}"
 
 
 def shortened_utf8(content: bytes | memoryview, count: int = 60) -> str:
-    """Do as shortened() with text in UTF-8, of which only the ends are decoded."""
-    end_bytes = 4 * count + 4  # More than `count` characters, even if a cut falls into one.
+    """Like shortened(), but for UTF-8 bytes. Only the two ends are decoded."""
+    end_bytes = 4 * count + 4  # More than `count` characters, even if the cut splits one.
     ends = bytes(content[:end_bytes]) + bytes(content[max(end_bytes, len(content) - end_bytes) :])
     return shortened(ends.decode(errors="ignore"), count)
 
 
 def printable(text: str, *, keep: str = "") -> str:
-    """Escape characters that would control the terminal, except those to keep. Any client may have written the text."""
+    """Escape terminal control characters, except those in `keep`. Any client may have written the text."""
     if text.isprintable():
         return text
     return "".join(each if each.isprintable() or each in keep else f"\\x{ord(each):02x}" for each in text)

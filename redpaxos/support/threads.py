@@ -1,8 +1,8 @@
-"""Make every thread of the library, so that none of them goes on in a forked child.
+"""Create all of the library's threads, and ensure that none of them keeps running in a forked child.
 
-Only the thread that forks exists in the child. But gevent and eventlet turn threads into greenlets, which the child
-inherits: it would run a second copy of a node on the same files, read its parent's sockets, and renew its parent's
-locks. So the child suspends them for good.
+Normally only the forking thread exists in the child. But gevent and eventlet turn threads into greenlets, which the
+child inherits: it would run a second copy of a node on the same files, read its parent's sockets, and renew its
+parent's locks. The child therefore suspends them permanently.
 """
 
 import os
@@ -15,7 +15,7 @@ from types import FrameType
 from typing import Any, NoReturn
 
 OWN_FLAG = "is_of_redpaxos"
-"""The attribute that tells these threads from a program's, which may have any name."""
+"""The attribute that distinguishes the library's threads from a program's threads, which may have any name."""
 
 _SCHEDULERS = ("gevent", "eventlet")
 _greenlets: set[Any] = set()  # The running threads that are greenlets.
@@ -24,7 +24,7 @@ _greenlets: set[Any] = set()  # The running threads that are greenlets.
 def make_thread(name: str, run: Callable[[], object]) -> threading.Thread:
     """Return a daemon thread with a new context.
 
-    A thread that inherits the context of an asyncio task would wait as the task does.
+    A thread that inherited the context of an asyncio task would try to wait by yielding to that task's event loop.
     """
     thread = threading.Thread(target=Context().run, args=(_run, run, os.getpid()), name=name, daemon=True)
     setattr(thread, OWN_FLAG, True)
@@ -32,7 +32,7 @@ def make_thread(name: str, run: Callable[[], object]) -> threading.Thread:
 
 
 def start_thread(name: str, run: Callable[[], object]) -> threading.Thread:
-    """Make a thread, start it, and return it. Raises RuntimeError during interpreter shutdown."""
+    """Create a thread, start it, and return it. Raises RuntimeError during interpreter shutdown."""
     if sys.is_finalizing():
         # Python 3.11 would wait forever for the thread to start. Later versions raise this themselves.
         raise RuntimeError("cannot start a thread at interpreter shutdown")
@@ -58,9 +58,9 @@ class AdoptedThread:
 
 
 def _run(run: Callable[[], object], process: int) -> None:
-    """Be the body of a thread. If the thread is a greenlet, list it, so that a forked child can suspend it."""
+    """Run the body of a thread. If the thread is a greenlet, register it, so that a forked child can suspend it."""
     has_scheduler = any(name in sys.modules for name in _SCHEDULERS)
-    # Another thread may be importing the scheduler just now. Then greenlet is missing, or still empty.
+    # Another thread may be importing the scheduler right now, so greenlet may be missing or uninitialized.
     get_current = getattr(sys.modules.get("greenlet"), "getcurrent", None)
     current = get_current() if has_scheduler and get_current else None
     # A greenlet without a parent is the main one of a real thread, which a fork does not copy.
@@ -79,10 +79,10 @@ def _suspend_inherited() -> None:
 
 
 def _suspend(inherited: Any) -> None:
-    """End the wait of a greenlet, and suspend it for good as soon as the exception leaves the scheduler's code.
+    """Interrupt a greenlet's wait, and suspend it permanently as soon as the exception leaves the scheduler's code.
 
-    So the scheduler stops watching the greenlet's sockets and timers, but no `finally` of ours or of a leader's work
-    closes or unlocks anything. Only a trace function runs between an exception and its handlers.
+    The scheduler then stops watching the greenlet's sockets and timers, but no `finally` block in the library or in a
+    leader's work gets to close or unlock anything. Only a trace function can run between an exception and its handlers.
     """
     import greenlet
 
@@ -101,7 +101,7 @@ def _suspend(inherited: Any) -> None:
 
     # The loop below lets every frame outside the scheduler call stay_away() as soon as it runs again.
     frame: FrameType | None = inherited.gr_frame
-    if frame is None:  # It is the one that forks.
+    if frame is None:  # This is the forking greenlet.
         return
     while frame is not None:
         if frame.f_globals.get("__name__", "").partition(".")[0] not in _SCHEDULERS:
@@ -110,7 +110,7 @@ def _suspend(inherited: Any) -> None:
     tracer = sys.gettrace()
     sys.settrace(lambda *_: None)  # The trace functions of frames run only while the thread has one.
     # The exception wakes the greenlet, and the first trace function sends it back here.
-    with suppress(greenlet.error):  # It belongs to a real thread, which the fork has ended.
+    with suppress(greenlet.error):  # It belongs to a real thread, which did not survive the fork.
         greenlet.greenlet.throw(inherited)
     sys.settrace(tracer)
 

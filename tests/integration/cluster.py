@@ -1,6 +1,4 @@
-"""Real nodes for tests and benchmarks: processes started from the command line, with their own disks, and a real
-server.
-"""
+"""Real nodes for tests and benchmarks: processes started from the CLI, with their own disks and a real server."""
 
 import os
 import resource
@@ -36,7 +34,7 @@ class Connect(Protocol):
 
 
 class Cluster:
-    """The nodes of a cluster. Those that still run at the end are killed."""
+    """The nodes of a cluster. Those that are still running on exit are killed."""
 
     def __init__(
         self,
@@ -55,7 +53,7 @@ class Cluster:
         self.url = url or server.unix_url
         # A prefix for a node's command, to start it in another place.
         self.inside = inside
-        # Runs the nodes that are no forks.
+        # Runs the nodes that are not forked.
         self.python = sys.executable
         # Makes the cluster's clients.
         self.connect = connect
@@ -76,7 +74,7 @@ class Cluster:
         self.close()
 
     def close(self) -> None:
-        """Kill the nodes that still run."""
+        """Kill the nodes that are still running."""
         self.kill(*self._processes)
 
     def start(
@@ -115,7 +113,7 @@ class Cluster:
         return self.directory / f"{node}.txt"
 
     def last_line(self, node: str) -> str:
-        """Return what the node has said last."""
+        """Return the last line of the node's output."""
         return self.log(node).read_text().strip().rpartition("\n")[2]
 
     def pid(self, node: str) -> int:
@@ -139,7 +137,7 @@ class Cluster:
         os.kill(self.pid(node), how)
 
     def freeze(self, node: str) -> None:
-        """Stop a node with SIGSTOP, and return when it stands still. SIGCONT lets it go on."""
+        """Stop a node with SIGSTOP, and wait until it is suspended. SIGCONT resumes it."""
         freeze(self.pid(node))
 
     def fail_disk(self, node: str) -> None:
@@ -155,17 +153,15 @@ class Cluster:
         return int(kilobytes) / 1024
 
     def is_running(self, node: str) -> bool:
-        """Return whether a node has not ended by itself."""
+        """Return whether a node has not exited on its own."""
         return self._processes[node].poll() is None
 
     def ended(self) -> dict[str, str]:
-        """Return the nodes that have ended by themselves, each with its last line, but for those whose exit code was
-        asked for.
-        """
+        """Return the last line of each node that exited on its own, unless its exit code was requested."""
         return {node: self.last_line(node) for node in self._processes if not self.is_running(node)}
 
     def exit_code(self, node: str) -> int:
-        """Wait until a node ends by itself, and return its exit code."""
+        """Wait until a node exits on its own, and return its exit code."""
         return self._processes.pop(node).wait(DEADLINE_SECONDS)
 
     def client(self) -> Client:
@@ -179,7 +175,7 @@ class Cluster:
         return self.leader(client)
 
     def leader(self, client: Client) -> str:
-        """Return the node that leads, once all that run follow it."""
+        """Return the leader, once all running nodes follow it."""
         found = ""
 
         def has_one() -> bool:
@@ -202,7 +198,7 @@ class Cluster:
         eventually(lambda: client.propose("settled", timeout=2.0))
 
     def logs(self, client: Client, nodes: Iterable[str] = ()) -> list[list[Decision]]:
-        """Return the logs of these nodes, or of all that run, once each has the longest one."""
+        """Return the logs of these nodes, or of all running nodes, once each has caught up with the longest."""
         names = tuple(nodes) or tuple(self._processes)
         end = max(client.end_revision(node=node) for node in names)
         for node in names:
@@ -219,7 +215,7 @@ def eventually(act: Callable[[], object], deadline_seconds: float = DEADLINE_SEC
         except (RedpaxosError, AssertionError):
             if time.monotonic() - started > deadline_seconds:
                 raise
-            # Asking without a pause would keep the nodes from what is awaited.
+            # Polling without a pause would starve the nodes of CPU time.
             _PAUSE.wait(0.02)
         else:
             return time.monotonic() - started

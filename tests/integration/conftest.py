@@ -1,4 +1,4 @@
-"""Each test gets its own server and cluster. At its end, the answers that its clients got must be linearizable."""
+"""Each test gets its own server and cluster. At the end, the history of its clients must be linearizable."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -20,7 +20,7 @@ def server() -> Iterator[RedisServer]:
 
 @pytest.fixture
 def chronicle() -> Iterator[Chronicle]:
-    """Return a chronicle, which makes clients of one cluster. Their history must be linearizable at the end."""
+    """Return a history recorder that creates clients of one cluster. The history must be linearizable at the end."""
     made = Chronicle()
     yield made
     assert made.contradictions() == []

@@ -1,4 +1,4 @@
-"""Three nodes in one process with a transport in memory, for tests that need neither processes nor a server."""
+"""Three nodes in one process with an in-memory transport, for tests that need neither processes nor a server."""
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.client import Client

@@ -1,4 +1,4 @@
-"""Threads that use a cluster while a test hurts it."""
+"""Threads that use a cluster while a test injects faults."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -12,10 +12,10 @@ from tests.integration.cluster import DEADLINE_SECONDS
 
 @contextmanager
 def working(*works: Callable[[], Iterator[bool]]) -> Iterator[Callable[[int], None]]:
-    """Run these generators in threads until the `with` ends. Fail if one of them raised.
+    """Run these generators in threads until the `with` block exits. Fail if one of them raised.
 
-    A generator yields after each step whether it succeeded. The `with` gives a function that waits until each had so
-    many more successes.
+    After each step, a generator yields whether it succeeded. The `with` target is a function that waits until each
+    generator has had a given number of further successes.
     """
     stops, changed = threading.Event(), threading.Condition()
     successes = [0] * len(works)

@@ -1,4 +1,4 @@
-"""Requests on the JSON channel of a real cluster, with their answers."""
+"""Requests on the JSON channel of a real cluster, with their responses."""
 
 import json
 import time
@@ -14,7 +14,7 @@ from tests.integration.cluster import DEADLINE_SECONDS, Cluster
 
 @contextmanager
 def published(cluster: Cluster, request: dict[str, Any]) -> Iterator[Iterator[dict[str, Any]]]:
-    """Publish a request with a reply channel of its own, and give the answers as they come."""
+    """Publish a request with its own reply channel, and yield an iterator over the responses."""
     name = uuid4().hex
     with redis.Redis.from_url(cluster.server.url) as server, server.pubsub() as replies:
         replies.subscribe(f"redpaxos:{cluster.name}:reply:{name}")
@@ -25,7 +25,7 @@ def published(cluster: Cluster, request: dict[str, Any]) -> Iterator[Iterator[di
 
 
 def answer_to(cluster: Cluster, **request: object) -> dict[str, Any]:
-    """Return the first answer that is final. Publish the request again after any other."""
+    """Return the first final response. Republish the request after any other response."""
     deadline = time.monotonic() + DEADLINE_SECONDS
     while True:
         with published(cluster, request) as answers:

@@ -1,4 +1,4 @@
-"""A cluster without nodes: n1 tells every client that it leads, and the test reacts to the client's other messages."""
+"""A cluster without nodes: n1 claims to lead, and the test responds to the client's other messages."""
 
 from collections.abc import Callable
 from itertools import count
@@ -15,7 +15,7 @@ _publish, _numbers = MemoryTransport.publish, count(1)
 
 
 def script(monkeypatch: pytest.MonkeyPatch, act: Callable[[WireMessage], WireMessage | None]) -> None:
-    """Let n1 lead, and call `act` when the client publishes any other message. What it returns is n1's answer."""
+    """Let n1 lead, and call `act` when the client publishes any other message. Its result is n1's response."""
     codec = Codec("test", b"")
 
     def spy(transport: MemoryTransport, channel: str, payload: bytes) -> None:

@@ -1,6 +1,4 @@
-"""The client for asyncio: the same answers as for threads, waiting without a thread for each task, and
-cancelled tasks.
-"""
+"""The asyncio client: the same results as for threads, waiting without a thread per task, and cancellation."""
 
 import asyncio
 import gc
@@ -116,7 +114,7 @@ def test_a_task_without_references_is_not_collected_while_it_waits(redpaxos_clus
     run(redpaxos_cluster, body)
 
 
-def test_the_event_loop_runs_while_a_client_waits_for_room(
+def test_the_event_loop_runs_while_a_client_waits_for_capacity(
     redpaxos_cluster: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("redpaxos.rpc.handles._WAITING_COUNT", 2)
@@ -163,7 +161,9 @@ def test_a_task_that_is_cancelled_leaves_the_queue_for_a_lock(redpaxos_cluster: 
     run(redpaxos_cluster, body)
 
 
-def test_the_release_of_a_lock_never_waits_for_room(redpaxos_cluster: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_release_of_a_lock_never_waits_for_capacity(
+    redpaxos_cluster: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def body(client: redpaxos.asyncio.Client) -> None:
         lock = client.lock("job")
         await lock.acquire()
@@ -256,7 +256,7 @@ def test_a_watch_waits_for_changes_while_others_make_them(redpaxos_cluster: Clie
     run(redpaxos_cluster, body)
 
 
-def test_a_watch_whose_wait_has_timed_out_goes_on_and_misses_nothing(redpaxos_cluster: Client) -> None:
+def test_a_watch_whose_wait_has_timed_out_continues_and_misses_nothing(redpaxos_cluster: Client) -> None:
     async def body(client: redpaxos.asyncio.Client) -> None:
         watch = client.kv.watch("stock/", from_revision=1)
         for number in range(3):
@@ -331,7 +331,7 @@ def test_the_classes_can_be_mocked() -> None:
     assert "Append a JSON value" in (redpaxos.asyncio.Client.propose.__doc__ or "")
 
 
-def test_a_repetition_after_a_cancelled_call_is_unknown_and_not_not_done(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_retry_after_a_cancelled_call_is_unknown_rather_than_not_done(monkeypatch: pytest.MonkeyPatch) -> None:
     script(monkeypatch, lambda message: None)
 
     async def main() -> None:

@@ -1,4 +1,4 @@
-"""Programs that use redpaxos.asyncio.connect() wrongly get one line that says how it is used."""
+"""Misuse of redpaxos.asyncio.connect() raises a one-line error that shows the correct usage."""
 
 import asyncio
 
@@ -13,14 +13,14 @@ USES = ["lock", "kv", "propose", "decide", "log", "machine", "name", "close"]
 
 
 @pytest.mark.parametrize("name", USES)
-def test_a_forgotten_await_is_named(name: str) -> None:
+def test_a_forgotten_await_is_reported(name: str) -> None:
     connecting = redpaxos.asyncio.connect("redis://localhost:1", cluster="test")
     with pytest.raises(NotAwaitedError, match=f"connect.. has no '{name}' before you await it: use `await connect"):
         getattr(connecting, name)
-    assert not hasattr(connecting, name)  # Libraries that look for a method go on without it.
+    assert not hasattr(connecting, name)  # Libraries that probe for a method continue without it.
 
 
-def test_another_attribute_is_missing_as_everywhere() -> None:
+def test_any_other_attribute_raises_the_normal_attribute_error() -> None:
     with pytest.raises(AttributeError, match="has no attribute 'colour'") as raised:
         _ = redpaxos.asyncio.connect("redis://localhost:1", cluster="test").colour
     assert not isinstance(raised.value, RejectedError)

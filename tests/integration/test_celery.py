@@ -94,7 +94,7 @@ def test_a_new_task_is_due_in_time_though_hosts_take_over(
         assert sent(shop) == (hours > 1)
 
 
-def test_each_of_very_many_tasks_is_noted_when_it_is_first_seen(
+def test_each_of_very_many_tasks_is_recorded_when_it_is_first_seen(
     client: Client, cluster: Cluster, shop: Celery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop.conf.beat_schedule = {

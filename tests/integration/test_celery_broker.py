@@ -1,4 +1,4 @@
-"""What beat does when Celery's broker is away, refuses a task, or breaks the connection while a task is on its way."""
+"""What beat does when Celery's broker is down, rejects a task, or drops the connection while a task is in flight."""
 
 from collections.abc import Iterator
 from datetime import timedelta
@@ -27,7 +27,7 @@ def broker() -> Iterator[RedisServer]:
 
 @pytest.fixture
 def beat(broker: RedisServer, redpaxos_cluster: Client, monkeypatch: pytest.MonkeyPatch) -> Scheduler:
-    """Return a beat that has a task due, which it tries again at once if the broker refuses it."""
+    """Return a beat that has a task due, which it retries immediately if the broker rejects it."""
     lock = redpaxos_cluster.lock("beat")
     lock.acquire()
     for name, value in {"LOCK": "beat", "LOCK_TOKEN": str(lock.token), "CLUSTER": "test", "REDIS": "redis://"}.items():
@@ -56,14 +56,14 @@ def test_a_task_is_sent_when_the_broker_is_back(beat: Scheduler, broker: RedisSe
     assert next_host_sends(beat, broker) == 1
 
 
-def test_the_next_host_sends_what_the_broker_was_away_for(beat: Scheduler, broker: RedisServer) -> None:
+def test_the_next_host_sends_the_task_that_was_due_during_a_broker_outage(beat: Scheduler, broker: RedisServer) -> None:
     broker.kill()
     beat.tick()
     broker.start()
     assert next_host_sends(beat, broker) == 1
 
 
-def test_a_task_is_sent_when_the_broker_has_room_again(beat: Scheduler, broker: RedisServer) -> None:
+def test_a_task_is_sent_when_the_broker_has_free_memory_again(beat: Scheduler, broker: RedisServer) -> None:
     broker.cli("CONFIG", "SET", "maxmemory", "1")
     assert beat.tick() == beat.tick() == 0
     broker.cli("CONFIG", "SET", "maxmemory", "0")
@@ -97,7 +97,7 @@ def test_a_task_is_not_sent_again_because_its_event_was_refused(
     assert next_host_sends(beat, broker) == 1
 
 
-def test_beat_gives_signs_of_life_while_it_reaches_the_broker(
+def test_beat_sends_liveness_signals_while_the_broker_is_reachable(
     beat: Scheduler, broker: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sign = tmp_path / "sign"

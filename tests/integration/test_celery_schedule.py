@@ -89,7 +89,7 @@ def test_a_time_from_a_clock_that_was_ahead_counts_as_now(
     assert shop.beat("2026-06-01 12:00:02") == ["pulse"]
 
 
-def test_beat_goes_on_when_its_own_clock_is_put_right(shop: Shop) -> None:
+def test_beat_continues_when_its_own_clock_is_corrected(shop: Shop) -> None:
     shop.deploy({"pulse": 2.0})
     shop.time = datetime.fromisoformat("2027-06-01 12:00+00:00")
     running = Scheduler(shop)
@@ -136,7 +136,7 @@ def test_a_task_that_is_added_to_a_running_beat_is_sent(shop: Shop) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_beat_that_is_told_to_end_first_sends_the_task_that_it_has_noted(shop: Shop, number: int) -> None:
+def test_a_beat_that_is_stopped_first_sends_the_task_that_it_has_recorded(shop: Shop, number: int) -> None:
     shop.deploy({"noon": NOON})
     running, events = Scheduler(shop), []
     running.send_task = lambda *arguments, **options: signal.raise_signal(number) or events.append("sent")
@@ -159,7 +159,7 @@ def test_release_1_can_read_when_a_task_was_sent(shop: Shop, redpaxos_cluster: C
     assert note.value == b"2026-06-01T12:00:00+02:00"
 
 
-def test_a_note_that_is_no_time_keeps_no_task_from_being_sent(shop: Shop, redpaxos_cluster: Client) -> None:
+def test_an_invalid_stored_timestamp_does_not_block_a_task(shop: Shop, redpaxos_cluster: Client) -> None:
     shop.deploy({"noon": NOON})
     redpaxos_cluster.kv.put("beat/beat/noon", "yesterday")
     assert shop.beat("2026-06-01 11:00") == []
@@ -214,7 +214,7 @@ def test_nothing_is_left_out_while_old_and_new_schedules_take_turns(shop: Shop) 
     assert sent == [("12:11", "moved"), ("12:31", "moved"), ("12:41", "added")]
 
 
-def test_a_long_interval_that_each_deployment_changes_a_little_ends(shop: Shop) -> None:
+def test_a_task_with_a_long_interval_that_each_deployment_changes_slightly_still_becomes_due(shop: Shop) -> None:
     sent = []
     for day in range(1, 15):
         shop.deploy({"weekly": timedelta(days=7, seconds=day)})

@@ -61,7 +61,7 @@ def warnings(client):
 
 
 @pytest.mark.slow
-def test_every_node_and_a_restored_cluster_have_what_the_caller_was_told(cluster):
+def test_every_node_and_a_restored_cluster_have_the_state_that_the_caller_saw(cluster):
     client = cluster.connect()
     told = {ticket: client.machine("lottery").proxy(Lottery).draw(ticket) for ticket in range(3)}
     for _ in range(2):
@@ -80,8 +80,8 @@ def test_every_node_and_a_restored_cluster_have_what_the_caller_was_told(cluster
 
 
 @pytest.mark.slow
-def test_a_method_that_hangs_is_named_and_holds_up_neither_locks_nor_other_classes_nor_the_stop(cluster):
-    """A class is named after two seconds."""
+def test_a_method_that_hangs_is_reported_and_blocks_neither_locks_nor_other_classes_nor_shutdown(cluster):
+    """A class is reported after two seconds."""
     client = cluster.connect(timeout=DEADLINE_SECONDS)
     leader = cluster.leader()
     with ThreadPoolExecutor() as pool:
@@ -111,7 +111,7 @@ def test_a_caller_that_gives_up_on_a_slow_method_does_not_know_the_outcome(clust
     eventually(lambda: 1 in lottery.all())
 
 
-def test_a_version_that_cannot_load_the_state_is_named_and_the_former_one_finds_all_again():
+def test_a_version_that_cannot_load_the_state_is_reported_and_a_rollback_recovers_everything():
     deployed = [Lottery]
 
     def make():
@@ -186,7 +186,7 @@ class Billing:
         return self.owed
 
 
-def test_a_change_that_is_not_stored_is_named_at_the_caller_and_in_the_status(caplog):
+def test_a_change_that_is_not_stored_is_reported_to_the_caller_and_in_the_status(caplog):
     Billing.FEES.clear()
     with LocalCluster("memory", machines={"billing": Billing}) as cluster:
         client = cluster.connect(timeout=DEADLINE_SECONDS)

@@ -1,4 +1,4 @@
-"""The client: arguments that it refuses by itself, and how it handles answers, losses and timeouts."""
+"""The client: arguments that it rejects locally, and how it handles responses, losses and timeouts."""
 
 import pickle
 import threading
@@ -103,7 +103,7 @@ def test_a_message_that_the_transport_refuses_is_not_done(monkeypatch: pytest.Mo
         client.propose(1, timeout=0.2)
 
 
-def test_an_unknown_outcome_stays_unknown_when_a_repetition_is_not_done(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unknown_outcome_stays_unknown_when_a_retry_is_not_done(monkeypatch: pytest.MonkeyPatch) -> None:
     is_refusing = False
 
     def take(message: WireMessage) -> None:
@@ -146,7 +146,7 @@ def test_a_learner_that_missed_a_decree_learns_it_when_a_client_waits() -> None:
         assert stack.enter_context(Learner.start(network, "l1", acceptors=names)).value(timeout=10.0) == "Hello"
 
 
-def test_an_acceptor_that_is_no_member_is_refused() -> None:
+def test_an_acceptor_that_is_not_a_member_is_refused() -> None:
     with pytest.raises(RejectedError, match="a4 is not among the members a1"):
         Acceptor.start(memory_network(), "a4", acceptors=["a1"])
 
@@ -194,7 +194,7 @@ def test_the_timeout_of_a_watch_also_bounds_its_start(monkeypatch: pytest.Monkey
         list(client.kv.watch("", timeout=0.2))
 
 
-def test_repeated_questions_for_a_decree_have_the_same_number(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_repeated_requests_for_a_decree_have_the_same_number(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[ReadLog] = []
 
     def answer(message: WireMessage) -> WireMessage | None:
@@ -242,7 +242,7 @@ def test_a_caller_that_submits_large_values_waits_while_the_server_hangs(monkeyp
 
 
 def test_the_timeout_for_a_node_that_is_behind_starts_when_it_falls_behind(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And not when the client began to follow the log."""
+    """The timeout does not start when the client begins to follow the log."""
     ended, passed_seconds, asked = 2, 0.0, threading.Event()
 
     def answer(message: WireMessage) -> WireMessage | None:
@@ -315,7 +315,7 @@ def test_calls_accept_an_infinite_timeout(redpaxos_cluster: Client) -> None:
 def test_a_dead_owner_of_first_ballots_delays_a_client_once(cluster: Cluster) -> None:
     with cluster.client() as client:
         cluster.start_and_settle(client)
-        # The second request goes to the owner, since the first answer named the members.
+        # The second request goes to the owner, since the first response listed the members.
         for number in range(2):
             client.decide(f"before {number}", number)
         client.transfer_lead("n2")

@@ -1,4 +1,4 @@
-"""A closed client says so at once. A request that it may have sent ends as unknown, and any other as not done."""
+"""A closed client fails immediately. A request that may have been sent is unknown, and any other is not done."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -36,7 +36,7 @@ ASK: dict[str, Callable[[Client], object]] = {
 
 @pytest.fixture
 def client() -> Iterator[Client]:
-    """Return a client of a cluster of which no node runs."""
+    """Return a client of a cluster with no running nodes."""
     with Client(MemoryTransport(MemoryHub()), "test") as made:
         yield made
 

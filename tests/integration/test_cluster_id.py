@@ -27,7 +27,7 @@ def line(cluster):
 
 
 def despite_silence(call):
-    """Repeat a call that a slow machine has not answered in time."""
+    """Retry a call that timed out on a slow machine."""
     for _ in range(30):
         try:
             return call()
@@ -40,7 +40,7 @@ def despite_silence(call):
 
 @pytest.mark.slow
 def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(redis_server, tmp_path, cluster):
-    """Starts a cluster three times, and waits for calls to run out."""
+    """Starts a cluster three times, and waits for calls to time out."""
     with Cluster(redis_server, tmp_path / "one", ("n1",), cluster.name) as nodes:
         nodes.directory.mkdir()
         nodes.start()
@@ -88,7 +88,7 @@ def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(
             assert old.propose("second", timeout=30).revision == 2
 
 
-def test_founders_wait_beside_a_founded_cluster_and_for_the_one_whose_id_they_were_given(
+def test_bootstrapping_nodes_wait_beside_an_existing_cluster_and_for_the_one_whose_id_they_were_given(
     redis_server, tmp_path, cluster
 ):
     """Starts nodes six times."""

@@ -54,7 +54,7 @@ def test_a_secret_that_is_text_is_refused_before_anything_is_sent() -> None:
         redpaxos.connect("redis://localhost:1", cluster="test", secret="text")  # type: ignore[arg-type]
 
 
-def test_an_object_in_the_place_of_text_or_a_number_does_not_fill_the_screen() -> None:
+def test_an_object_passed_instead_of_text_or_a_number_is_abbreviated_in_the_error() -> None:
     other = redis.Redis()
     with Client(MemoryTransport(MemoryHub()), "test") as client:
         calls: tuple[Callable[..., object], ...] = (

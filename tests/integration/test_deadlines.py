@@ -1,4 +1,4 @@
-"""A call that makes several requests has its `timeout` once, and says unknown only of a request that was sent."""
+"""All requests of a call share one `timeout`, and its outcome is unknown only if a request was sent."""
 
 import json
 import time
@@ -31,7 +31,7 @@ REPORT = {"node": "n1", "kind": "acceptor", "actors": ["acceptor"], "members": [
 
 
 class SlowNode:
-    """Answers until it is asked `silent_at`. By the caller's clock, each request takes the `seconds` of its type."""
+    """Responds until it receives `silent_at`. On the caller's clock, each request takes the `seconds` of its type."""
 
     def __init__(self):
         self.seconds, self.silent_at, self.passed_seconds = {}, (), 0.0
@@ -110,7 +110,7 @@ def test_any_number_of_decrees_can_be_forgotten_because_each_page_has_the_whole_
     assert client.forget("a", prefix=True) == len(node.names)
 
 
-def test_a_forgetting_that_had_no_time_left_is_not_done(node, client):
+def test_forgetting_decrees_with_no_time_left_is_not_done(node, client):
     node.seconds = {AskReport: TIMEOUT}
     with pytest.raises(NotDoneError):
         client.forget("a")

@@ -67,7 +67,7 @@ def members_of(node):
 
 @pytest.mark.parametrize("start", ["memory", "fakeredis"], indirect=True)
 @pytest.mark.slow
-def test_nodes_go_on_when_a_waiting_node_is_admitted_and_another_replaces_a_member(start):
+def test_nodes_keep_running_when_a_waiting_node_is_admitted_and_another_replaces_a_member(start):
     first, second, third = map(start, MEMBERS)
     with first.connect() as client:
         client.kv.put("before", "1")
@@ -93,7 +93,7 @@ def test_nodes_go_on_when_a_waiting_node_is_admitted_and_another_replaces_a_memb
 
 
 @pytest.mark.slow
-def test_a_node_that_is_far_behind_goes_on_with_a_snapshot(start, caplog):
+def test_a_node_that_is_far_behind_catches_up_from_a_snapshot(start, caplog):
     caplog.set_level("INFO", "redpaxos")
     start = partial(start, settings=Settings(snapshot_bytes=1000, kept_log_bytes=1000))
     first, second, third = map(start, MEMBERS)
@@ -114,7 +114,7 @@ def test_a_node_that_is_far_behind_goes_on_with_a_snapshot(start, caplog):
 
 
 @pytest.mark.parametrize("wish", [{"waits": True}, {"joins": True}])
-def test_a_node_that_looks_for_a_seat_stops_and_leaves_no_thread(start, wish):
+def test_a_node_that_is_waiting_to_join_stops_and_leaves_no_thread(start, wish):
     before = set(threading.enumerate())
     node = start("n4", **wish)
     assert not node.wait(0.05)
@@ -124,7 +124,7 @@ def test_a_node_that_looks_for_a_seat_stops_and_leaves_no_thread(start, wish):
 
 
 @pytest.mark.parametrize("machines", [(("sum", Sum),), (*STANDARD_MACHINES, ("sum", Sum))])
-def test_own_machines_are_added_to_the_key_value_store(start, machines):
+def test_custom_machines_are_added_to_the_key_value_store(start, machines):
     with start("n1", ("n1",), machines).connect() as client:
         client.kv.put("key", "value")
         assert (client.machine("sum").call(b"2"), client.kv.get("key").value) == (b"2", b"value")
@@ -207,7 +207,7 @@ def test_a_node_that_fails_is_logged_and_frees_its_directory(options, monkeypatc
         assert client.kv.get("key").value == b"value"
 
 
-def test_an_argument_goes_before_a_variable_and_that_before_the_file(tmp_path, monkeypatch):
+def test_an_argument_overrides_a_variable_and_a_variable_overrides_the_file(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "key").write_text("secret\n")
     lines = (
@@ -284,7 +284,7 @@ def test_a_client_of_a_node_has_the_timeout_that_it_is_given(options):
         asyncio.run(read())
 
 
-def test_a_waiting_node_takes_a_short_silence_of_the_members_for_their_restart(start, monkeypatch, caplog):
+def test_a_waiting_node_treats_a_short_silence_of_the_members_as_a_restart(start, monkeypatch, caplog):
     start("n1", members=("n1",))
     status, lost = Client.status, [[]]
     monkeypatch.setattr(Client, "status", lambda client, **limit: lost.pop() if lost else status(client, **limit))

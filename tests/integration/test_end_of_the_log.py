@@ -1,4 +1,4 @@
-"""A read of the log has all that was chosen before it began, or says that no quorum could confirm the end."""
+"""A log read returns everything chosen before it began, or reports that no quorum could confirm the end."""
 
 import asyncio
 import itertools
@@ -28,7 +28,7 @@ VALUES = ["early", "late", "latest"]
 
 
 class Stage:
-    """Three nodes, of which the follower `behind` has only the first of VALUES. It hears clients, but no other node."""
+    """Three nodes. The follower `behind` has only the first of VALUES, and receives from clients but not from nodes."""
 
     def __init__(self):
         self.behind = ""
@@ -65,7 +65,7 @@ class Stage:
             writer.kv.put("key", "value")
 
     def connect(self):
-        """Return a new client, whose first question was answered first by the node that is behind."""
+        """Return a new client for which the lagging node was the first to respond."""
         client = self.nodes.connect()
         thread_of(client).engine.reads._any_node = self.behind  # noqa: SLF001
         return client
@@ -227,7 +227,7 @@ def test_a_follower_leaves_a_node_that_is_cut_off_later_and_a_trim_is_seen(monke
 
 @every_read
 @pytest.mark.usefixtures("short_wait_for_quorum")
-def test_a_lone_survivor_is_read_with_a_warning_even_without_a_time_limit(survivor, read, whole, part, caplog):
+def test_a_sole_survivor_is_read_with_a_warning_even_without_a_time_limit(survivor, read, whole, part, caplog):
     with survivor.connect() as client:
         assert read(client, node=survivor.behind) == part
         assert NO_QUORUM not in caplog.text
@@ -238,7 +238,7 @@ def test_a_lone_survivor_is_read_with_a_warning_even_without_a_time_limit(surviv
 @pytest.mark.usefixtures("short_wait_for_quorum")
 @pytest.mark.parametrize("command", ["show", "slots"])
 @pytest.mark.slow
-def test_a_command_prints_a_lone_survivors_log_and_says_so_once(survivor, command):
+def test_a_command_prints_a_sole_survivors_log_and_warns_once(survivor, command):
     shown = survivor.run("log", command)
     assert (shown.exit_code, "early" in shown.stdout, "late" in shown.stdout) == (0, True, False)
     assert shown.stderr.count(f"redpaxos: {NO_QUORUM}") == 1
@@ -247,7 +247,7 @@ def test_a_command_prints_a_lone_survivors_log_and_says_so_once(survivor, comman
     assert strict.stderr.startswith(f"redpaxos: {NO_QUORUM} within 1.0 s")
 
 
-def test_a_lone_survivor_lists_no_decrees_and_says_that_its_members_are_unconfirmed(survivor):
+def test_a_sole_survivor_lists_no_decrees_and_says_that_its_members_are_unconfirmed(survivor):
     listed = survivor.run("decree", "list", "--timeout", "0.1")
     assert (listed.exit_code, listed.stdout) == (4, "")
     members = survivor.run("member", "list", "--timeout", "1")

@@ -1,6 +1,6 @@
-"""On real servers a lone put takes the fast paths and goes to a quorum alone.
+"""On real servers, a single put takes the fast paths and is sent only to a thrifty quorum.
 
-Where either cannot be used, a put works without.
+A put still works where either optimization is unavailable.
 """
 
 import signal
@@ -28,7 +28,7 @@ from tests.servers import RedisServer
 
 pytestmark = pytest.mark.server
 
-# So the leader stays and its timers are rare, however busy the machine is. The last two shorten the start.
+# These keep the leader stable and its timers rare, however busy the machine is. The last two speed up the start.
 CALM = {
     "heartbeat_seconds": 5.0,
     "election_timeout_seconds": 10.0,
@@ -39,7 +39,7 @@ NO_PATTERNS = ("--rename-command", "PSUBSCRIBE", "")
 
 
 class Proposals:
-    """Listens to the proposals that n1 sends to its partners, and to all acceptors but its own."""
+    """Records the proposals that n1 sends to its thrifty quorum, and to all acceptors but its own."""
 
     def __init__(self, transport, cluster, members, secret=b""):
         self._codec = Codec(cluster, secret)
@@ -60,11 +60,11 @@ class Proposals:
 
     @property
     def partners(self):
-        """Return the partners that have got a proposal, in the order of the proposals."""
+        """Return the thrifty quorum members that received a proposal, in the order of the proposals."""
         return [target for _, target in list(self._heard) if target != "acceptors"]
 
     def count_slots_to(self, partner_count):
-        """Return how many slots went to just so many partners, and never to all."""
+        """Return how many slots were sent to exactly this many other members, and never to all."""
         heard = set(self._heard.copy())
         to_all = {slot for slot, target in heard if target == "acceptors"}
         return list(Counter(slot for slot, _ in heard if slot not in to_all).values()).count(partner_count)
@@ -80,12 +80,13 @@ class Nodes:
         self.fast_path_counts = Counter()
         self._count_calls(monkeypatch, LeaderFastPath, "settle", "leader")
         self._count_calls(monkeypatch, Outbox, "answer_now", "acceptor")
-        # On a busy machine a node would take its disk for slow, and its partner for silent.
+        # On a busy machine, a node would consider its disk slow, and its thrifty quorum unresponsive.
         monkeypatch.setattr(thrifty_quorum, "_START_TIMER", (StartTimer(thrifty_quorum.THRIFTY_TIMEOUT, 60.0),))
         monkeypatch.setattr(acceptor, "_INLINE_MILLISECONDS", 60_000)
-        # While the leader waits for a busy disk, the votes pile up, and only one read alone takes the fast path.
+        # While the leader waits for a busy disk, the votes pile up, and only a vote that is read on its own takes the
+        # fast path.
         monkeypatch.setattr("redpaxos.actors.storage.journal.sync_content", lambda _: None)
-        # With rare heartbeats, each founder would listen for another cluster for a second.
+        # With rare heartbeats, each bootstrapping node would listen for another cluster for a second.
         monkeypatch.setattr(admission, "_LONGEST_LISTEN_SECONDS", 0.01)
 
     def _count_calls(self, monkeypatch, owner, method, path):
@@ -145,7 +146,7 @@ def put_until(client, is_enough):
 
 
 def assert_short_way(nodes, client, proposals, partner_count=1):
-    """Assert that puts take both fast paths, and go to so many other members and no more."""
+    """Assert that puts take both fast paths, and are sent to exactly this many other members."""
     put_until(client, lambda: min(nodes.fast_path_counts["leader"], nodes.fast_path_counts["acceptor"]) >= 10)
     if partner_count:
         put_until(client, lambda: proposals.count_slots_to(partner_count) >= 10)
@@ -155,14 +156,14 @@ def assert_short_way(nodes, client, proposals, partner_count=1):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("member_count", "partner_count"), [(1, 0), (2, 0), (4, 2), (5, 2)])
-def test_puts_take_the_short_way_with_any_number_of_members(nodes, redis_server, member_count, partner_count):
+def test_puts_take_the_fast_path_with_any_number_of_members(nodes, redis_server, member_count, partner_count):
     members = [f"n{number + 1}" for number in range(member_count)]
     proposals = nodes.listen(open_transport(redis_server.url), members)
     assert_short_way(nodes, nodes.start_all(members, redis=redis_server.url), proposals, partner_count)
 
 
 @pytest.mark.slow
-def test_puts_take_the_short_way_over_two_servers_and_go_on_when_one_dies(server, redis_server, nodes):
+def test_puts_take_the_fast_path_over_two_servers_and_continue_when_one_dies(server, redis_server, nodes):
     urls = [server.url, redis_server.url]
     proposals = nodes.listen(open_transport(urls))
     client = nodes.start_all(redis=urls)
@@ -172,13 +173,13 @@ def test_puts_take_the_short_way_over_two_servers_and_go_on_when_one_dies(server
     assert_short_way(nodes, client, proposals)
 
 
-def test_puts_take_the_short_way_with_signed_frames(nodes, redis_server):
+def test_puts_take_the_fast_path_with_signed_frames(nodes, redis_server):
     secret = b"s" * 32
     proposals = nodes.listen(open_transport(redis_server.url), secret=secret)
     assert_short_way(nodes, nodes.start_all(redis=redis_server.url, secret=secret), proposals)
 
 
-def test_puts_take_the_short_way_under_the_acl_of_release_4(server, nodes):
+def test_puts_take_the_fast_path_under_the_acl_of_release_4(server, nodes):
     prefix = f"&redpaxos:{{{nodes.name}.0}}:*:from:"
     proposals = nodes.listen(open_transport(server.url))
     for name in reversed(MEMBERS):
@@ -192,13 +193,13 @@ def test_puts_take_the_short_way_under_the_acl_of_release_4(server, nodes):
     assert "redpaxos:" not in repr(server.cli("ACL", "LOG"))
 
 
-def test_puts_take_the_short_way_without_patterns(nodes):
+def test_puts_take_the_fast_path_without_patterns(nodes):
     with RedisServer(*NO_PATTERNS) as server:
         proposals = nodes.listen(open_transport(server.url))
         assert_short_way(nodes, nodes.start_all(redis=server.url), proposals)
 
 
-def test_a_leader_that_is_no_member_takes_its_fast_path_and_proposes_to_all(nodes, redis_server):
+def test_a_leader_that_is_not_a_member_takes_its_fast_path_and_proposes_to_all(nodes, redis_server):
     members = ("a1", "a2", "a3")
     proposals = nodes.listen(open_transport(redis_server.url), members)
     for name in members:
@@ -207,7 +208,7 @@ def test_a_leader_that_is_no_member_takes_its_fast_path_and_proposes_to_all(node
         assert_short_way(nodes, client, proposals, 0)
 
 
-def test_a_leader_whose_acceptor_runs_apart_publishes_to_it_as_to_a_partner(nodes, redis_server, tmp_path):
+def test_a_leader_whose_acceptor_runs_separately_publishes_to_it_as_to_any_quorum_member(nodes, redis_server, tmp_path):
     proposals = nodes.listen(open_transport(redis_server.url))
     for name in ("n2", "n3"):
         nodes.start(name, MEMBERS, redis=redis_server.url)
@@ -224,7 +225,9 @@ def test_over_a_users_transport_puts_go_to_a_quorum_without_the_fast_paths(nodes
 
 
 @pytest.mark.parametrize("way", ["release 4", "settings", "file"])
-def test_no_frame_is_on_a_partners_channel_before_the_turn_or_with_the_setting_off(nodes, redis_server, tmp_path, way):
+def test_no_frame_uses_a_thrifty_channel_before_finalization_or_with_the_setting_off(
+    nodes, redis_server, tmp_path, way
+):
     (file := tmp_path / "redpaxos.toml").write_text("[settings]\nquorum_first = false\n")
     options = {
         "release 4": {"settings": {"max_cluster_version": 4}},
@@ -239,15 +242,15 @@ def test_no_frame_is_on_a_partners_channel_before_the_turn_or_with_the_setting_o
 
 @pytest.mark.processes
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "frozen"])
-def test_a_silent_partner_causes_no_election_and_no_put_waits_for_the_retry_timer(cluster, how):
-    """The puts go on for longer than the election time-out.
+def test_a_silent_thrifty_quorum_member_causes_no_election_and_no_put_waits_for_the_retry_timer(cluster, how):
+    """The puts continue for longer than the election timeout.
 
-    One that waited for the retry timer would exceed its time limit.
+    A put that waited for the retry timer would exceed its time limit.
     """
     cluster.configure(
         retry_seconds=600, heartbeat_seconds=0.2, election_timeout_seconds=1.0, election_jitter_seconds=0.01
     )
-    # No message of the start may be lost, because none would be repeated.
+    # No startup message may be lost, because none would be resent.
     cluster.start("n2", "n3", options=("--priority", "0"))
     with cluster.client() as client, closing(open_transport(cluster.url)) as transport:
         eventually(lambda: len(client.status()) == 4)
@@ -260,5 +263,5 @@ def test_a_silent_partner_causes_no_election_and_no_put_waits_for_the_retry_time
         cluster.signal(partner, how)
         ends_at = time.monotonic() + 1.2
         put_until(client, lambda: time.monotonic() > ends_at and proposals.partners[-1] == other)
-        # A node says so when it loses its leader, steps down or is elected.
+        # A node logs when it loses its leader, steps down or is elected.
         assert [cluster.log(node).read_text() for node in ("n1", other)] == said

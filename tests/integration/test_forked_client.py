@@ -36,7 +36,7 @@ def in_a_fork(call: Callable[[], object]) -> str:
 
 
 @pytest.mark.parametrize("ask", ASK.values(), ids=ASK)
-def test_every_call_in_a_fork_is_refused_at_once(redpaxos_cluster: Client, ask: Callable[[Client], object]) -> None:
+def test_every_call_in_a_fork_is_refused_immediately(redpaxos_cluster: Client, ask: Callable[[Client], object]) -> None:
     assert in_a_fork(lambda: ask(redpaxos_cluster)) == REFUSED
 
 

@@ -1,4 +1,4 @@
-"""The chronicle records the answers that clients get, and finds any single wrong one."""
+"""The chronicle records the results that clients get, and detects any single wrong one."""
 
 from collections.abc import Callable, Iterator
 
@@ -62,7 +62,7 @@ def ask_everything(client: Client, wrong: Callable[[], None]) -> None:
     store.get("k")
 
 
-def test_the_answers_of_a_cluster_are_linearizable(client: Client, history: Chronicle) -> None:
+def test_the_results_of_a_cluster_are_linearizable(client: Client, history: Chronicle) -> None:
     ask_everything(client, lambda: None)
     with pytest.raises(RejectedError):
         client.kv.put("k", b"x" * 2_000_000)
@@ -72,12 +72,12 @@ def test_the_answers_of_a_cluster_are_linearizable(client: Client, history: Chro
 
 
 def decisions(spoil: Callable[[Decision], Decision]) -> tuple[str, object]:
-    """Return a patch that spoils decisions of the log and of decrees."""
+    """Return a patch that corrupts decisions of the log and of decrees."""
     return "redpaxos.client.to_decision", lambda entry, mine: spoil(to_decision(entry, mine=mine))
 
 
 def results(spoil: Callable[[KeyValueResult], KeyValueResult]) -> tuple[str, object]:
-    """Return a patch that spoils results of the key-value store."""
+    """Return a patch that corrupts results of the key-value store."""
     return "redpaxos.rpc.kv_messages.decode_result", lambda body: spoil(decode_result(body))
 
 
@@ -106,7 +106,7 @@ PLANTED: dict[str, tuple[tuple[str, object], str]] = {
 
 
 @pytest.mark.parametrize("planted", PLANTED.values(), ids=PLANTED)
-def test_a_wrong_answer_is_found(
+def test_a_wrong_result_is_detected(
     client: Client, history: Chronicle, monkeypatch: pytest.MonkeyPatch, planted: tuple[tuple[str, object], str]
 ) -> None:
     mistake, model = planted

@@ -34,7 +34,7 @@ class Limit:
         self._handler = handler
 
     def __enter__(self) -> None:
-        # The collector would run the finalizers of earlier clients in this thread, and they are no part of the call.
+        # The collector would run the finalizers of earlier clients in this thread, and they are not part of the call.
         gc.disable()
         sys.settrace(self._trace)
 

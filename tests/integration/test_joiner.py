@@ -1,4 +1,4 @@
-"""What a node on an empty disk does about the reports that it gets, also after its restart."""
+"""How a node with an empty disk reacts to the status reports that it receives, including after a restart."""
 
 from types import SimpleNamespace
 
@@ -77,12 +77,12 @@ def spare(monkeypatch):
     return Spare(monkeypatch)
 
 
-def test_a_node_that_has_heard_nothing_starts_as_a_first_member(spare):
+def test_a_node_that_has_received_nothing_starts_as_a_first_member(spare):
     assert spare.run(NOBODY) == FOUNDS
 
 
 @pytest.mark.parametrize("cluster_id", ["0123456789abcdef", ""])
-def test_a_spare_founds_no_cluster_when_the_one_that_it_heard_falls_silent(spare, caplog, cluster_id):
+def test_a_spare_does_not_bootstrap_when_the_cluster_that_it_saw_falls_silent(spare, caplog, cluster_id):
     assert spare.run(answers(ALL, cluster_id), NOBODY, NOBODY) == WAITS
     assert "to reset it, stop all nodes and then empty their data directories" in caplog.text
     assert spare.run(NOBODY, NOBODY) == WAITS
@@ -95,17 +95,17 @@ def test_a_late_first_member_starts_whenever_its_cluster_answers(spare):
 
 
 @pytest.mark.parametrize("before", [(), (ALL,), (ALL, ALL, ALL)])
-def test_a_node_that_lost_its_disk_returns_by_itself_even_if_its_former_process_was_heard_for_a_moment(spare, before):
+def test_a_node_that_lost_its_disk_rejoins_automatically_even_if_its_former_process_was_briefly_seen(spare, before):
     assert spare.run(*before, OTHERS) == TAKES_SEAT
 
 
 @pytest.mark.parametrize("before", [[ALL] * 6, [ALL, *[NOBODY] * 6]], ids=["heard for long", "cut off meanwhile"])
-def test_a_namesake_leaves_the_seat_of_a_silent_member_alone(spare, caplog, before):
+def test_a_duplicate_node_does_not_replace_a_silent_member(spare, caplog, before):
     assert spare.run(*before, OTHERS, OTHERS) == WAITS
     assert "run member replace n1" in caplog.text
 
 
-def test_a_namesake_remembers_the_member_after_a_restart_and_takes_the_seat_when_it_is_asked(spare):
+def test_a_duplicate_node_remembers_the_member_after_a_restart_and_replaces_it_on_request(spare):
     assert spare.run(ALL) == WAITS
     assert spare.run(OTHERS, OTHERS) == WAITS
     assert spare.run(answers(OTHERS, members=MEMBERS.joined("n1", "the spare's", 1, lost="n1"))) == TAKES_SEAT
@@ -113,7 +113,7 @@ def test_a_namesake_remembers_the_member_after_a_restart_and_takes_the_seat_when
 
 @pytest.mark.parametrize("refusal", [CloneRunsError("n1"), ReplacedMemberError("this is the old one")])
 @pytest.mark.parametrize(("later", "is_set_aside"), [(ALL, False), (OTHERS, True)])
-def test_a_copy_that_has_met_the_running_member_is_not_set_aside(spare, monkeypatch, refusal, later, is_set_aside):
+def test_a_copy_that_has_seen_the_running_member_is_not_set_aside(spare, monkeypatch, refusal, later, is_set_aside):
     monkeypatch.setattr(joining, "_MOMENT_SECONDS", 0.0)
     spare.store.write([StoreFacts(spare.store).note_admitted()], sync=True)
     with pytest.raises(type(refusal)):

@@ -81,7 +81,7 @@ def test_a_new_member_is_refused_while_too_many_others_are_joining() -> None:
     assert joined(cluster, "n6").members == (*four.members, "n6")
 
 
-def test_without_an_answer_a_join_is_not_done() -> None:
+def test_without_a_response_a_join_is_not_done() -> None:
     with pytest.raises(NotDoneError, match="no node responds"):
         joined(Cluster(FOUNDERS, ""), "n4")
 

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 @pytest.fixture(autouse=True)
 def _patient(cluster: Cluster) -> None:
-    """Let no leader be replaced because this machine is busy, and soon give up a transferee that does not answer."""
+    """Avoid elections caused by a busy machine, and time out quickly on an unresponsive transferee."""
     cluster.configure(election_timeout_seconds=3.0, request_timeout_seconds=0.5)
 
 

@@ -1,4 +1,4 @@
-"""A long-running service can stop its iterations, outlasts outages, and learns that its ephemeral keys are gone."""
+"""A long-running service can stop its iterations, survives outages, and learns that its ephemeral keys are gone."""
 
 import asyncio
 import inspect
@@ -83,7 +83,7 @@ def test_a_stop_before_the_first_item_counts(client, follow):
     assert list(items) == []
 
 
-def test_an_item_on_its_way_is_delivered_despite_a_stop():
+def test_an_item_in_flight_is_delivered_despite_a_stop():
     @iteration.never_ends_silently
     def generate():
         items.close()

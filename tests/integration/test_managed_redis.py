@@ -1,4 +1,4 @@
-"""Real nodes work over a Redis that has no patterns, few connections, or a long way."""
+"""Real nodes work over a Redis that has no patterns, few connections, or high latency."""
 
 import threading
 

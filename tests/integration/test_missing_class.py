@@ -1,4 +1,4 @@
-"""A node whose stores have the state of a replicated class starts without the class, and no other node does."""
+"""A node starts without a replicated class only if its stores already have the state of that class."""
 
 import io
 
@@ -41,7 +41,7 @@ def serve(redis_server, tmp_path):
 
 
 @pytest.mark.slow
-def test_keys_locks_and_backups_go_on_without_the_class_and_its_state_stays(serve, caplog):
+def test_keys_locks_and_backups_work_without_the_class_and_its_state_is_kept(serve, caplog):
     with serve({"lottery": Lottery}) as node, node.connect() as client:
         eventually(lambda: client.kv.put("key", "value") and client.machine("lottery").proxy(Lottery).all() == {})
         told = client.machine("lottery").proxy(Lottery).draw(1)
@@ -65,13 +65,13 @@ def test_keys_locks_and_backups_go_on_without_the_class_and_its_state_stays(serv
 
 
 @pytest.mark.parametrize(("machines", "reason"), BROKEN)
-def test_a_new_node_fails_at_once_and_makes_no_directory(serve, tmp_path, machines, reason):
+def test_a_new_node_fails_immediately_and_creates_no_directory(serve, tmp_path, machines, reason):
     with pytest.raises(AddressError, match=reason):
         serve(machines)
     assert not (tmp_path / "n1").exists()
 
 
-def test_a_node_fails_at_once_without_a_machine_on_bytes_or_one_that_it_has_never_run(serve):
+def test_a_node_fails_immediately_without_a_machine_on_bytes_or_one_that_it_has_never_run(serve):
     with serve({"bytes": KeyValue}) as node, node.connect() as client:
         client.machine("bytes").call(b"command")
     with pytest.raises(AddressError, match="no settings"):

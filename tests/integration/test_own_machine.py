@@ -95,7 +95,7 @@ def test_an_unknown_consistency_is_refused(client: Client) -> None:
 def call_until_certain(machine: MachineClient) -> None:
     """Call until the outcome is certain.
 
-    After a pause of this computer a call may be sent twice, and end as unknown, or not be taken in time.
+    After a pause of this computer a call may be sent twice, and end as unknown, or not be accepted in time.
     """
     while True:
         with suppress(OutcomeUnknownError, NotDoneError):

@@ -1,4 +1,4 @@
-"""Which operations keep a client's session alive from then on: those that may leave something which ends with it."""
+"""Which operations keep a client's session alive: those that may create state that expires with the session."""
 
 from unittest.mock import Mock
 

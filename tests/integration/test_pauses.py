@@ -1,6 +1,4 @@
-"""A pause is no failure: every kind of first call succeeds after a freeze, whatever has become of the connection
-meanwhile.
-"""
+"""A pause is not a failure: every kind of first call succeeds after a freeze, whatever happened to the connection."""
 
 import json
 import os

@@ -26,14 +26,14 @@ def test_every_acknowledged_write_survives_kill_9_of_any_node_and_of_all(cluster
 
 
 def test_without_a_majority_calls_fail_and_the_cluster_recovers_by_itself(cluster: Cluster) -> None:
-    """Two calls wait in vain."""
+    """Two calls time out."""
     cluster.configure(request_timeout_seconds=0.5)
     with cluster.client() as client:
         cluster.start_and_settle(client)
         cluster.kill("n2", "n3")
         with pytest.raises((NotDoneError, OutcomeUnknownError)):
             client.propose("first", id="first", timeout=1.5)
-        # Only a node that does not lead can refuse for good. Its refusal ends the call long before the time-out.
+        # Only a node that does not lead can reject a call definitively. That fails the call long before the timeout.
         eventually(lambda: {report["leader"] for report in client.status() if "leader" in report} == {""})
         # The first client may still try a dead node, after which the outcome is rightly unknown.
         with cluster.client() as newcomer, pytest.raises(NotDoneError):

@@ -75,7 +75,7 @@ def test_batches_shrink_to_the_limit_of_the_nodes_and_stop_at_a_value_above_it()
         assert values_in(client) == list(range(200))
 
 
-def test_send_waits_for_room_and_raises_the_failure(
+def test_send_waits_for_capacity_and_raises_the_failure(
     nodes: LocalCluster, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("redpaxos.client.producer._WAITING_COUNT", 50)
@@ -99,7 +99,7 @@ def test_an_exception_in_the_block_flushes_and_closes(client: Client) -> None:
         producer.send(2)
 
 
-def test_ctrl_c_does_not_wait_for_a_cluster_that_is_away(nodes: LocalCluster, client: Client) -> None:
+def test_ctrl_c_does_not_wait_for_a_cluster_that_is_down(nodes: LocalCluster, client: Client) -> None:
     nodes.cut_off(client)
     producer = client.producer(timeout=math.inf)
     future = producer.send(1)
@@ -170,7 +170,7 @@ def test_a_conditional_producer_stops_when_another_writer_appends(client: Client
     assert values_in(client) == [1, 2, "other"]
 
 
-def test_tasks_keep_their_order_while_they_wait_for_room(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tasks_keep_their_order_while_they_wait_for_capacity(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.client.producer._WAITING_COUNT", 20)
 
     async def main() -> None:
@@ -184,7 +184,7 @@ def test_tasks_keep_their_order_while_they_wait_for_room(client: Client, monkeyp
     assert values_in(client) == list(range(200))
 
 
-def test_a_task_that_always_finds_room_lets_its_futures_finish(client: Client) -> None:
+def test_a_task_that_never_waits_for_capacity_lets_its_futures_finish(client: Client) -> None:
     async def main() -> None:
         async with redpaxos.asyncio.Client(client).producer() as producer:
             first = await producer.send(1)

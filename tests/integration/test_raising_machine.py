@@ -1,4 +1,4 @@
-"""A command at which a user's machine raises, on real nodes, also of release 3 and with clients of every release."""
+"""A command that makes a user's machine raise, on real nodes, including release 3, with clients of every release."""
 
 import asyncio
 import copy
@@ -34,7 +34,7 @@ TOLD = "the command ran and may have changed state, but the state machine raised
 
 
 def await_turn(client):
-    """Wait until all members have executed the turn."""
+    """Wait until all members have executed the finalization."""
     eventually(lambda: client.propose("a cluster with an empty log does not turn", id="first"))
     eventually(
         lambda: (
@@ -123,7 +123,7 @@ def test_every_kind_of_client_gets_the_error_and_nodes_start_again(cluster, rele
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.parametrize("upgrades_first", [False, True])
-def test_a_cluster_that_is_stuck_under_release_3_gets_out_as_the_manual_says(cluster, releases, upgrades_first):
+def test_a_cluster_that_is_stuck_under_release_3_recovers_as_the_manual_says(cluster, releases, upgrades_first):
     stuck, patient = ("--machines", "votes=tally:Votes"), ("--machines", "votes=tally:PatientVotes")
     cluster.start(options=stuck, release=releases[3])
     with cluster.client() as client:

@@ -78,7 +78,7 @@ def test_a_reader_at_a_follower_does_not_wait_for_the_next_heartbeat(hub: Memory
             assert read(client, "session", node) == node.encode()
 
 
-def test_a_session_read_reflects_answers_of_all_sessions_even_after_a_stale_read(hub: MemoryHub) -> None:
+def test_a_session_read_reflects_results_of_all_sessions_even_after_a_stale_read(hub: MemoryHub) -> None:
     with Client(MemoryTransport(hub), "test") as writer:
         for number in range(3):
             for node in MEMBERS:
@@ -143,7 +143,7 @@ def test_slots_include_operations_of_the_key_value_store(hub: MemoryHub, chronic
             next(client.slots(-1))
 
 
-def test_a_client_that_waits_for_a_decree_repeats_its_question(
+def test_a_client_that_waits_for_a_decree_repeats_its_request(
     hub: MemoryHub, chronicle: Chronicle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     waits = threading.Event()

@@ -1,4 +1,4 @@
-"""Redis is killed, emptied, cut off, frozen and flooded. No answer is wrong, and the cluster goes on by itself."""
+"""Redis is killed, emptied, cut off, frozen and flooded. No result is wrong, and the cluster recovers on its own."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, Client]]:
-    """Return a cluster that all tests of this module hurt, and a client of it."""
+    """Return a cluster into which all tests of this module inject faults, and a client of it."""
     chronicle = Chronicle()
     with (
         RedisServer() as server,
@@ -45,7 +45,7 @@ def empty(cluster: Cluster) -> None:
 
 
 def freeze(cluster: Cluster) -> None:
-    """Do it until each node has given up its connection, and a new one too."""
+    """Freeze the server until each node has dropped its connection, and a new one too."""
     cluster.server.freeze()
     for node in cluster.members:
         eventually(lambda node=node: "cannot connect: Timeout reading" in cluster.log(node).read_text())
@@ -57,7 +57,7 @@ def cut_slow_subscribers(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("hurt", [restart, cut_subscribers, cut_publishers, empty, freeze, cut_slow_subscribers])
-def test_the_cluster_goes_on_and_nothing_is_lost(
+def test_the_cluster_recovers_and_nothing_is_lost(
     running: tuple[Cluster, Client], hurt: Callable[[Cluster], None]
 ) -> None:
     """A frozen Redis is noticed after a second or two."""

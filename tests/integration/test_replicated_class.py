@@ -64,7 +64,7 @@ class LaterNotes(Notes):
 
 @pytest.fixture
 def start(tmp_path):
-    """Return a function that starts a cluster of one node, and returns the node and a client once it has turned."""
+    """Return a function that starts a one-node cluster, and returns the node and a client after finalization."""
     with ExitStack() as stack:
 
         def start(name, **machines):
@@ -176,7 +176,7 @@ def test_the_attributes_of_an_exception_reach_the_caller(start):
         assert isinstance(caught.value, outcome)
 
 
-def test_a_proxy_sends_no_command_to_a_cluster_that_has_not_turned(start, monkeypatch):
+def test_a_proxy_sends_no_command_to_a_cluster_that_is_not_finalized(start, monkeypatch):
     notes = start("one", notes=Notes)[1].machine("notes").proxy(Notes, timeout=DEADLINE_SECONDS)
     with monkeypatch.context() as patch:
         patch.setattr(ClientThread, "require_release", Mock(side_effect=NotDoneError("not turned")))

@@ -104,7 +104,7 @@ def store_a_key(options):
     ("error", "told"), [(FULL, "no space left"), (MemoryError(), "MemoryError"), (SystemExit(3), "SystemExit")]
 )
 @pytest.mark.slow
-def test_a_node_comes_back_by_itself_and_tells_the_truth_meanwhile(options, caplog, error, told):
+def test_a_node_recovers_automatically_and_reports_its_real_state_meanwhile(options, caplog, error, told):
     with redpaxos.serve(**options) as node, node.connect() as client:
         client.kv.put("key", "value")
         with raising(JournalStorage, "open", FULL):
@@ -154,7 +154,7 @@ def test_after_a_failure_a_node_reads_and_checks_its_stores_and_frees_its_memory
         failed.update(replicas)
         assert failed
         left_counts.clear()
-        # The other actor ends in order, and offers its replica to the next incarnation.
+        # The other actor stops cleanly, and offers its replica to the next incarnation.
         with monkeypatch.context() as patch:
             patch.setattr(JournalStorage, "write", fail_in_acceptor)
             provoke(node)
@@ -172,7 +172,7 @@ def test_a_thread_and_a_task_that_wait_get_the_failure_although_the_node_is_back
             await asyncio.sleep(0)
             with ThreadPoolExecutor() as pool:
                 blocked = pool.submit(inner.wait, DEADLINE_SECONDS)
-                # The loop stands still until the node has recovered.
+                # The loop is blocked until the node has recovered.
                 while not blocked.done():
                     with raising(JournalStorage, "write", FULL):
                         provoke(inner)
@@ -189,7 +189,7 @@ def test_a_thread_and_a_task_that_wait_get_the_failure_although_the_node_is_back
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EROFS, errno.EMFILE, errno.EIO])
 @pytest.mark.parametrize("place", [(stores, "create_directory"), (JournalStorage, "open")])
-def test_a_fault_of_the_host_at_the_start_raises_only_in_wait_and_passes(options, place, number):
+def test_a_host_fault_at_startup_raises_only_in_wait_and_is_recovered_from(options, place, number):
     with raising(*place, OSError(number, os.strerror(number))):
         node = redpaxos.serve(**options)
         with pytest.raises(NodeFailedError, match=os.strerror(number)):
@@ -198,7 +198,7 @@ def test_a_fault_of_the_host_at_the_start_raises_only_in_wait_and_passes(options
         eventually(lambda: node.is_ready)
 
 
-def test_a_disk_that_cannot_even_be_looked_at_raises_only_in_wait(options):
+def test_an_inaccessible_disk_raises_only_in_wait(options):
     with raising(Path, "stat", OSError(errno.EIO, "I/O error")), raising(os, "stat", OSError(errno.EIO, "I/O error")):
         node = redpaxos.serve(**options)
         failure = node.failure
@@ -207,7 +207,7 @@ def test_a_disk_that_cannot_even_be_looked_at_raises_only_in_wait(options):
     assert failure is not None
 
 
-def test_with_a_damaged_store_the_application_goes_on_through_the_other_nodes(reusable, tmp_path, caplog):
+def test_with_a_damaged_store_the_application_continues_through_the_other_nodes(reusable, tmp_path, caplog):
     reusable["members"] = ["n1", "n2", "n3"]
     own = reusable | {"transport": reusable["transport"]()}
     with (
@@ -253,7 +253,7 @@ def test_a_failure_of_an_actor_is_judged_by_its_reason(reason, can_pass):
     assert retries.can_pass(failure) == can_pass
 
 
-def test_a_wrong_option_still_raises_at_once(reusable, tmp_path):
+def test_a_wrong_option_still_raises_immediately(reusable, tmp_path):
     store_a_key(reusable)
     for wrong in ({"cluster": "other"}, {"members": ["n1", "n2", "n3"]}, {"name": "n2", "members": ["n2"]}):
         with pytest.raises(NodeFailedError, match="belongs to"):
@@ -263,7 +263,7 @@ def test_a_wrong_option_still_raises_at_once(reusable, tmp_path):
         redpaxos.serve(**reusable | {"data_dir": tmp_path / "file/n1"})
 
 
-def test_the_pauses_double_up_to_a_limit_and_begin_anew_after_a_calm_minute(monkeypatch):
+def test_the_pauses_double_up_to_a_limit_and_reset_after_a_minute_without_failures(monkeypatch):
     clock = SimpleNamespace(monotonic=lambda: 0)
     monkeypatch.setattr(retries, "time", clock)
     pauses = retries.RetryPauses()
@@ -288,7 +288,7 @@ def test_a_node_whose_stores_are_gone_makes_no_new_ones_and_waits_for_them(reusa
 
 
 @pytest.mark.parametrize("end", ["stop", "release_stores", "serve"])
-def test_a_failed_node_ends_at_once_if_the_program_takes_over(reusable, monkeypatch, end):
+def test_a_failed_node_stops_immediately_if_the_program_takes_over(reusable, monkeypatch, end):
     monkeypatch.setattr(retries, "_FIRST_RETRY_SECONDS", 3600)
     before = set(threading.enumerate())
     with raising(JournalStorage, "open", FULL):

@@ -18,7 +18,7 @@ from tests.integration.group import MEMBERS, Group
 
 @pytest.fixture
 def stopped_group(chronicle: Chronicle) -> Iterator[Group]:
-    """Return a group of which no node runs."""
+    """Return a group with no running nodes."""
     group = Group(chronicle)
     yield group
     group.stop()
@@ -40,7 +40,7 @@ def test_threads_share_one_session_and_each_gets_its_own_result(group: Group) ->
     ]
 
 
-def test_a_thousand_operations_may_be_under_way_from_one_thread(group: Group) -> None:
+def test_a_thousand_operations_may_be_in_flight_from_one_thread(group: Group) -> None:
     futures = [group.kv.submit(Put("key", b"x")) for _ in range(1000)]
     results = [future.result() for future in futures]
     assert {result.revision for result in results if isinstance(result, Written)} == set(range(1, 1001))

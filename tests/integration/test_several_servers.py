@@ -36,7 +36,7 @@ def reach_all(client):
 
 
 def test_writes_and_a_lock_outlast_either_server(cluster, client, server, second):
-    """Three nodes start, and connect again to a server that was away."""
+    """Three nodes start, and connect again to a server that was down."""
     cluster.start_and_settle(client)
     with client.lock("job") as lock:
         for fault in (

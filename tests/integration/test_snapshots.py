@@ -102,7 +102,7 @@ def test_an_idle_cluster_shrinks_its_snapshots_after_one_removal_and_restarts_fr
 
 
 @pytest.mark.slow
-def test_a_leader_whose_directory_is_deleted_stops_and_the_others_go_on(cluster: Cluster) -> None:
+def test_a_leader_whose_directory_is_deleted_stops_and_the_others_continue(cluster: Cluster) -> None:
     with cluster.client() as client:
         leader = cluster.start_and_settle(client)
         shutil.rmtree(cluster.data_directory(leader))

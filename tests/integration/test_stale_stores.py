@@ -1,4 +1,4 @@
-"""Real nodes on old copies of their directories, and clones beside their originals."""
+"""Real nodes on stale copies of their directories, and clones beside their originals."""
 
 import shutil
 
@@ -13,13 +13,13 @@ pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 
 def start(cluster, client):
-    """Start the members, and wait until each has turned to release 4."""
+    """Start the members, and wait until each has finalized release 4."""
     cluster.start_and_settle(client)
     eventually(lambda: [report["cluster_release"] for report in client.status()] == [RELEASE] * 6)
 
 
 def revert_n2(cluster, client, pattern):
-    """Put back those files of n2 that match, after its later life has been part of every quorum."""
+    """Restore the matching files of n2, after a later incarnation has been part of every quorum."""
     start(cluster, client)
     assert cluster.terminate("n2") == 0
     shutil.copytree(cluster.directory / "n2", cluster.directory / "copy")
@@ -36,7 +36,7 @@ def revert_n2(cluster, client, pattern):
 
 
 @pytest.mark.parametrize("pattern", ["*", pytest.param("log.*", marks=pytest.mark.prove)])
-def test_an_old_copy_stops_and_comes_back_with_rejoins(cluster, pattern):
+def test_a_stale_store_stops_and_comes_back_with_rejoins(cluster, pattern):
     """Starts nodes seven times, and replaces a member."""
     with cluster.client() as client:
         revert_n2(cluster, client, pattern)
@@ -92,7 +92,7 @@ def test_a_clone_stops_alone_even_with_rejoins(cluster):
 
 
 @pytest.mark.slow
-def test_a_start_completes_the_setting_aside_that_a_crash_interrupted_and_founds_no_cluster(cluster):
+def test_a_start_finishes_setting_aside_a_store_after_a_crash_and_does_not_bootstrap(cluster):
     with Cluster(cluster.server, cluster.directory, ("n1",), cluster.name) as alone, alone.client() as client:
         alone.start_and_settle(client)
         alone.kill("n1")
@@ -107,7 +107,7 @@ def test_a_start_completes_the_setting_aside_that_a_crash_interrupted_and_founds
         assert not (directory / "log.sqlite3").exists()
 
 
-def test_a_log_store_that_has_forgotten_a_ballot_is_set_aside_before_the_turn_too(cluster):
+def test_a_log_store_that_has_forgotten_a_ballot_is_set_aside_even_before_finalization(cluster):
     """Starts a node four times."""
     with Cluster(cluster.server, cluster.directory, ("n1",), cluster.name) as alone, alone.client() as client:
         alone.configure(max_cluster_version=3)

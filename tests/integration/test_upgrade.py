@@ -1,6 +1,4 @@
-"""A cluster of each earlier release is upgraded while it works, and clients of all earlier releases work on through the
-turn.
-"""
+"""A cluster of each earlier release is upgraded under load, and clients of all earlier releases keep working."""
 
 from contextlib import ExitStack
 from functools import partial
@@ -20,7 +18,7 @@ from tests.releases import EARLIER, OldClient, OldClientError, Release
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 
-# What an old client begins before the upgrade, and still has after the turn.
+# What an old client starts before the upgrade, and still has after finalization.
 BEGIN = """
 lock = client.lock(name, ttl=120)
 assert lock.acquire(20, timeout=20)
@@ -44,7 +42,7 @@ read = proposed
 
 
 class Upgraded(NamedTuple):
-    """A cluster after its turn, the release that it had, and clients that were there all the time."""
+    """A finalized cluster, its former release, and clients that were connected throughout."""
 
     cluster: Cluster
     former: Release
@@ -63,7 +61,7 @@ def use(old):
     scope="module", params=[*(pytest.param(number, marks=pytest.mark.prove) for number in EARLIER[:-1]), EARLIER[-1]]
 )
 def upgraded(request, redis_server, tmp_path_factory, releases):
-    """Replace each node under load, and set one back in between.
+    """Replace each node under load, and roll one back in between.
 
     Eight programs of earlier releases start, which takes seconds.
     """
@@ -91,7 +89,7 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
             await_more(3)
             restart("n1")
             restart("n2")
-            # The node that goes back has led with the new code.
+            # The node that is rolled back has led with the new code.
             eventually(lambda: client.transfer_lead("n1"))
             await_more(3)
             restart("n1", former)
@@ -111,7 +109,7 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
 
 
 @pytest.mark.parametrize("number", EARLIER)
-def test_a_lock_that_an_old_client_took_before_the_turn_excludes_a_new_client_and_passes_on(upgraded, number):
+def test_a_lock_that_an_old_client_took_before_finalization_excludes_a_new_client_and_passes_on(upgraded, number):
     old, lock = upgraded.old_clients[number], upgraded.client.lock(f"old-{number}")
     token = old("lock.token")
     assert not lock.acquire(0, timeout=20)
@@ -122,7 +120,7 @@ def test_a_lock_that_an_old_client_took_before_the_turn_excludes_a_new_client_an
 
 
 @pytest.mark.parametrize("number", EARLIER)
-def test_an_old_client_that_starts_after_the_turn_works(upgraded, releases, number):
+def test_an_old_client_that_starts_after_finalization_works(upgraded, releases, number):
     """Starts a program of an earlier release."""
     with releases[number].client(upgraded.cluster) as old:
         name = f"late-{number}"
@@ -170,7 +168,7 @@ def test_the_log_is_trimmed_and_decrees_are_forgotten_also_for_clients_of_releas
         old("list(client.log(timeout=0.2))")
 
 
-def test_the_former_release_opens_no_store_after_the_turn_and_fails_its_health_check(upgraded):
+def test_the_former_release_opens_no_store_after_finalization_and_fails_its_health_check(upgraded):
     """Starts two programs of an earlier release."""
     cluster, former, client, _ = upgraded
     cluster.kill("n3")

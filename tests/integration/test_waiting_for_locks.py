@@ -1,6 +1,4 @@
-"""Waiting for a lock, on nodes in one process: many callers at once, an interrupted one, and one whose messages are
-lost.
-"""
+"""Waiting for a lock, on in-process nodes: many concurrent callers, an interrupted one, and lost messages."""
 
 import asyncio
 import math

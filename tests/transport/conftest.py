@@ -1,6 +1,4 @@
-"""Make endpoints of every transport, so that one contract suite runs over all of them, and servers that a test may
-break.
-"""
+"""Fixtures: endpoints of every transport for one contract suite, and servers that a test may break."""
 
 import fakeredis
 import pytest

@@ -29,7 +29,7 @@ class DyingServer:
 
 
 class Numbered:
-    """Numbers payloads and drops repeated ones, as actors do: the port allows a copy from each server."""
+    """Numbers payloads and drops duplicates, as actors do: the interface allows a copy from each server."""
 
     def __init__(self, transport, next_number):
         self._transport = transport

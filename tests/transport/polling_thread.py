@@ -30,15 +30,15 @@ class PollingThread:
         self._tried.wait(_FIRST_SECONDS)
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
-        """See the port."""
+        """See Transport.subscribe()."""
         self._run_on_thread(lambda: self._polled.subscribe(channel, deliver))
 
     def publish(self, channel: str, payload: bytes) -> None:
-        """See the port."""
+        """See Transport.publish()."""
         self._run_on_thread(lambda: self._polled.publish(channel, payload))
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
-        """See the port."""
+        """See Transport.publish_together()."""
         self._run_on_thread(lambda: self._polled.publish_together(frames))
 
     def stats(self) -> TransportStats:
@@ -46,7 +46,7 @@ class PollingThread:
         return self._polled.stats()
 
     def close(self) -> None:
-        """See the port."""
+        """See Transport.close()."""
         if self._closed.is_set():
             return
         self._polled.close()

@@ -35,7 +35,7 @@ def test_many_subscriptions_come_back(server, connect):
     inbox.wait_for(500)
 
 
-def test_a_subscription_made_while_the_server_is_away_comes_into_force_later(server, connect):
+def test_a_subscription_made_while_the_server_is_down_becomes_active_later(server, connect):
     inbox, transport = Inbox(), connect(server.url)
     server.kill()
     wait_until(lambda: not transport.stats().connected, "the loss is noticed")
@@ -55,7 +55,7 @@ def test_a_killed_connection_is_replaced(server, connect, kind):
     assert transport.stats().gaps == 1
 
 
-def test_a_subscriber_that_is_cut_off_for_being_slow_counts_a_gap_and_hears_again(server, connect):
+def test_a_subscriber_that_is_cut_off_for_being_slow_counts_a_gap_and_receives_again(server, connect):
     server.cli("CONFIG", "SET", "client-output-buffer-limit", "pubsub 1mb 1mb 1")
     inbox, gate = Inbox(), threading.Event()
     slow = connect(server.url)

@@ -1,4 +1,4 @@
-"""A channel with bursts has a connection of its own, which is read in bounded parts and watched like the others."""
+"""A bursty channel has its own connection, which is read in bounded parts and monitored like the others."""
 
 import time
 from contextlib import ExitStack
@@ -103,7 +103,7 @@ def test_a_vote_overtakes_a_burst_which_arrives_whole_in_bounded_lists(server, r
     assert 100 < max(receiver.list_sizes) < 11_000
 
 
-def test_a_proposal_is_delivered_before_the_later_news_that_it_was_chosen(server, receive):
+def test_a_proposal_is_delivered_before_the_later_message_that_it_was_chosen(server, receive):
     receiver = receive(server.unix_url)
     publish_burst(server, 10)
     server.cli("PUBLISH", "votes", "yes")
@@ -112,7 +112,7 @@ def test_a_proposal_is_delivered_before_the_later_news_that_it_was_chosen(server
     assert receiver.votes == [10]
 
 
-def test_a_lone_payload_is_offered(server, receive):
+def test_a_single_payload_is_offered(server, receive):
     receiver = receive(server.url)
 
     def is_offered():
@@ -161,7 +161,7 @@ def test_equal_payloads_of_independent_servers_are_all_delivered(stack, server, 
         receiver.expect_burst(each)
 
 
-def test_a_burst_that_one_server_passes_on_to_another_is_delivered_once(stack, receive):
+def test_a_burst_that_one_server_forwards_to_another_is_delivered_once(stack, receive):
     primary = stack.enter_context(RedisServer("--repl-diskless-sync-delay", "0"))
     replica = stack.enter_context(RedisServer("--replicaof", "127.0.0.1", str(primary.port)))
     receiver = receive([primary.url, replica.url])

@@ -1,6 +1,4 @@
-"""Test logins from a file, a command and a credential provider, against a server whose users come and go as
-tokens do.
-"""
+"""Test credentials from a file, a command and a provider, against a server whose users expire like tokens."""
 
 import os
 import subprocess
@@ -178,7 +176,7 @@ def test_a_command_that_prints_another_token_each_time_replaces_only_old_connect
     assert [login.supersedes(Credentials(("x",)), age) for age in (299, 300)] == verdicts
 
 
-def test_a_source_that_hangs_holds_up_no_connection_while_the_last_answer_serves(monkeypatch):
+def test_a_source_that_hangs_delays_no_connection_while_the_cached_credentials_work(monkeypatch):
     monkeypatch.setattr(credentials, "ASK_SECONDS", 3600)
     may_answer, calls = threading.Semaphore(), []
     login = Login("it", lambda: (may_answer.acquire(), calls.append(0), f"token {len(calls)}")[2:])
@@ -192,7 +190,7 @@ def test_a_source_that_hangs_holds_up_no_connection_while_the_last_answer_serves
 @pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
 @pytest.mark.parametrize("has_answer", [False, True])
 @pytest.mark.parametrize("is_cheap", [False, True])
-def test_a_child_that_is_forked_during_a_question_asks_by_itself(has_answer, is_cheap):
+def test_a_child_that_is_forked_during_a_fetch_does_its_own_fetch(has_answer, is_cheap):
     parent, is_asked, may_answer = os.getpid(), threading.Event(), threading.Semaphore(has_answer)
 
     def ask():
@@ -221,7 +219,7 @@ def test_a_child_that_is_forked_during_a_question_asks_by_itself(has_answer, is_
 
 @pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
 def test_a_fork_waits_until_a_command_has_started(monkeypatch):
-    """The child would keep a pipe open, for whose end the start of the command waits."""
+    """The child would keep open a pipe on which the command's start waits for EOF."""
     is_starting, has_forked, forked_meanwhile, start = threading.Event(), threading.Event(), [], subprocess.Popen
 
     def start_slowly(*arguments, **options):
@@ -250,7 +248,7 @@ def test_a_provider_that_never_answers_is_named(monkeypatch):
     is_over.set()
 
 
-def test_a_source_that_fails_later_leaves_its_last_answer_in_use_and_is_logged_once(tmp_path, caplog):
+def test_a_source_that_fails_later_leaves_its_last_credentials_in_use_and_is_logged_once(tmp_path, caplog):
     (file := tmp_path / "login").write_text("hush")
     login = WithLogin("", file=str(file)).login_for("here:1", None)
     first = login.get()
@@ -310,7 +308,7 @@ def test_a_login_is_a_password_or_a_user_and_a_password(script, words):
         ("yes hush", "returned more than 16384 bytes"),
     ],
 )
-def test_a_command_that_fails_is_named_without_its_words(script, said):
+def test_a_command_that_fails_is_named_without_its_arguments_or_output(script, said):
     with pytest.raises(TransportDownError, match=said) as failed:
         ask(script)
     assert "hush" not in str(failed.value)
@@ -334,7 +332,7 @@ def test_a_refused_login_names_its_source_and_no_password(tokens):
 
 
 @pytest.mark.parametrize("kind", [KeyError, OSError, ValueError, redis.AuthenticationError])
-def test_the_text_of_a_providers_error_is_in_no_message_and_a_mistake_in_it_is_raised(kind, server, caplog):
+def test_the_text_of_a_providers_error_is_in_no_message_and_a_bug_in_it_is_raised(kind, server, caplog):
     class Vault(redis.CredentialProvider):
         def get_credentials(self):
             raise kind("hush")

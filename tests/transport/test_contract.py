@@ -1,4 +1,4 @@
-"""Test the contract of the port with every transport; conftest.py has the fixture that opens them."""
+"""Test the contract of the interface with every transport; conftest.py has the fixture that opens them."""
 
 import threading
 
@@ -28,7 +28,7 @@ class TestEveryTransport(TransportContract):
         assert [channel for channel, _ in some.wait_for(2)] == channels[2:]
 
     @pytest.mark.parametrize("name", ["Grüße 東京 🚀", "a b\tc\r\nd", "[ab]?\\*c", "a*b", "\x00", "back\\slash"])
-    def test_names_that_no_cluster_has_mean_themselves_too(self, make, name):
+    def test_unusual_channel_names_are_matched_literally(self, make, name):
         exact, prefix = Inbox(), Inbox()
         transport = make()
         transport.subscribe(name, exact.deliver)

@@ -1,4 +1,4 @@
-"""Test that a frozen server, which keeps its connections and answers nothing, is noticed and delays nobody for long."""
+"""Test that a frozen server, which keeps its connections but never replies, is detected and delays nobody for long."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Test heartbeats and back-off with given times and random numbers."""
+"""Test heartbeats and backoff with given times and random numbers."""
 
 from redpaxos.transport.redis.heartbeat import (
     BEAT_SECONDS,
@@ -12,14 +12,14 @@ from redpaxos.transport.redis.heartbeat import (
 )
 
 
-def test_a_contact_begins_by_waiting_for_a_sign_of_life() -> None:
+def test_a_connection_begins_by_waiting_for_a_sign_of_life() -> None:
     heartbeat = HeartbeatTracker(now=100.0)
     assert not heartbeat.is_due(100.0)
     assert 0 < heartbeat.seconds_to_next(100.0) <= SILENCE_SECONDS
     assert heartbeat.is_lost(100.0 + SILENCE_SECONDS, idle=True)
 
 
-def test_a_heartbeat_is_due_every_so_often_and_never_while_one_is_under_way() -> None:
+def test_a_heartbeat_is_due_periodically_and_never_while_one_is_in_flight() -> None:
     heartbeat = HeartbeatTracker(now=0.0)
     heartbeat.heard()
     assert heartbeat.is_due(0.0)
@@ -30,7 +30,7 @@ def test_a_heartbeat_is_due_every_so_often_and_never_while_one_is_under_way() ->
     assert heartbeat.is_due(BEAT_SECONDS)
 
 
-def test_a_missing_echo_is_forgiven_longer_while_other_messages_arrive() -> None:
+def test_a_missing_echo_is_tolerated_longer_while_other_messages_arrive() -> None:
     heartbeat = HeartbeatTracker(now=0.0)
     heartbeat.heard()
     heartbeat.sent(0.0)
@@ -47,7 +47,7 @@ def test_an_echo_gives_no_reason_to_give_up() -> None:
 
 
 def timed(*seconds: float) -> RoundTrips:
-    """Return the round trips of one heartbeat a second, whose echoes take so long."""
+    """Return the round trips of one heartbeat per second, with these latencies."""
     trips = RoundTrips()
     for sent_at, each in enumerate(seconds):
         trips.sending(sent_at)
@@ -80,7 +80,7 @@ def test_an_echo_is_not_taken_for_that_of_a_later_heartbeat() -> None:
     assert trips.recent_seconds == 0.125
 
 
-def test_the_back_off_doubles_to_its_cap_with_jitter_and_can_be_reset() -> None:
+def test_the_backoff_doubles_to_its_cap_with_jitter_and_can_be_reset() -> None:
     backoff = Backoff()
     longest = [backoff.next_delay(chance=1.0) for _ in range(10)]
     assert longest == sorted(longest)

@@ -14,7 +14,7 @@ LONG_SECONDS = 30.0
 
 
 class Guest:
-    """Tells the test what was delivered before each pass, and asks for the next one after `seconds`."""
+    """Reports what was delivered before each run, and requests the next run after `seconds`."""
 
     def __init__(self):
         self.seconds, self.delivered, self.threads = 3600.0, [], set()
@@ -41,14 +41,14 @@ class Guest:
 def host(redis_server, monkeypatch):
     monkeypatch.setattr(
         "redpaxos.transport.redis.heartbeat.BEAT_SECONDS", 3600.0
-    )  # No heartbeat gives a pass by chance.
+    )  # No heartbeat triggers a run by chance.
     transport = open_transport(redis_server.url)
     assert isinstance(transport, HostingTransport)
     yield transport
     transport.close()
 
 
-def test_a_pass_follows_each_delivery_on_the_same_thread(host):
+def test_the_guest_runs_after_each_delivery_on_the_same_thread(host):
     guest = Guest()
     host.subscribe("hosted", guest.deliver)
     thread, _ = host.host(guest)
@@ -58,7 +58,7 @@ def test_a_pass_follows_each_delivery_on_the_same_thread(host):
     assert guest.threads == {thread}
 
 
-def test_a_pass_follows_each_request_for_one(host):
+def test_the_guest_runs_whenever_it_is_woken(host):
     guest = Guest()
     _, wake = host.host(guest)
     for number in range(200):
@@ -67,7 +67,7 @@ def test_a_pass_follows_each_request_for_one(host):
         guest.await_pass_after(number)
 
 
-def test_a_pass_comes_when_the_guest_says_also_without_a_server(server):
+def test_the_guest_runs_at_its_requested_time_even_without_a_server(server):
     guest, transport = Guest(), open_transport(server.url)
     guest.seconds = 0.001
     server.kill()

@@ -28,13 +28,13 @@ pytestmark = pytest.mark.server
         (redis.Redis(socket_timeout=4, socket_connect_timeout=3), (3, 4)),
     ],
 )
-def test_the_users_time_outs_count_from_a_second_up(given, seconds):
+def test_the_users_timeouts_apply_if_they_are_at_least_a_second(given, seconds):
     [address] = find_addresses(given)
     for each in (address, *address.sentinels):
         assert (each.settings["socket_connect_timeout"], each.settings["socket_timeout"]) == seconds
 
 
-def test_opening_waits_as_long_as_it_is_told_for_a_connection_that_is_under_way(server, monkeypatch):
+def test_opening_waits_the_given_time_for_a_connection_in_progress(server, monkeypatch):
     monkeypatch.setattr(threaded, "ANSWER_SECONDS", 0.0)
     monkeypatch.setattr(polled, "OTHERS_SECONDS", 0.0)
     with Proxy(server) as proxy:
@@ -43,7 +43,7 @@ def test_opening_waits_as_long_as_it_is_told_for_a_connection_that_is_under_way(
             assert transport.stats().connected
 
 
-def test_a_time_out_says_how_to_allow_more(server):
+def test_a_timeout_says_how_to_allow_more(server):
     server.freeze()
     with closing(open_transport(server.url)) as transport:
         wait_until(
@@ -52,7 +52,9 @@ def test_a_time_out_says_how_to_allow_more(server):
 
 
 @pytest.mark.parametrize("free_count", [0, 1])
-def test_a_server_that_is_out_of_connections_is_named_and_used_when_it_has_room(server, connect, caplog, free_count):
+def test_a_server_that_is_out_of_connections_is_named_and_used_when_it_has_capacity(
+    server, connect, caplog, free_count
+):
     with redis.Redis.from_url(server.unix_url, single_connection_client=True) as other:
         other.config_set("maxclients", 1 + free_count)
         inbox, transport = Inbox(), connect(server.url)

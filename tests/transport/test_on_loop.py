@@ -29,7 +29,7 @@ def transport(server):
 
 
 class Guest:
-    """Notes the thread of each pass, and wants the next one after `seconds`."""
+    """Records the thread of each run, and requests the next run after `seconds`."""
 
     def __init__(self, seconds=60.0):
         self.seconds = seconds
@@ -65,7 +65,7 @@ def test_the_loop_delivers_and_afterwards_the_thread_again(transport, run):
     publish_until_received(transport, "y", inbox)
 
 
-def test_a_guest_gets_a_pass_when_any_thread_asks_and_when_one_is_due(transport, run):
+def test_a_guest_runs_when_any_thread_wakes_it_and_when_it_is_due(transport, run):
     guest = Guest()
     _, wake = transport.host(guest)
 
@@ -100,7 +100,7 @@ def test_the_loop_sends_what_the_socket_has_not_taken_and_connects_again(server,
     assert sizes == [6_000_000] * 2
 
 
-def test_the_passes_go_on_when_a_server_dies_for_which_bytes_wait(server, transport, run, caplog):
+def test_the_guest_keeps_running_when_a_server_with_a_send_backlog_dies(server, transport, run, caplog):
     guest = Guest(seconds=0.01)
     transport.host(guest)
 

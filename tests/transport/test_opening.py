@@ -40,7 +40,7 @@ def test_redis_py_is_not_imported_before_it_is_needed():
     subprocess.run([sys.executable, "-c", program], check=True, cwd=Path(__file__).parents[2])
 
 
-def test_a_mistake_in_a_program_is_raised_and_not_retried(monkeypatch):
+def test_a_programming_error_is_raised_and_not_retried(monkeypatch):
     monkeypatch.setattr("redpaxos.transport.redis.dialer.Link", None)
     with pytest.raises(TypeError, match="not callable"):
         open_transport("redis://127.0.0.1:1")

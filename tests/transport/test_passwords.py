@@ -33,7 +33,7 @@ def test_a_login_is_the_same_in_every_encoding(file, encoding, mark, line_end, c
 
 
 @pytest.mark.parametrize("password", [b"\x91\x00\xf3\x17\xa0\x88", b"a\x00b", "größe".encode("latin-1")])
-def test_a_password_that_is_no_text_stays_as_it_is(file, password):
+def test_a_password_that_is_not_text_is_unchanged(file, password):
     file.write_bytes(password)
     assert login_in(file).get().words == (password,)
 
@@ -69,7 +69,7 @@ def test_tokens_that_all_end_with_a_space_get_one_warning(file, caplog):
     assert len(caplog.messages) == 1
 
 
-def test_a_secret_in_utf_16_without_a_mark_keeps_its_bytes_and_gets_a_warning(file, caplog):
+def test_a_secret_in_utf_16_without_a_bom_keeps_its_bytes_and_gets_a_warning(file, caplog):
     file.write_bytes("hush".encode("utf-16-le"))
     assert secret_in({"secret_file": str(file)}) == file.read_bytes()
     assert "is not UTF-8, and its bytes are the secret" in caplog.text

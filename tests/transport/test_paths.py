@@ -35,7 +35,7 @@ def route(paths, target, now=0.0):
 
 @pytest.mark.parametrize("target", ["n2", "n2" + LEARNER_SUFFIX, ACCEPTORS, LEARNERS])
 @pytest.mark.parametrize(("heard", "used"), [((), BOTH), ((B,), (B,)), ((B, A), (A,))])
-def test_a_payload_goes_over_the_first_server_on_which_its_target_is_heard(paths, target, heard, used):
+def test_a_payload_uses_the_first_server_that_delivers_from_its_target(paths, target, heard, used):
     hear(paths, "n2", heard)
     assert route(paths, target) == used
 
@@ -83,7 +83,7 @@ def test_the_last_payloads_are_sent_again_once_when_their_server_falls_silent(pa
     assert not paths.needs_review
 
 
-def test_a_lost_connection_is_left_at_once(paths):
+def test_a_lost_connection_is_abandoned_immediately(paths):
     hear(paths, "n2", BOTH)
     route(paths, "n2")
     paths.set_up((B,))
@@ -91,7 +91,7 @@ def test_a_lost_connection_is_left_at_once(paths):
     assert paths.review(0.0) == [(B, TO_N2, b"next")]
 
 
-def test_a_slow_server_gets_not_even_probes_and_is_used_again_later(paths):
+def test_a_slow_server_does_not_even_get_probes_and_is_used_again_later(paths):
     paths.is_new(B, FROM_N2, b"x", 0.0)
     paths.is_new(A, FROM_N2, b"x", 0.1)
     assert paths.servers_for(TO_N2, b"", 0.1) == (B,)
@@ -104,11 +104,11 @@ def test_copies_are_dropped_but_equal_proposals_are_not(paths):
     assert [paths.is_new(server, PROPOSE, b"1", 0.0) for server in BOTH] == [True, True]
 
 
-def test_a_payload_that_its_sender_repeats_is_no_copy(paths):
+def test_a_payload_that_its_sender_repeats_is_not_a_duplicate(paths):
     assert hear(paths, "n2", (A, B, B, B)) == [True, False, True, True]
 
 
-def test_a_server_that_brings_nothing_from_a_live_peer_is_seldom_probed(paths):
+def test_a_server_that_delivers_nothing_from_a_live_peer_is_seldom_probed(paths):
     probes = []
     for now in (0.0, AVOID_SECONDS / 2, AVOID_SECONDS):
         hear(paths, "n2", (B,), now)
@@ -132,7 +132,7 @@ def delivered(relays, *servers, now=0.0):
 @pytest.mark.parametrize(
     ("pairs", "announcing"), [(list(permutations(range(3), 2)), 0), ([(1, 0), (1, 2)], 1)], ids=["cluster", "replicas"]
 )
-def test_servers_that_pass_on_to_each_other_count_once_for_the_json_channels(pairs, announcing):
+def test_servers_that_forward_to_each_other_count_once_for_the_json_channels(pairs, announcing):
     relays = relays_of(*pairs)
     assert relays.announcing == (announcing,)
     assert delivered(relays, 2, 2, 0, 1, 1, 0) == 2

@@ -113,7 +113,7 @@ def test_a_server_needs_no_other_commands_than_those_that_publish_and_subscribe(
         assert transport.stats().reconnects == 0
 
 
-def test_the_replies_of_a_server_that_cannot_be_told_to_send_none_are_discarded(server, connect):
+def test_replies_are_discarded_if_the_server_cannot_turn_them_off(server, connect):
     server.cli("ACL", "SETUSER", "node", "on", ">pw", "allchannels", "-@all", "+publish", "+subscribe")
     transport = connect(server.unix_url.replace("://", "://node:pw@"))
     for _ in range(10):

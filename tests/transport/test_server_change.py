@@ -1,4 +1,4 @@
-"""Test that transports on a former primary follow their address to the new one, after a planned fail-over."""
+"""Test that transports on a former primary follow their address to the new one, after a planned failover."""
 
 import re
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.server
 
 @pytest.fixture(autouse=True)
 def quick_heartbeats(monkeypatch):
-    """A server counts as another one after six heartbeats, which would take three seconds."""
+    """A server change is detected after six heartbeats, which would take three seconds."""
     monkeypatch.setattr(heartbeat, "BEAT_SECONDS", 0.1)
     monkeypatch.setattr(dialer, "_LEAST_PAUSE_SECONDS", 0.1)
 
@@ -35,7 +35,7 @@ class Address:
         path.symlink_to(server.path)
 
     def lead_to(self, server):
-        """Leave the connections to the former server open, as a planned fail-over does."""
+        """Leave the connections to the former server open, as a planned failover does."""
         self._path.unlink()
         self._path.symlink_to(server.path)
 
@@ -61,7 +61,7 @@ def test_a_transport_on_a_former_primary_reconnects_to_the_new_one_and_stays_the
         assert transport.stats().reconnects == 1
 
 
-def test_the_first_transport_to_notice_a_server_change_tells_the_others(server, connect, monkeypatch, tmp_path):
+def test_the_first_transport_to_notice_a_server_change_notifies_the_others(server, connect, monkeypatch, tmp_path):
     """Waits for the periodic check of the server."""
     with RedisServer() as successor:
         address = Address(tmp_path / "s", server)

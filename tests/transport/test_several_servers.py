@@ -23,7 +23,7 @@ def stack():
 
 
 def listening(stack, servers):
-    """Return a transport that all its servers have answered, and the inbox of its channel x."""
+    """Return a transport that is connected to all its servers, and the inbox of its channel x."""
     inbox, transport = Inbox(), stack.enter_context(closing(open_transport(servers)))
     transport.subscribe("x", inbox.deliver)
     wait_until(lambda: not transport.stats().problem, "all servers are connected", 20.0)
@@ -76,7 +76,7 @@ def test_a_users_client_gives_its_settings_and_stays_as_it_is(stack, server):
 
 
 @pytest.mark.parametrize("how", ["planned", pytest.param("killed", marks=pytest.mark.prove)])
-def test_a_url_and_a_users_client_follow_a_fail_over_of_sentinel(stack, how):
+def test_a_url_and_a_users_client_follow_a_sentinel_failover(stack, how):
     """Sentinel takes a second or two to promote the replica."""
     primary = stack.enter_context(RedisServer("--repl-diskless-sync-delay", "0"))
     replica = stack.enter_context(RedisServer("--replicaof", "127.0.0.1", str(primary.port)))

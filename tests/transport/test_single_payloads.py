@@ -1,6 +1,4 @@
-"""The polled transport's short ways for one payload: it offers what it has read alone, and publishes
-without a batch.
-"""
+"""The polled transport's fast paths for a single payload: offering it on receipt, and publishing without a batch."""
 
 import time
 
@@ -18,7 +16,7 @@ PATTERN = "redpaxos:{lone.0}:n1:from:*"
 
 
 class Receiver:
-    """A polled transport on the test's thread, which notes by which way each payload comes."""
+    """A polled transport on the test's thread, which records the path by which each payload arrives."""
 
     def __init__(self, url):
         self.transport = PolledTransport(find_addresses(url))
@@ -68,11 +66,11 @@ def publish_until_offered(receiver, channel, payload):
 
 
 @pytest.mark.parametrize("payload", [b"", b"\r\n$1\r\n", bytes(100_000)], ids=["empty", "like RESP", "large"])
-def test_a_lone_payload_is_offered_unchanged(receiver, payload):
+def test_a_single_payload_is_offered_unchanged(receiver, payload):
     assert publish_until_offered(receiver, CHANNEL + "\N{SNOWMAN}\udcff", payload)
 
 
-def test_a_lone_payload_is_offered_also_without_patterns():
+def test_a_single_payload_is_offered_even_without_patterns():
     with RedisServer("--rename-command", "PSUBSCRIBE", "") as server, Receiver(server.unix_url) as receiver:
         receiver.transport.subscribe(PATTERN, receiver.deliver)
         assert publish_until_offered(receiver, CHANNEL, b"folded")
@@ -86,7 +84,7 @@ def test_payloads_that_come_together_are_delivered_in_order(receiver, redis_serv
     assert receiver.take(3) == [("delivered", CHANNEL, payload) for payload in payloads]
 
 
-def test_another_subscriber_gets_a_lone_payload_itself(receiver):
+def test_another_subscriber_gets_a_single_payload_through_its_own_callback(receiver):
     receiver.transport.subscribe("lone", lambda *frame: receiver.deliver(*frame))  # noqa: PLW0108 - it has to be another function.
     assert not publish_until_offered(receiver, "lone", b"plain")
 

@@ -1,4 +1,4 @@
-"""A link that is slow to connect is not taken for a silent server."""
+"""A link that is slow to connect is not mistaken for a silent server."""
 
 import time
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""Test TLS with real certificates, and what is said where it fails.
+"""Test TLS with real certificates, and the error messages when it fails.
 
 A proxy speaks TLS for the server, or the server does so itself.
 """
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.server
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory):
-    """Return a directory with certificates for 127.0.0.1 and for another host, and a file that is none."""
+    """Return a directory with certificates for 127.0.0.1 and for another host, and a file that is not a certificate."""
     directory = tmp_path_factory.mktemp("tls")
     write_certificate(directory / "here", IPAddress(ip_address("127.0.0.1")))
     write_certificate(directory / "elsewhere", DNSName("redis.example"))

@@ -1,4 +1,4 @@
-"""Test what is said of a URL that cannot be used: the cause, what to write instead, and no part of a secret."""
+"""Test the error for an unusable URL: it has the cause and the fix, but no part of a secret."""
 
 import traceback
 
@@ -117,7 +117,7 @@ def test_the_number_of_a_database_is_never_selected(url):
 
 
 @pytest.mark.parametrize("source", [redis.ConnectionPool(), b"redis://h", None, 6379])
-def test_an_object_in_the_place_of_a_url_is_named_by_its_type(source):
+def test_an_object_passed_instead_of_a_url_is_named_by_its_type(source):
     name = type(source).__name__
     assert refusal(source).endswith(
         f"expected a URL such as redis://localhost:6379 or a redis.Redis, found an object of type {name}"

@@ -105,7 +105,7 @@ def test_a_silent_node_without_patterns_is_reached_by_a_sender_that_has_them(sta
     assert inbox.deliveries[0] == (CHANNELS.outgoing("acceptors", "n2"), b"again")
 
 
-def test_an_acceptor_hears_a_member_that_it_names_with_or_without_patterns(stack, server):
+def test_an_acceptor_receives_from_a_member_that_it_names_with_or_without_patterns(stack, server):
     channel, plain = CHANNELS.outgoing(OTHER_ACCEPTORS, "n2"), forbidden(server)
     inboxes = [Inbox(), Inbox()]
     for url, inbox in zip((server.url, plain), inboxes, strict=True):

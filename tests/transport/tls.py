@@ -60,7 +60,7 @@ def _accept(listener, context, server_port):
 
 
 def _carry(accepted, context, server_port):
-    """Carry both directions in one thread, because two threads may not share a connection of TLS."""
+    """Carry both directions in one thread, because two threads may not share a TLS connection."""
     with (
         suppress(OSError),
         accepted,

@@ -1,27 +1,28 @@
 """Carry payloads over one or several Redis or Valkey servers.
 
 The transports
-    polled         over all servers, on the thread that polls it
-    threaded       the same with a thread of its own
-    on_loop        lets an event loop of asyncio take the place of that thread
-    fake           over fakeredis, which has no sockets
+    polled         uses all servers, on the thread that polls it
+    threaded       the same, with its own polling thread
+    on_loop        lets an asyncio event loop replace that thread
+    fake           uses fakeredis, which has no sockets
     subscriptions  a transport's subscriptions, and delivery to them
 
 One server
-    dialer         connects on a thread of its own, and notices a fail-over
+    dialer         connects on its own thread, and detects a failover
     contact        subscribes and sends heartbeats over one link
-    link           two or three sockets that never block
-    heartbeat      when to send a heartbeat, to give up, and to reconnect
-    permissions    which publishes an ACL denies
-    fallbacks      what replaces hiredis, poll() and eventfd() where they are missing
+    link           two or three non-blocking sockets
+    heartbeat      when to send a heartbeat, to time out, and to reconnect
+    permissions    detects which publishes an ACL denies
+    fallbacks      replacements for hiredis, poll() and eventfd() where they are missing
 
 Finding a server
-    urls           from URLs to addresses
-    address        the settings of a connection, also from a user's client
-    finders        ask Sentinels for the primary, and a Redis Cluster for its nodes
-    login          how redis-py connects and logs in, and why a server cannot be used
+    urls           parses URLs into addresses
+    address        the settings of a connection, which may be copied from a user's client
+    finders        discovers the primary from Sentinels, and the nodes of a Redis Cluster
+    login          connects and authenticates with redis-py, and explains failures
 
-A *dialer* is the thread that connects to one server, and a *link* is the sockets that it opens. A link's *bulk
-connection* listens to the channels that have bursts. A *folded* channel names the sender in each payload instead of in
-its own name (transport/folding.py).
+A *dialer* is the thread that connects to one server, and a *link* is the set of sockets that it opens. A `Contact` is
+one logical connection to a server: a link, with its subscriptions and heartbeats. A link's *bulk connection*
+subscribes to the bursty channels. An *echo* is a transport's own heartbeat, received back from the server. A *folded*
+channel has the sender in each payload instead of in the channel name (transport/folding.py).
 """

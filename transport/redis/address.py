@@ -13,17 +13,17 @@ from redis.retry import Retry
 from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.credentials import Login
 
-# redis-py would send its own name first and ignore the answer, in which a server that refuses to serve says why.
+# redis-py would first send its own name and ignore the reply, in which a server explains why it rejects a client.
 _HAS_DRIVER_INFO = "driver_info" in signature(AbstractConnection.__init__).parameters
 _NO_NAME = {"driver_info": None} if _HAS_DRIVER_INFO else {"lib_name": None, "lib_version": None}
-# The beginnings of the settings that tie a connection to the pool or client that it came from.
+# The prefixes of the settings that tie a connection to its original pool or client.
 _OF_THE_POOL = ("connection_pool", "maint", "orig_", "oss_cluster", "himport", "cache", "client_cache", "parser_class")
-# A transport uses so many nodes of a Redis Cluster.
+# The maximum number of Redis Cluster nodes that a transport uses.
 _CLUSTER_NODE_COUNT = 3
-_LONGEST_SECONDS = 3600.0  # A socket takes no endless time-out.
+_LONGEST_SECONDS = 3600.0  # A socket does not accept an infinite timeout.
 
 IO_SECONDS = 1.0
-"""Connecting or logging in is given up after so long without progress, unless the user allows more."""
+"""Connecting or authenticating times out after this long without progress, unless the user allows more."""
 
 Node = tuple[str, int]
 """The host and port of a node of a Redis Cluster."""
@@ -31,9 +31,9 @@ Node = tuple[str, int]
 
 @dataclass(frozen=True)
 class ClusterShare:
-    """The nodes of a Redis Cluster that one address may stand for.
+    """The subset of a Redis Cluster's nodes that one address may resolve to.
 
-    These are the node at `place` in the order of nodes_of(), and every `count`th after it.
+    It consists of the node at index `place` in the order of nodes_of(), and every `count`th node after it.
     """
 
     client: Any = field(repr=False)
@@ -43,14 +43,14 @@ class ClusterShare:
 
 @dataclass(frozen=True)
 class Address:
-    """How to connect to one server. If it has Sentinels, they know the host and port of the service's primary."""
+    """How to connect to one server. If there are Sentinels, they provide the host and port of the primary."""
 
     connection_class: Any
     settings: dict[str, Any] = field(repr=False)
     sentinels: tuple["Address", ...] = ()
     service: str = ""
-    forced_host: str = ""  # Replaces the host that the Sentinels name.
-    least_peer_count: int = 0  # A Sentinel that knows fewer others is not believed.
+    forced_host: str = ""  # Overrides the host that the Sentinels report.
+    least_peer_count: int = 0  # A Sentinel that knows fewer other Sentinels is not trusted.
     share: ClusterShare | None = None
 
     @property
@@ -64,13 +64,13 @@ class Address:
 
     @property
     def login(self) -> Login | None:
-        """The server's login, if it may change."""
+        """The server's rotating credentials, if any."""
         provider = self.settings.get("credential_provider")
         return provider if isinstance(provider, Login) else None
 
     @property
     def is_fake(self) -> bool:
-        """Whether fakeredis plays the server."""
+        """Whether the server is a fakeredis instance."""
         return any(kind.__module__.startswith("fakeredis") for kind in self.connection_class.__mro__)
 
     def at(self, host: str, port: int) -> "Address":
@@ -79,14 +79,14 @@ class Address:
 
 
 def make_address(connection_class: Any, given: dict[str, Any]) -> Address:
-    """Return an address with our settings over the user's.
+    """Return an address with the user's settings, overridden by those that the transport requires.
 
-    Raises the error of redis-py if it could never make a connection.
+    Raises redis-py's error if the settings are invalid.
     """
     settings = {name: value for name, value in given.items() if not name.startswith(_OF_THE_POOL)}
     reply_seconds = _bounded(given.get("socket_timeout") or IO_SECONDS)
     settings.update(
-        retry=Retry(NoBackoff(), retries=0),  # Retries hide for how long the server was away.
+        retry=Retry(NoBackoff(), retries=0),  # Retries would hide how long the server was down.
         retry_on_error=[],
         retry_on_timeout=False,
         socket_timeout=reply_seconds,
@@ -94,7 +94,7 @@ def make_address(connection_class: Any, given: dict[str, Any]) -> Address:
         health_check_interval=0,
         decode_responses=False,
         protocol=2,  # The links parse RESP2.
-        db=0,  # Pub/sub knows no databases, and SELECT may be forbidden.
+        db=0,  # Pub/sub ignores databases, and SELECT may be forbidden.
         **_NO_NAME,
     )
     if issubclass(connection_class, redis.SSLConnection):
@@ -144,22 +144,22 @@ def addresses_of_client(client: Any) -> list[Address]:
 
 
 def nodes_of(client: Any) -> list[Node]:
-    """Return the nodes that a cluster client knows, primaries first."""
+    """Return the nodes known to a cluster client, primaries first."""
     ranked = sorted((node.server_type != "primary", (node.host, node.port)) for node in client.get_nodes())
     return [node for _, node in ranked]
 
 
 def _is_a(client: object, in_redis: str, in_valkey: str) -> bool:
-    """Return whether the client has the class of this name in either library.
+    """Return whether the client is an instance of the named class of either library.
 
-    valkey-py is optional and is not imported here: a program with such a client has imported it. Without it, the
-    empty tuple stands in for the class, and matches nothing.
+    valkey-py is optional and is not imported here: a program with such a client has already imported it. Otherwise an
+    empty tuple replaces the class, and matches nothing.
     """
     return isinstance(client, (getattr(redis, in_redis), getattr(sys.modules.get("valkey"), in_valkey, ())))
 
 
 def _address_of_pool(pool: Any, **changes: Any) -> Address:
-    """Return the address to which a client's pool connects, with these changes. The pool stays as it is."""
+    """Return the address to which a client's pool connects, with these changes. The pool is not modified."""
     kind = pool.connection_class
     settings = pool.connection_kwargs | changes
     # Only a pool whose server is found through Sentinels has a manager.
@@ -193,7 +193,7 @@ def _address_of_pool(pool: Any, **changes: Any) -> Address:
 
 
 def _cluster_nodes(client: Any) -> list[Address]:
-    """Return a few nodes. Each node of a Redis Cluster passes on to all others what is published."""
+    """Return the addresses of a few nodes. A Redis Cluster node forwards published messages to all the others."""
     nodes = nodes_of(client)[:_CLUSTER_NODE_COUNT]
     if not nodes:
         raise TransportUrlError("cannot use a cluster client that knows no node")

@@ -1,12 +1,14 @@
-"""Keep one contact with a server: subscribe and send heartbeats over one link, from connecting to the first error.
+"""Maintain one connection to a server: subscribe and send heartbeats over one link, until the first error.
 
-A contact requests every subscription and the transport's private heartbeat channel. Once all are answered, publishing
-opens. From then on heartbeats go through the server and back, and a missing echo ends the contact.
+A Contact requests every subscription and the transport's private heartbeat channel. Publishing starts once the server
+has replied to all of them. From then on, heartbeats travel to the server and back, and a missing echo closes the
+connection.
 
-The first request is a pattern. If the server has no such command for this user, the contact requests folded channels
-instead of patterns.
+The first request is a pattern. If this user cannot use PSUBSCRIBE on the server, folded channels are requested instead
+of patterns.
 
-A bulk connection subscribes to the heartbeat channel too. So it is never idle, and its silence ends the contact.
+A bulk connection also subscribes to the heartbeat channel. It is therefore never idle, and its silence counts as a
+failure.
 """
 
 import logging
@@ -26,15 +28,15 @@ from redpaxos.transport.redis.permissions import Denials
 from redpaxos.transport.redis.subscriptions import Subscription, Subscriptions, make_subscription, request
 
 SERVER_CHANGED = make_subscription(HEARTBEAT_PREFIX + "moved")
-"""Here a transport tells all others on its server that new connections reach another server."""
+"""The channel on which a transport notifies the others on its server that new connections reach a different server."""
 FOLDED_LISTENERS = make_subscription(HEARTBEAT_PREFIX + "folded*")
-"""Here the nodes that cannot use patterns announce their channels to the transports that can."""
+"""The channel on which nodes that cannot use patterns announce their channels to the transports that can."""
 
-# Why a dialer ends a contact that works.
+# The reasons for which a dialer closes a working connection.
 MOVED = "its address now points to a different server"
 NEW_LOGIN = "switching to new credentials"
 
-# The bulk connection counts as lost if it brings nothing while so many heartbeats come back on the other one.
+# The bulk connection counts as lost if it is silent while this many heartbeats return on the other connection.
 _BULK_SILENCE_COUNT = 10
 _PROBE_ECHO_COUNT = 3
 
@@ -43,14 +45,15 @@ _warned: dict[str, object] = {}  # By the name of a server without patterns.
 
 
 class Contact:
-    """One contact. A dialer makes it, and the polling thread calls its methods, under the transport's lock."""
+    """One connection to a server. A dialer creates it, and the polling thread uses it under the transport's lock."""
 
     def __init__(self, server: int, link: Link, heartbeat_channel: Subscription, probe_channel: str = "") -> None:
-        self.server = server  # Its place in the user's list.
+        self.server = server  # The server's index in the user's list.
         self.link = link
-        # The payload of its heartbeats, which tells them from those that anyone else publishes.
+        # The payload of this connection's heartbeats, which distinguishes them from anyone else's.
         self.beat = secrets.token_bytes(8)
-        # For each request: empty if the server has confirmed it, else the server's refusal; None until it answers.
+        # For each request: empty if the server confirmed it, the error text if it rejected it, or None until it
+        # replies.
         self.answers: dict[Subscription, str | None] = {}
         self.folding = Folding()
         self.denials = Denials(probe_channel)
@@ -58,7 +61,7 @@ class Contact:
         self.is_idle = True  # Whether no socket has made progress since the last call of maintain().
         # The dialer sets these two, because its thread must not use the link.
         self.ending = ""  # MOVED or NEW_LOGIN.
-        self.errand: Callable[[], None] | None = None  # The next maintain() calls it, to send something for the dialer.
+        self.errand: Callable[[], None] | None = None  # Called by the next maintain(), to send for the dialer.
         self.connect_problem = ""  # The dialer sets this while its trial connections keep failing.
         self.echo_count = 0
         self.sent_count = 0
@@ -66,14 +69,14 @@ class Contact:
         self._heartbeat_channel = heartbeat_channel
         self._heartbeat: HeartbeatTracker | None = None  # None before the first request.
         self._round_trips = RoundTrips()
-        # The requests of each connection that listens, in the order in which the server will answer.
+        # The pending requests of each subscriber connection, in the order in which the server will reply.
         self._unanswered: dict[Listener, deque[Subscription]] = {link.listening: deque()}
         self._own_channels = [SERVER_CHANGED, heartbeat_channel]
         if link.bulk is not None:
             self._unanswered[link.bulk] = deque()
             bulk_heartbeats = Subscription(heartbeat_channel.name, heartbeat_channel.key, is_bulk=True)
             self._own_channels.append(bulk_heartbeats)
-        self.bulk_echo_count = 0  # What `echo_count` was when the bulk connection last brought something.
+        self.bulk_echo_count = 0  # The value of `echo_count` when the bulk connection last received anything.
         # The patterns that were requested before the server's lack of patterns was known.
         self._as_patterns: set[Subscription] = set()
 
@@ -93,13 +96,13 @@ class Contact:
     def maintain(self, subscriptions: Subscriptions, now: float) -> str:
         """Request new subscriptions, and send or check the heartbeat.
 
-        Returns why the contact is over, or an empty string.
+        Returns the reason to close the connection, or an empty string.
         """
         if self._heartbeat is None:
-            # The wait for an answer begins at the present time, because `now` is from before the caller's poll.
+            # Start the timeout at the current time, because `now` is from before the caller's poll.
             self._heartbeat = HeartbeatTracker(time.monotonic(), self.link.round_trip_seconds)
         heartbeat = self._heartbeat
-        # FOLDED_LISTENERS comes first, because the answer to that pattern shows whether the server has patterns.
+        # FOLDED_LISTENERS comes first, because the reply to that pattern shows whether the server has patterns.
         wanted = (FOLDED_LISTENERS, *subscriptions.by_key.values(), *self._own_channels)
         new = [each for each in wanted if each not in self.answers]
         if new:
@@ -108,8 +111,8 @@ class Contact:
         if self.denials.begin_probe(now):
             probe_channel = self.denials.probe_channel
             self.link.publishing.send(self.checked(probe_channel, publish_template(probe_channel) % (0, b"")))
-        # A contact is ready once its first requests are answered, and stays so while later ones are under way.
-        # It also waits for the reply to the probe, unless heartbeats show that the server sends none.
+        # A connection is ready once its first requests have replies, and stays ready while later ones are in flight. It
+        # also waits for the reply to the probe, unless heartbeats show that the server sends none.
         awaits_probe = self.denials.awaits_probe and self.echo_count < _PROBE_ECHO_COUNT
         self.is_ready = self.is_ready or not (awaits_probe or any(self._unanswered.values()))
         errand = self.errand
@@ -119,7 +122,7 @@ class Contact:
         ending = self.ending
         if ending:
             if ending == MOVED:
-                # Tell the other transports on the old server, so that they check for the move too.
+                # Notify the other transports on the old server, so that they check for the move too.
                 self.signal(SERVER_CHANGED)
             return ending
         is_idle = self.is_idle
@@ -140,33 +143,33 @@ class Contact:
         return self._refusal() or self.link.listening_problem or self.link.publishing.problem
 
     def seconds_to_next(self, now: float) -> float:
-        """Return in how many seconds maintain() is due."""
+        """Return the seconds until maintain() is due."""
         return self._heartbeat.seconds_to_next(now) if self._heartbeat else 0.0
 
     def signal(self, channel: Subscription) -> None:
         """Publish the heartbeat's payload on a channel."""
         if channel is self._heartbeat_channel:
-            # Before the send, because the server may answer before this thread runs again.
+            # Before the send, because the server may reply before this thread runs again.
             self._round_trips.sending(time.monotonic())
         self.link.publishing.send(PUBLISH % (len(channel.key), channel.key, len(self.beat), self.beat))
 
     def checked(self, channel: str, command: bytes) -> bytes:
-        """Return what to send next in place of a PUBLISH, so that `denials` gets its reply."""
+        """Wrap a PUBLISH so that `denials` receives its reply. The result must be the next thing sent."""
         return self.link.with_reply(
             command, lambda is_denied: self.denials.note_reply(channel, time.monotonic(), is_denied=is_denied)
         )
 
     def note_echo(self) -> None:
-        """Note that a heartbeat has come back."""
+        """Record that a heartbeat has returned."""
         if self._heartbeat:
             self._heartbeat.heard()
         self._round_trips.heard(time.monotonic())
         self.echo_count += 1
 
     def note_answer(self, subscriptions: Subscriptions, listener: Listener, reply: Any) -> None:
-        """Note that the server has confirmed or refused the oldest request of this connection."""
+        """Record that the server has confirmed or rejected the oldest pending request on this socket."""
         unanswered = self._unanswered[listener]
-        # An error that answers no request is put down to the heartbeat channel, which ends the contact.
+        # An unsolicited error is attributed to the heartbeat channel, which closes the connection.
         subscription = unanswered.popleft() if unanswered else self._heartbeat_channel
         refusal = "" if type(reply) is list else explain_reply(str(reply))
         self.answers[subscription] = refusal
@@ -179,9 +182,9 @@ class Contact:
             self._as_patterns.remove(subscription)
             del self.answers[subscription]  # maintain() requests it again.
         elif refusal or subscription is SERVER_CHANGED:
-            return  # `answers` has a refusal already, and SERVER_CHANGED has no payloads whose loss would count.
+            return  # A rejection is already in `answers`, and SERVER_CHANGED does not count gaps.
         elif subscription is not self._heartbeat_channel:
-            if self.server in subscription.confirmed_by:  # An earlier contact had it, so payloads may have been lost.
+            if self.server in subscription.confirmed_by:  # A resubscription, so payloads may have been lost.
                 subscriptions.gaps += 1
             subscription.confirmed_by.add(self.server)
         elif self._heartbeat:
@@ -199,9 +202,9 @@ class Contact:
                 listener.send(b"".join(map(self._request, own)))
 
     def _request(self, subscription: Subscription) -> bytes:
-        """Return the command that requests a subscription: as it is, or as a folded channel in place of a pattern.
+        """Return the command for a subscription, which may use a folded channel instead of a pattern.
 
-        For a folded channel, also warn of the missing patterns, and test that an ACL allows publishing there.
+        For a folded channel, also warn that patterns are unavailable, and test that the ACL allows publishing there.
         """
         channel = self.folding.channel_for(subscription.key)
         if channel is None:
@@ -211,9 +214,9 @@ class Contact:
         return request(b"SUBSCRIBE", channel)
 
     def _refusal(self) -> str:
-        """Return a refusal that subscribe() cannot raise, or "". It ends the contact, and the next one asks again."""
-        # A lack of memory or connections may pass, unlike an ACL's refusal. So before the first echo it ends the
-        # contact, and the dialer tries again.
+        """Return a rejection that subscribe() cannot raise, or "". It causes a reconnect, which retries the request."""
+        # Unlike an ACL rejection, a lack of memory or connections may be temporary. Before the first echo it therefore
+        # closes the connection, and the dialer retries.
         if not self.echo_count:
             for refusal in self.answers.values():
                 if refusal and is_full(refusal):
@@ -228,8 +231,8 @@ class Contact:
 
 
 def _warn_once(server: str) -> None:
-    """Warn that a server has no patterns, once in this process."""
-    # The threads of two actors come here at the same moment, and setdefault() is atomic.
+    """Warn that a server does not support patterns, once per process."""
+    # The threads of two actors may get here concurrently, and setdefault() is atomic.
     own_entry = object()
     if _warned.setdefault(server, own_entry) is own_entry:
         _log.warning(

@@ -1,23 +1,24 @@
-"""Do everything for one server that may block, on a thread of its own: connect, reconnect, and notice a fail-over.
+"""Run the blocking work for one server on a separate thread: connect, reconnect, and detect a failover.
 
-After a planned fail-over the address leads to another server, but the former primary may keep its connections. The
-heartbeats of such a connection still come back, but no new client receives what it publishes. So from time to time the
-dialer asks a Sentinel, or else listens for the heartbeats on a new connection. The first transport to notice the change
-tells the others on the former primary, which then check.
+After a planned failover the address points to another server, but the former primary may keep its connections open.
+Heartbeats on such a connection still return, but no new client receives what it publishes. The dialer therefore
+periodically queries a Sentinel, or else listens for the heartbeats on a new connection. The first transport to detect
+the change notifies the others on the former primary, which then check too.
 
-A server may end a connection whose token has expired, or ignore it. So when a check finds a newer login, the dialer
-connects with that one first, and only then lets the old contact go.
+A server may close or ignore a connection whose token has expired. When a check finds newer credentials, the dialer
+therefore connects with them first, and only then closes the old connection.
 
-Both steps need a further connection, which a full server would refuse and count. So the dialer first asks over the old
-one whether there is room. If INFO is forbidden or names no limit, as before Redis 7, the dialer tries anyway: a refusal
-does no harm, but counts in the server's `rejected_connections`. Without room, a new login is taken up at the expiry.
+Both steps need an extra connection, which a full server would reject and count. The dialer therefore first uses the old
+connection to check whether the server has capacity. If INFO is forbidden or reports no limit, as before Redis 7, the
+dialer tries anyway: a rejection is harmless, but counts in the server's `rejected_connections`. On a full server, new
+credentials take effect when the old ones expire.
 
-Each check is also a trial connection. If those keep failing, as with an expired certificate, the transport could not
-reconnect, so its stats() report the reason while the open connections still work.
+Each check is also a trial connection. If trials keep failing, as with an expired certificate, the transport would be
+unable to reconnect, so its stats() report the reason while the open connections still work.
 
-The *polling thread* is the one that reads and writes over the contacts (polled.py). The dialer must not touch a link in
-use, so it leaves that thread an *errand* to send something. An *echo* is a heartbeat that has come back. The *finder*
-(finders.py) says which server the address stands for now.
+The *polling thread* reads from and writes to the connections (polled.py). The dialer must not touch a link that is in
+use, so it sends by leaving a callback for that thread. The *finder* (finders.py) resolves the address to the current
+server.
 """
 
 import logging
@@ -45,10 +46,10 @@ from redpaxos.transport.redis.subscriptions import Subscription
 # How often a Sentinel is asked for the primary.
 _SENTINEL_SECONDS = 0.5
 _ECHO_COUNT = 6
-"""The server counts as changed when so many heartbeats come back on the old connection, and none on the new one."""
+"""The server is considered changed once this many heartbeats return on the old connection, and none on the new one."""
 _READ_SECONDS = 0.1
 _LEAST_PAUSE_SECONDS = 3.0
-"""The shortest time between two checks, however often others ask for one."""
+"""The minimum interval between checks, however often other transports request one."""
 _INFO = b"*1\r\n$4\r\nINFO\r\n"
 _CLIENT_COUNTS = re.compile(rb"\nconnected_clients:(\d+)\r.*\nmaxclients:(\d+)\r.*\nrole:(\w+)", re.DOTALL)
 _CUT_OFF = (
@@ -59,29 +60,29 @@ _NO_CONNECTIONS = "the server is out of connections (maxclients); raise that lim
 _EXPIRED = "; the credentials have changed, so the old ones may have expired: rotate them two minutes before expiry"
 
 _log = logging.getLogger(__name__)
-# Commands silence the transport's own log, because they report a lost connection themselves.
+# CLI commands silence the transport's own log, because they report a lost connection themselves.
 _user_log = logging.getLogger("redpaxos")
 
 
 class ServerReport:
-    """Keeps what has happened to the connections to one server, for the log and the transport's stats()."""
+    """Records the connection history of one server, for the log and the transport's stats()."""
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.problem = ""  # Why the last attempt or contact failed; empty before that, and while the server is used.
-        self.loss = (-math.inf, "")  # When and why a contact that had been ready last ended.
-        # The error of the first attempt, if it does not concern the connection.
+        self.problem = ""  # Why the last attempt or connection failed; empty at first, and while connected.
+        self.loss = (-math.inf, "")  # When and why a ready connection was last lost.
+        # The error of the first attempt, if it is a programming error rather than a connection failure.
         self.mistake: BaseException | None = None
-        self.ready_count = 0  # How many contacts became ready, without those that only changed to a new login.
-        self.cut_count = 0  # How many ready contacts lost only the connection that listens.
-        self.is_renewing = False  # Whether the last contact ended only to change to a new login.
-        # The login of the contact that was lost last, as long as an expiry may explain that loss.
+        self.ready_count = 0  # The connections that became ready, not counting credential rotations.
+        self.cut_count = 0  # The ready connections that lost only their subscriber socket.
+        self.is_renewing = False  # Whether the last connection was closed only to rotate credentials.
+        # The credentials of the last lost connection, as long as their expiry may explain the loss.
         self.suspect: Credentials | None = None
 
     def note_ready(self, contact: Contact) -> None:
-        """Note that the contact has begun to carry payloads."""
+        """Record that the connection is ready to carry payloads."""
         self.problem = ""
-        if not self.is_renewing:  # A change to a new login is no lost connection, of which `status` would warn.
+        if not self.is_renewing:  # A rotation must not count as a reconnect, which `status` warns about.
             self.ready_count += 1
         _log.info("%s: connected", self.name, extra={"event": "redis_connected"})
         if contact.link.is_replica:
@@ -92,7 +93,7 @@ class ServerReport:
             )
 
     def note_loss(self, reason: str, link: Link) -> None:
-        """Note why a contact that carried payloads over this link has ended."""
+        """Record why a ready connection over this link was lost."""
         advice = ""
         if _is_cut_off(link):
             advice = _CUT_OFF
@@ -102,7 +103,7 @@ class ServerReport:
         self.suspect = None if reason == MOVED else link.credentials
 
     def note_expiry(self) -> None:
-        """Note that the server no longer takes the login of the contact that was lost last."""
+        """Record that the server no longer accepts the credentials of the last lost connection."""
         lost_at, reason = self.loss
         self.loss = lost_at, reason + _EXPIRED
 
@@ -116,7 +117,7 @@ class ServerReport:
 
 
 class Dialer:
-    """Makes one contact after the other. The polling thread uses each, and ends it."""
+    """Opens one connection to a server after another. The polling thread uses and closes each."""
 
     def __init__(
         self,
@@ -131,11 +132,11 @@ class Dialer:
     ) -> None:
         """Start the thread.
 
-        It calls `wake` after each attempt, and checks for a fail-over every `check_seconds` on average.
+        It calls `wake` after each attempt, and checks for a failover every `check_seconds` on average.
         """
         self.report = ServerReport(address.name)
         self.contact: Contact | None = None
-        self.is_awaited = True  # Whether subscribe() waits for this server: not after a time-out, until its next echo.
+        self.is_awaited = True  # Whether subscribe() waits for this server; False from a timeout to the next echo.
         self._server = server
         self._address = address
         self._heartbeat_channel = heartbeat_channel
@@ -147,9 +148,9 @@ class Dialer:
         self._backoff = Backoff()
         self._changed = threading.Condition()
         self._is_closed = False
-        self._is_check_asked = False  # Whether another transport has reported a fail-over since the last check.
-        self._may_be_full = False  # False once the server has shown this contact plenty of free connections.
-        self._moved_at = -math.inf  # When the last fail-over was noticed.
+        self._is_check_asked = False  # Whether another transport has reported a failover since the last check.
+        self._may_be_full = False  # False once the server has reported plenty of free connections.
+        self._moved_at = -math.inf  # When the last failover was detected.
         self._least_pause_seconds = min(_LEAST_PAUSE_SECONDS, check_seconds / 2)
         self._failing_since: float | None = None  # When the current series of failed checks began.
         self._primary_tried_at = -math.inf  # When a Sentinel's primary last got a new connection.
@@ -162,7 +163,7 @@ class Dialer:
         return self.report.name
 
     def end_contact(self, reason: str) -> None:
-        """Close the contact's link, and connect again."""
+        """Close the current link, and reconnect."""
         with self._changed:
             contact = self.contact
             self.contact = None
@@ -177,13 +178,13 @@ class Dialer:
             self._changed.notify()
 
     def check_soon(self) -> None:
-        """Check for a fail-over soon, unless the last one is recent: an address may alternate between servers."""
+        """Check for a failover soon, unless there was one recently: an address may alternate between servers."""
         with self._changed:
             self._is_check_asked = time.monotonic() - self._moved_at > self._check_seconds
             self._changed.notify()
 
     def close(self) -> None:
-        """End the thread, and make no more contacts. An attempt to connect that is under way ends by itself."""
+        """Stop the thread from connecting again. A connection attempt in progress is not interrupted."""
         with self._changed:
             self._is_closed = True
             self._changed.notify()
@@ -192,32 +193,32 @@ class Dialer:
         return self.contact is None or self._is_closed
 
     def _run(self) -> None:
-        """Be the dialer's thread: make contacts until close(), with a growing pause after each failure."""
+        """Run the dialer's thread: keep connecting until close(), and back off after each failure."""
         while not self._is_closed:
             try:
                 self._run_contacts()
-            except Exception as error:  # The dialer has to go on, or its node would receive nothing any more.
+            except Exception as error:  # The dialer must continue, or its node would never receive anything again.
                 self._note_failure(error)
             self._wake()
             self._finder.move_to_next()
             self._wait(lambda: self._is_closed, self._backoff.next_delay(SYSTEM_RANDOM.random()))
 
     def _note_failure(self, error: Exception) -> None:
-        """Report a failed attempt. If the first fails by a mistake in the program, keep that for subscribe()."""
+        """Report a failed attempt. If the first attempt hits a programming error, keep it for subscribe() to raise."""
         report = self.report
         is_explained = isinstance(error, TransportDownError)
         is_first_attempt = not report.problem and not report.ready_count
         if is_first_attempt:
-            # A TransportDownError has a cause only if a mistake in the program lies behind it; else this is None.
+            # A TransportDownError has a cause only if it stems from a programming error; otherwise this is None.
             report.mistake = error.__cause__ if is_explained else error
         login = self._address.login
         if login is not None and login.name not in str(error):
-            report.suspect = None  # The server is away, which explains the loss better.
+            report.suspect = None  # The server is down, which explains the loss better.
         if not self._is_closed:
             report.note_problem(str(error) if is_explained else repr(error), with_traceback=not is_explained)
 
     def _run_contacts(self) -> None:
-        """Connect, and go from login to login until a contact ends for another reason."""
+        """Connect, and keep rotating credentials until a connection closes for another reason."""
         contact = None
         try:
             address = self._finder.find()
@@ -231,17 +232,17 @@ class Dialer:
             if contact is not None and contact.echo_count:  # Connecting alone proves nothing; an echo does.
                 self._backoff.reset()
             elif self._address.login is not None:
-                self._address.login.rest()  # The quick attempts that follow must not each run a login command.
+                self._address.login.rest()  # The quick retries must not each run a credentials command.
 
     def _link_to(self, address: Address) -> Link:
-        """Connect to the server that the finder has named. Raises TransportDownError if it cannot be used."""
+        """Connect to the server that the finder has returned. Raises TransportDownError if it cannot be used."""
         if not self._address.sentinels:
             self.report.name = address.name  # A Redis Cluster may have replaced the node.
             return self._open_link(address)
         try:
             link = self._open_link(address)
         except TransportDownError as error:
-            # The cause is passed on, because _note_failure() looks there for a mistake in the program.
+            # Preserve the cause, because _note_failure() checks it for a programming error.
             raise TransportDownError(f"its primary {address.name}: {error}") from error.__cause__
         if link.is_replica:
             link.close()
@@ -252,7 +253,7 @@ class Dialer:
         return Link(address, self._heartbeat_channel.key, self._wants_bulk)
 
     def _offer(self, link: Link) -> Contact | None:
-        """Give the polling thread a contact over this link, unless the dialer is closed."""
+        """Hand the polling thread a Contact for this link, unless the dialer is closed."""
         with self._changed:
             if self._is_closed:
                 link.close()
@@ -263,7 +264,7 @@ class Dialer:
         return contact
 
     def _keep_contact(self, address: Address, contact: Contact) -> Link | None:
-        """Check a contact until it is over. Returns the link with a newer login that takes its place."""
+        """Monitor a connection until it closes. Returns the link with newer credentials that replaces it, if any."""
         began_at = time.monotonic()
         is_refusal_logged = False
         successor = None
@@ -279,7 +280,7 @@ class Dialer:
                 elif _has_newer_login(address, contact, began_at) and not self._is_full(contact):
                     successor = self._open_link(address)
                     contact.ending = NEW_LOGIN
-            except Exception as error:  # Nothing is known to have changed, and the next check may tell.
+            except Exception as error:  # Nothing is known to have changed, so wait for the next check.
                 self._note_trial(contact, _explain(error))
                 if isinstance(error, LoginRefusedError) and not is_refusal_logged:
                     is_refusal_logged = True
@@ -289,7 +290,7 @@ class Dialer:
                         error,
                         extra={"event": "redis_login_failed"},
                     )
-        # The polling thread sees `ending`, and ends the contact. Wait for that without a time limit.
+        # The polling thread sees `ending`, and closes the connection. Wait for that without a timeout.
         self._wake()
         self._wait(self._is_contact_over, None)
         return successor
@@ -306,23 +307,23 @@ class Dialer:
             contact.connect_problem = problem
 
     def _check_expiry(self, address: Address, contact: Contact) -> None:
-        """Report an expiry if the server refuses the login of the contact that was lost before this one.
+        """Report an expiry if the server rejects the credentials of the previously lost connection.
 
-        A new login alone shows nothing, because some sources give another token at each question.
+        New credentials alone prove nothing, because some sources return a different token each time.
         """
         suspect = self.report.suspect
         self.report.suspect = None
         if suspect in (None, contact.link.credentials) or self._is_full(contact):
             return
-        with suppress(TransportDownError):  # Then nothing is known.
+        with suppress(TransportDownError):  # The check is inconclusive.
             connection = connect(address, suspect)
-            is_refused = connection.credential_provider != suspect  # connect() has gone on to the newer login.
+            is_refused = connection.credential_provider != suspect  # connect() fell back to the newer credentials.
             close(connection)
             if is_refused:
                 self.report.note_expiry()
 
     def _await_check(self, contact: Contact) -> bool:
-        """Wait until the next check is due. Return False if the contact is over instead."""
+        """Wait until the next check is due. Return False if the connection closes first."""
         if self._address.sentinels:
             self._wait(self._is_contact_over, _SENTINEL_SECONDS)
         elif self._failing_since is not None and not contact.connect_problem:
@@ -335,7 +336,7 @@ class Dialer:
     def _wait_random_time(self) -> None:
         """Wait about `check_seconds`, or less after check_soon().
 
-        The time is random, because many transports connect at once, and should not all check at once.
+        The time is jittered, because many transports connect at the same time, and should not all check together.
         """
         least_seconds = self._least_pause_seconds
         self._wait(self._is_contact_over, least_seconds)
@@ -343,12 +344,12 @@ class Dialer:
         if not rest_seconds:
             return
         is_cut_short = self._wait(lambda: self._is_contact_over() or self._is_check_asked, rest_seconds)
-        if is_cut_short:  # All transports on this server were asked at once, so each waits up to a second more.
+        if is_cut_short:  # All transports on this server were notified together, so add up to a second of jitter.
             self._wait(self._is_contact_over, SYSTEM_RANDOM.random())
 
     def _has_moved(self, address: Address, contact: Contact) -> bool:
-        """Return whether a new connection would reach another server than the contact does."""
-        # A Sentinel's word is final. Any other address may lead to another server under the same name.
+        """Return whether a new connection would reach a different server than the current one does."""
+        # A Sentinel is authoritative. Any other address may point to a different server under the same name.
         if self._finder.find().name != address.name:
             return True
         if self._address.sentinels:
@@ -375,9 +376,9 @@ class Dialer:
         self._note_trial(contact, "")
 
     def _misses_heartbeats(self, address: Address, contact: Contact) -> bool:
-        """Return whether a new connection misses the heartbeats that still come back in the contact."""
+        """Return whether a new connection misses the heartbeats that still return on the current one."""
         if self._is_full(contact):
-            # Without room for a new connection nothing can be learned, and a later check tries again.
+            # The check needs a free connection, so a later check tries again.
             self._note_trial(contact, _NO_CONNECTIONS)
             return False
         connection = connect(address)
@@ -385,7 +386,7 @@ class Dialer:
             connection.send_command("SUBSCRIBE", self._heartbeat_channel.key)
             connection.read_response()
             self._note_trial(contact, "")
-            # A small server has no connection to spare, so this one does not wait for the next regular heartbeat.
+            # A small server has no connection to spare, so send a heartbeat now to keep the check short.
             contact.errand = partial(contact.signal, self._heartbeat_channel)
             self._wake()
             end_count = contact.echo_count + _ECHO_COUNT
@@ -400,15 +401,15 @@ class Dialer:
             close(connection)
 
     def _is_full(self, contact: Contact) -> bool:
-        """Return whether the server says that it has no connection to spare, and has not become a replica.
+        """Return whether the server reports that it has no free connection, and has not become a replica.
 
-        The polling thread sends INFO over the contact's link. If the contact ends meanwhile, this returns True, so that
-        the caller opens no connection.
+        The polling thread sends INFO over the current link. If that link closes meanwhile, this returns True, so that
+        the caller does not open a connection.
         """
         if not self._may_be_full:
             return False
         contact.link.replies.clear()
-        end_count = contact.echo_count + 2  # Without the counts by then, the server is taken to have room.
+        end_count = contact.echo_count + 2  # Without a reply by then, assume that the server has capacity.
         contact.errand = partial(contact.link.ask, _INFO)
         self._wake()
         found = None
@@ -422,7 +423,7 @@ class Dialer:
         client_count, most_count, role = found.groups()
         free_count = int(most_count) - int(client_count)
         self._may_be_full = free_count < PLENTY_COUNT  # Otherwise the server is not asked again.
-        # A server that has become a replica suggests a fail-over, which is worth a connection that may be refused.
+        # A server that has become a replica suggests a failover, which justifies risking a rejected connection.
         return free_count <= 0 and role == b"master"
 
     def _wait(self, is_over: Callable[[], bool], seconds: float | None) -> bool:
@@ -440,12 +441,12 @@ def _explain(error: Exception) -> str:
 
 
 def _has_newer_login(address: Address, contact: Contact, began_at: float) -> bool:
-    """Return whether a contact that began at this time should change to a newer login."""
+    """Return whether a connection that was opened at this time should switch to newer credentials."""
     login = address.login
     return login is not None and login.supersedes(contact.link.credentials, time.monotonic() - began_at)
 
 
 def _is_cut_off(link: Link) -> bool:
-    """Return whether the server has closed only a connection that listens, as it does to a slow subscriber."""
+    """Return whether the server has closed only a subscriber connection, as it does to a slow subscriber."""
     link.discard_replies()
     return bool(link.listening_problem and not link.publishing.problem)

@@ -1,4 +1,4 @@
-"""Publish and subscribe over fakeredis, which has no sockets, and executes each command while it is sent."""
+"""Publish and subscribe over fakeredis, which has no sockets, and executes each command synchronously."""
 
 import threading
 import time
@@ -26,7 +26,7 @@ _READ_SECONDS = 0.02
 
 
 class FakeRedisTransport:
-    """A transport over one FakeServer, with a thread that delivers."""
+    """A transport over one FakeServer, with a delivery thread."""
 
     def __init__(self, address: Address) -> None:
         self._publishing = connect(address)
@@ -37,16 +37,16 @@ class FakeRedisTransport:
         self._thread.start()
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
-        """Deliver every payload of a channel or, with a final `*`, of a prefix; see the port."""
+        """Subscribe to a channel or, with a trailing `*`, to a prefix; see Transport.subscribe()."""
         with self._sending():
             self._listening.send_packed_command([self._subscriptions.add(channel, deliver).command])
 
     def publish(self, channel: str, payload: bytes) -> None:
-        """Publish a payload; see the port."""
+        """Publish a payload; see Transport.publish()."""
         self.publish_together(((channel, payload),))
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
-        """Publish the payloads one after the other; see the port."""
+        """Publish the payloads one by one; see Transport.publish_together()."""
         with self._sending():
             for channel, payload in frames:
                 if len(payload) <= MAX_PAYLOAD_BYTES:
@@ -58,19 +58,19 @@ class FakeRedisTransport:
             raise PayloadTooLargeError(f"a payload of {size} bytes is over the limit of {MAX_PAYLOAD_BYTES}")
 
     def stats(self) -> TransportStats:
-        """Return the counters as they are now."""
+        """Return a snapshot of the counters."""
         server = ServerStats("fakeredis", problem="", sent=0)
         return TransportStats((server,), reconnects=0, gaps=0, oversize=self._subscriptions.oversize)
 
     def close(self) -> None:
-        """End the thread and both connections; see the port."""
+        """Stop the thread and close both connections; see Transport.close()."""
         self._subscriptions.is_stopped = True
         if threading.current_thread() is not self._thread:
             self._thread.join()
 
     @contextmanager
     def _sending(self) -> Iterator[None]:
-        """Surround a command: exclude other threads, refuse after close(), and translate the errors of redis-py."""
+        """Wrap a command: exclude other threads, fail after close(), and translate redis-py's errors."""
         with self._lock:
             if self._subscriptions.is_stopped:
                 raise TransportClosedError("the transport to fakeredis is closed")
@@ -80,7 +80,7 @@ class FakeRedisTransport:
                 raise TransportDownError(f"no connection to fakeredis: {error}") from error
 
     def _run(self) -> None:
-        """Be the thread that delivers, and close both connections at its end."""
+        """Run the delivery thread, and close both connections when it stops."""
         while not self._subscriptions.is_stopped:
             try:
                 if self._listening.can_read(_READ_SECONDS):

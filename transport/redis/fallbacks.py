@@ -1,6 +1,6 @@
 """Replace hiredis, poll() and eventfd() where they are missing.
 
-hiredis is optional, eventlet takes poll() away, Windows has none, and only Linux has eventfd().
+hiredis is optional, eventlet removes poll(), Windows lacks it, and only Linux has eventfd().
 """
 
 import os
@@ -31,9 +31,10 @@ def make_parser() -> Any:
 
 
 class Waker:
-    """A file that any thread makes readable by ring(), until clear(). Neither blocks; they raise OSError instead.
+    """A descriptor that any thread makes readable with ring(), until clear(). Both raise OSError rather than block.
 
-    It closes when the last reference goes. So a late ring never reaches another file that has got the same descriptor.
+    It is closed when its last reference is dropped, so a late ring() never writes to a file that has reused the
+    descriptor.
     """
 
     ring: Callable[[], object]
@@ -44,7 +45,7 @@ class Waker:
             self.descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
             self.ring = partial(os.eventfd_write, self.descriptor, 1)
             self.clear = partial(os.eventfd_read, self.descriptor)
-            # Not at the interpreter's exit, when other threads may still ring.
+            # Do not close it at exit, when other threads may still call ring().
             finalize(self, os.close, self.descriptor).atexit = False
             return
         reading, writing = socket.socketpair()
@@ -57,7 +58,7 @@ class Waker:
 
 
 class SelectPoller:
-    """Waits for files as select.poll() does, through select()."""
+    """Emulates select.poll() with select()."""
 
     def __init__(self) -> None:
         self._reading: list[int] = []
@@ -71,7 +72,7 @@ class SelectPoller:
 
     def poll(self, milliseconds: float) -> list[tuple[int, int]]:
         """Return the files that are ready, each with its event."""
-        if not self._reading:  # On Windows, select() refuses three empty lists.
+        if not self._reading:  # On Windows, select() rejects three empty lists.
             time.sleep(milliseconds / 1000)
             return []
         readable, writable, _ = select.select(self._reading, self._writing, [], milliseconds / 1000)
@@ -79,7 +80,7 @@ class SelectPoller:
 
 
 class PlainParser:
-    """Parses the replies of RESP2 that a subscriber gets, as hiredis.Reader does."""
+    """A replacement for hiredis.Reader that parses the RESP2 replies that a subscriber receives."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -89,9 +90,9 @@ class PlainParser:
         self._buffer += chunk[start : start + size]
 
     def gets(self) -> Any:
-        """Return the next reply, or False if it is not whole yet.
+        """Return the next reply, or False if it is incomplete.
 
-        An error is text. Raises ValueError for what is not RESP.
+        An error reply is returned as a str. Raises ValueError for input that is not RESP.
         """
         try:
             reply, end = self._parse(0)
@@ -101,10 +102,10 @@ class PlainParser:
         return reply
 
     def _parse(self, start: int) -> tuple[Any, int]:
-        """Return the reply that begins here, and where it ends. Raise EOFError if it is not whole yet.
+        """Return the reply that starts here, and where it ends. Raises EOFError if it is incomplete.
 
-        Its first byte tells its kind: `$` bytes, `*` a list, `:` a number, `+` a status, `-` an error.
-        The 2 below is the length of a line's end.
+        The first byte is the type: `$` bytes, `*` a list, `:` a number, `+` a status, `-` an error. The 2 below is the
+        length of CRLF.
         """
         buffer = self._buffer
         line_end = buffer.find(b"\r\n", start)
@@ -113,7 +114,7 @@ class PlainParser:
         kind = bytes(buffer[start : start + 1])
         line = buffer[start + 1 : line_end]
         end = line_end + 2
-        size = int(line) if kind == b"$" else -1  # Of a bulk string.
+        size = int(line) if kind == b"$" else -1  # The size of a bulk string.
         if size >= 0:
             if len(buffer) < end + size + 2:
                 raise EOFError

@@ -1,8 +1,8 @@
-"""Find the server that an address stands for now: the primary that Sentinels name, or a node of a Redis Cluster.
+"""Resolve an address to its current server: the primary that Sentinels report, or a node of a Redis Cluster.
 
 A finder belongs to one dialer's thread, and may block.
 
-A *share* is the part of a Redis Cluster's nodes that one address may stand for.
+A *share* is the subset of a Redis Cluster's nodes that one address may resolve to.
 """
 
 from collections import deque
@@ -25,7 +25,7 @@ class Finder:
         return self._address
 
     def move_to_next(self) -> None:
-        """Note that the connection to that server has failed or ended."""
+        """Record that the connection to the current server has failed or closed."""
 
 
 def make_finder(address: Address) -> Finder:
@@ -36,7 +36,7 @@ def make_finder(address: Address) -> Finder:
 
 
 class _Sentinels(Finder):
-    """Keeps asking the same Sentinel over one connection, until that fails."""
+    """Queries the same Sentinel over one connection, until that connection fails."""
 
     def __init__(self, address: Address) -> None:
         super().__init__(address)
@@ -44,13 +44,13 @@ class _Sentinels(Finder):
         self._connection: Any = None
 
     def find(self) -> Address:
-        """Return the primary that the first Sentinel with an answer names. Raises TransportDownError if none does."""
+        """Return the primary from the first Sentinel that reports one. Raises TransportDownError if none does."""
         reasons = []
         for _ in range(len(self._sentinels)):
             try:
                 return self._find_primary()
             except TransportDownError as error:
-                # The errors of redis-py arrive here as text, so only their words show a refused login.
+                # redis-py's errors arrive here as text, so only their wording indicates an authentication failure.
                 is_about_login = "password" in str(error) or "Authentication" in str(error)
                 advice = "; check sentinel_username and sentinel_password" if is_about_login else ""
                 reasons.append(f"Sentinel {self._sentinels[0].name}: {error}{advice}")
@@ -58,9 +58,9 @@ class _Sentinels(Finder):
         raise TransportDownError(", and ".join(sorted(reasons)))
 
     def move_to_next(self) -> None:
-        """Close the connection, and ask another Sentinel next time.
+        """Close the connection, and query another Sentinel next time.
 
-        This one may be cut off, and may have missed a fail-over.
+        This one may be partitioned, and may have missed a failover.
         """
         if self._connection is not None:
             close(self._connection)
@@ -68,7 +68,7 @@ class _Sentinels(Finder):
         self._sentinels.rotate(-1)
 
     def _find_primary(self) -> Address:
-        """Return the primary that the current Sentinel names. Raises TransportDownError if it is not to be used."""
+        """Return the primary that the current Sentinel reports. Raises TransportDownError if it cannot be trusted."""
         address = self._address
         reply = self._ask("GET-MASTER-ADDR-BY-NAME")
         match reply:
@@ -98,10 +98,10 @@ class _Sentinels(Finder):
 
 
 class _ClusterNodes(Finder):
-    """Stays with one node of its share of a Redis Cluster, until that node fails or leaves the share.
+    """Uses one node of its share of a Redis Cluster, until that node fails or leaves the share.
 
-    The share is every `count`th node from `place` on, so that the addresses of one transport use different nodes.
-    The finder asks the cluster itself, because a user's client learns of new nodes only while it is used.
+    The share is every `count`th node from `place` on, so that the addresses of one transport use different nodes. The
+    finder queries the cluster itself, because a user's client discovers new nodes only while it is in use.
     """
 
     def __init__(self, address: Address, share: ClusterShare) -> None:
@@ -112,7 +112,7 @@ class _ClusterNodes(Finder):
         self._has_failed = False
 
     def find(self) -> Address:
-        """Bring the list of nodes up to date, and return the node in use, or the next of the share after a failure."""
+        """Refresh the node list, and return the node in use, or the next node in the share after a failure."""
         if self._nodes:
             self._nodes = self._ask_any() or self._nodes
         else:
@@ -130,9 +130,9 @@ class _ClusterNodes(Finder):
         self._has_failed = True
 
     def _ask_any(self) -> list[Node]:
-        """Return the nodes as the first that answers lists them.
+        """Return the node list from the first node that responds.
 
-        The node in use is asked last, since it may have been removed.
+        The node in use is queried last, since it may have been removed.
         """
         client = self._share.client
         seeds = [(node.host, node.port) for node in list(client.nodes_manager.startup_nodes.values())]
@@ -157,6 +157,6 @@ class _ClusterNodes(Finder):
             # A range has its first and last slot, its primary and its replicas.
             for place, (host, port, *_) in enumerate(slot_range[2:]):
                 is_replica = place > 0
-                host_name = host.decode() if host else node[0]  # A node without a host is on the host that was asked.
+                host_name = host.decode() if host else node[0]  # An empty host means the host that was queried.
                 listed.add((is_replica, remap(host_name, port)))
         return [found for _, found in sorted(listed)]

@@ -1,10 +1,10 @@
-"""Connect and log in with redis-py, or explain in plain words why a server cannot be used, and what to do.
+"""Connect and authenticate with redis-py, or explain why a server cannot be used and how to fix that.
 
-- Every wait has a bound. For the look-up of the server's name that is the system's bound.
-- The errors of redis-py are translated here, and go no further.
+- Every wait has a timeout. Host name resolution uses the system's timeout.
+- redis-py's errors are translated here, and do not propagate.
 
-The errors of redis-py and of TLS name neither the files nor the scheme of a URL. Some servers repeat in an error what
-they were sent, which may be a password, so that part is left out.
+Errors from redis-py and TLS mention neither the files nor the scheme of a URL. Some servers echo the command in an
+error, which may include a password, so that part is removed.
 """
 
 import errno
@@ -26,22 +26,22 @@ _FULL = {
     ),
 }
 _SLOW_ADVICE = "if latency is high, raise the timeout with ?socket_timeout=10"
-# An error of TLS, whose words stand between OpenSSL's code and a line number of Python's source.
+# A TLS error, whose message is between OpenSSL's code and a line number in Python's source.
 _TLS_REASON = re.compile(r"\[.*?\] (.*) \(_ssl\.c:\d+\)")
 
 
 class LoginRefusedError(TransportDownError):
-    """The server refuses the newest answer of a login's source."""
+    """The server rejects the latest credentials from their source."""
 
 
 def connect(address: Address, credentials: Credentials | None = None) -> Any:
-    """Open a connection, and log in. Raises TransportDownError if that fails.
+    """Open a connection, and authenticate. Raises TransportDownError on failure.
 
-    A changing login is asked for, unless `credentials` has the answer of this moment. If the server refuses it, it is
-    asked for once more.
+    Rotating credentials are fetched, unless `credentials` already has the current ones. If the server rejects them,
+    they are fetched once more.
     """
     login = address.login
-    refused = None  # The credentials that the server has refused in the first attempt.
+    refused = None  # The credentials that the server rejected in the first attempt.
     while True:
         connection = address.connection_class(**address.settings)
         try:
@@ -55,7 +55,7 @@ def connect(address: Address, credentials: Credentials | None = None) -> Any:
             is_refusal = isinstance(error, redis.AuthenticationError | redis.ResponseError)
             if not is_refusal:
                 raise TransportDownError(f"cannot connect: {reason}") from None
-            if login is None or credentials is None:  # There is no source that could give another login.
+            if login is None or credentials is None:  # There is no source of other credentials.
                 raise TransportDownError(f"cannot connect: {reason}") from None
             if refused is not None:
                 reason = credentials.hide_in(reason)
@@ -67,7 +67,7 @@ def connect(address: Address, credentials: Credentials | None = None) -> Any:
 
 
 def connect_to_publish(address: Address, heartbeat: bytes, credentials: Credentials | None = None) -> Any:
-    """Open a connection that may publish on the heartbeat channel. Raises TransportDownError if there is none."""
+    """Open a connection that may publish on the heartbeat channel. Raises TransportDownError on failure."""
     connection = connect(address, credentials)
     reply = ask(connection, "PUBLISH", heartbeat, b"")
     if isinstance(reply, redis.ResponseError):
@@ -92,9 +92,9 @@ def ask(connection: Any, *command: str | bytes) -> Any:
 
 
 def is_replica(connection: Any) -> bool:
-    """Return whether the server is a replica whose publishers reach only its own subscribers, as far as it says so."""
+    """Return whether the server reports being a replica, whose publishers reach only its own subscribers."""
     reply = ask(connection, "HELLO", "2")  # This keeps RESP2, and lists the server's mode and role.
-    # In a cluster, replicas pass on what is published.
+    # In a Redis Cluster, replicas forward published messages.
     fields = reply if isinstance(reply, list) else []
     return b"replica" in fields and b"cluster" not in fields
 
@@ -109,7 +109,7 @@ def _free(connection: Any) -> None:
     """Free the buffers of a closed connection.
 
     The parser has a buffer of 64 KB and refers to itself, so only the garbage collector would free it. A node seldom
-    runs that, and would collect thousands of buffers while the server is away for an hour.
+    runs the collector, and would accumulate thousands of buffers during an hour-long outage.
     """
     parser = getattr(connection, "_parser", None)
     if hasattr(parser, "__dict__"):
@@ -132,16 +132,16 @@ def is_full(reason: str) -> bool:
 
 
 def lacks_patterns(refusal: str) -> bool:
-    """Return whether a server refuses PSUBSCRIBE as such.
+    """Return whether the error means that the server rejects the PSUBSCRIBE command itself.
 
-    An ACL that refuses only one pattern speaks of a channel instead.
+    An ACL that rejects only one pattern mentions a channel instead.
     """
     return bool(re.search(r"(?i)\b(command|psubscribe)\b", refusal)) and not is_full(refusal)
 
 
 def explain_failure(error: Exception, connection: Any) -> str:
     """Return why a connection of redis-py failed. The address is left out, because the caller adds it."""
-    cause = error.__context__  # redis-py raises its error while it handles that of the socket or of TLS.
+    cause = error.__context__  # redis-py raises its error while handling the socket or TLS error.
     system_reason = cause.strerror if isinstance(cause, OSError) else None
     reason = system_reason or explain_reply(str(error))
     if isinstance(cause, ssl.SSLCertVerificationError):
@@ -151,9 +151,9 @@ def explain_failure(error: Exception, connection: Any) -> str:
 
 
 def _advice(cause: BaseException | None, text: str, connection: Any) -> str:
-    """Return what to do about a failure, or an empty string.
+    """Return advice on fixing a failure, or an empty string.
 
-    `text` is the message of redis-py's error, and `cause` is the error of the socket or of TLS behind it.
+    `text` is the message of redis-py's error, and `cause` is the underlying socket or TLS error.
     """
     has_tls = isinstance(connection, redis.SSLConnection)
     files = ", ".join(filter(None, (connection.ca_certs, connection.certfile, connection.keyfile))) if has_tls else ""
@@ -174,7 +174,7 @@ def _advice(cause: BaseException | None, text: str, connection: Any) -> str:
             return OPEN_FILES_ADVICE
         case _ if text.startswith("Timeout") and not names_handshake:
             return _SLOW_ADVICE
-    # No cause above fits. A server that hangs up without a word often disagrees with the URL about TLS.
+    # No cause above matches. A server that hangs up without a reply often disagrees with the URL about TLS.
     has_hung_up = isinstance(cause, ssl.SSLError | ConnectionResetError | BrokenPipeError) or "closed by server" in text
     # redis-py says "connecting" until the socket is open and the handshake is over.
     was_connecting = "connecting" in text

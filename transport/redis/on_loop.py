@@ -1,7 +1,7 @@
-"""Let an event loop of asyncio poll a transport, in place of the transport's own thread.
+"""Let an asyncio event loop poll a transport, instead of the transport's own thread.
 
-A client that is the transport's guest then runs on the loop too, so a call and its answer wake no other thread. No code
-on that loop may wait for the client by blocking, or call it from a signal handler.
+A client that is the transport's guest then also runs on the loop, so a call and its response wake no other thread. Code
+on that loop must not block waiting for the client, or call it from a signal handler.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ from redpaxos.transport.redis.threaded import ThreadedTransport
 
 @contextmanager
 def polled_by_loop(transport: Transport) -> Iterator[None]:
-    """Let the running loop poll the transport within this block. Any other kind than Redis's goes on as before."""
+    """Let the running loop poll the transport within this block. Non-Redis transports are unaffected."""
     if not isinstance(transport, ThreadedTransport):
         yield
         return
@@ -28,33 +28,33 @@ def polled_by_loop(transport: Transport) -> Iterator[None]:
 
 
 class _LoopPoller:
-    """Does on the loop what the transport's thread does: it polls, and runs the guest's passes."""
+    """Does the work of the transport's thread on an event loop: it polls, and runs the guest."""
 
     def __init__(self, transport: ThreadedTransport) -> None:
         self._transport = transport
         self._loop = asyncio.get_running_loop()
         self._thread_id = threading.get_ident()
-        self._files: Mapping[int, int] = {}  # Those that the loop watches.
+        self._files: Mapping[int, int] = {}  # The descriptors that the loop watches.
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due_at = math.inf
         self._is_in_pass = False
 
     def poll(self) -> None:
-        """Deliver what has arrived, and run a pass."""
+        """Deliver what has arrived, and run the guest."""
         self._transport.poll(0.0)
-        # At once, because the poll may have closed a socket, whose number the loop's next connection would get.
+        # Do this immediately: the poll may have closed a socket, and the loop's next connection would reuse its number.
         self._watch(self._transport.files)
         self._run_pass()
 
     def wake_guest(self) -> None:
-        """Run a pass now if that is possible, and otherwise soon. Any thread may call this."""
+        """Run the guest now if possible, and otherwise soon. Any thread may call this."""
         if threading.get_ident() == self._thread_id and not self._is_in_pass:
             self._run_pass()
         else:
             self._transport.end_poll()
 
     def close(self) -> None:
-        """Leave nothing of the transport in the loop."""
+        """Remove the transport's descriptors and timer from the loop."""
         self._watch({})
         if self._timer is not None:
             self._timer.cancel()
@@ -67,7 +67,7 @@ class _LoopPoller:
             self._is_in_pass = False
         now = time.monotonic()
         due = min(now + wait_seconds, self._transport.poll_due_at)
-        # A timer that comes too early only costs a poll, which is less than to replace it in every pass.
+        # A timer that fires early costs only one poll, which is cheaper than replacing it in every iteration.
         if due < self._timer_due_at:
             if self._timer is not None:
                 self._timer.cancel()
@@ -79,11 +79,11 @@ class _LoopPoller:
         self.poll()
 
     def _watch(self, files: Mapping[int, int]) -> None:
-        """Have the loop poll when one of these files is ready, and no longer for the former ones."""
+        """Make the loop watch these descriptors instead of the previous ones."""
         if files is self._files:
             return
         for descriptor in self._files:
-            # asyncio fails on a closed file that also has a writer, and forgets both.
+            # asyncio raises for a closed file that also has a writer, but still unregisters both.
             with suppress(OSError):
                 self._loop.remove_reader(descriptor)
             self._loop.remove_writer(descriptor)

@@ -1,6 +1,6 @@
-"""Find out which publishes an ACL denies, although a link normally turns replies off. Times are arguments.
+"""Detect which publishes an ACL denies, although a link normally turns replies off. Callers pass in the time.
 
-Every few seconds, the next publish on each channel asks for its reply. That adds no message, and tests exactly the
+Every few seconds, the next publish on each channel requests its reply. This adds no message, and tests exactly the
 channels that are in use.
 
 An empty *probe*, on a channel without subscribers, shows whether the transport may publish at all, even if it is idle.
@@ -33,7 +33,7 @@ class Denials:
         """Without `probe_channel`, no probe is sent."""
         self.probe_channel = probe_channel
         self.awaits_probe = bool(probe_channel)  # Whether the first probe is still unanswered.
-        self._denied_at: dict[str, float] = {}  # By channel. Replaced, never changed.
+        self._denied_at: dict[str, float] = {}  # By channel. Copy-on-write.
         self._probed_at = -math.inf
 
     @property
@@ -47,7 +47,7 @@ class Denials:
         return self.probe_channel not in self._denied_at
 
     def note_reply(self, channel: str, now: float, *, is_denied: bool) -> None:
-        """Note the reply to a publish."""
+        """Record the reply to a publish."""
         is_probe = channel == self.probe_channel
         if is_probe:
             self.awaits_probe = False
@@ -59,7 +59,7 @@ class Denials:
             self._denied_at = {other: at for other, at in self._denied_at.items() if other != channel}
 
     def begin_probe(self, now: float) -> bool:
-        """Forget old denials, and return whether to send the probe now."""
+        """Expire old denials, and return whether to send the probe now."""
         pause_seconds = SAMPLE_SECONDS if self.may_publish else RETRY_SECONDS
         if not self.probe_channel or now < self._probed_at + pause_seconds:
             return False

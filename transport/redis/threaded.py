@@ -1,7 +1,7 @@
-"""Run a transport with a thread of its own, which polls it.
+"""Run a transport with its own polling thread.
 
-A client may run on that thread too, as its *guest*, which saves waking a second thread for each payload. In each pass
-the guest does all its work that is due, without blocking.
+A client may also run on that thread, as its *guest*, which avoids waking a second thread for each payload. In each loop
+iteration, the guest does all the work that is due, without blocking.
 """
 
 import threading
@@ -21,7 +21,7 @@ _CLOSE_SECONDS = 5.0
 
 
 def open_servers(servers: object, wait_seconds: float) -> ServerTransport:
-    """Open a transport with a thread of its own; see open_transport()."""
+    """Open a transport with its own thread; see open_transport()."""
     addresses = find_addresses(servers)
     return FakeRedisTransport(addresses[0]) if addresses[0].is_fake else ThreadedTransport(addresses, wait_seconds)
 
@@ -29,25 +29,25 @@ def open_servers(servers: object, wait_seconds: float) -> ServerTransport:
 class ThreadedTransport(PolledTransport):
     """A transport that any thread may use.
 
-    The constructor waits for the first attempts to connect as subscribe() does for answers. It raises no error if the
-    servers are unreachable, but any that is a mistake in a program, since the next attempt would fail with it too.
+    The constructor waits for the first connection attempts, as subscribe() waits for replies. It does not raise if the
+    servers are unreachable. It does raise programming errors, since a retry would fail in the same way.
     """
 
     server_check_seconds = 60.0
-    """Longer than for actors, because clients are many, and the nodes tell them of a fail-over."""
+    """Longer than for actors, because there are many clients, and the nodes notify them of a failover."""
 
     def __init__(self, addresses: Sequence[Address], wait_seconds: float = 0.0) -> None:
         super().__init__(addresses)
         self._guest: Guest | None = None  # Work that runs on this transport's thread, between two polls.
         self._wake_guest: Callable[[], None] = self.end_poll
         self._is_lent = False
-        self._handover = threading.Barrier(2)  # This thread and a borrower meet here when a loan begins, and ends.
+        self._handover = threading.Barrier(2)  # Synchronizes this thread and a borrower at the start and end of lent().
         self._thread = make_thread(f"transport {addresses[0].name}", self._run)
         self._thread.start()
         try:
             self._await_answers(self._heartbeat_channel, self._wait, max(wait_seconds, ANSWER_SECONDS))
         except BaseException:
-            # Even after Ctrl-C the thread has to end, since the caller gets no object that it could close.
+            # Stop the thread even after Ctrl-C, since the caller gets no object that it could close.
             self.close()
             raise
 
@@ -56,21 +56,21 @@ class ThreadedTransport(PolledTransport):
         return PolledTransport(self._addresses, wants_bulk=wants_bulk, checks=checks)
 
     def host(self, guest: Guest) -> tuple[threading.Thread, Callable[[], None]] | None:
-        """Run a guest on this transport's thread; see the port."""
+        """Run a guest on this transport's thread; see HostingTransport.host()."""
         if self._guest is not None:
             return None
         self._guest = guest
         return self._thread, lambda: self._wake_guest()  # noqa: PLW0108 - a loan replaces the function.
 
     def run_guest(self) -> float:
-        """Run a pass of the guest, if there is one. Return how long the next poll may wait."""
+        """Run the guest once, if there is one. Return how long the next poll may wait."""
         return _POLL_SECONDS if self._guest is None else min(self._guest.run_pass(), _POLL_SECONDS)
 
     @contextmanager
     def lent(self, wake_guest: Callable[[], None]) -> Iterator[None]:
-        """Let the thread rest within this block, in which the caller polls, and runs the guest; see on_loop.py.
+        """Pause the transport's thread within this block, so that the caller polls and runs the guest; see on_loop.py.
 
-        The guest asks for a pass by `wake_guest`. The transport has to stay open until the block has ended.
+        The guest calls `wake_guest` to request a run. The transport must stay open until the block exits.
         """
         self._refuse_when_closed()
         self._is_lent = True
@@ -85,7 +85,7 @@ class ThreadedTransport(PolledTransport):
             self._handover.wait()
 
     def close(self) -> None:
-        """End all threads and connections; see the port."""
+        """Stop all threads and close all connections; see Transport.close()."""
         super().close()
         if threading.current_thread() is not self._thread:
             self._thread.join(_CLOSE_SECONDS)
@@ -93,12 +93,12 @@ class ThreadedTransport(PolledTransport):
     _wait = PolledTransport._wait_aside  # noqa: SLF001 - no caller polls.
 
     def _run(self) -> None:
-        """Be the transport's thread: poll and run the guest's passes until close(), and then free the connections."""
+        """Run the transport's thread: poll and run the guest until close(), and then free the connections."""
         try:
             while not self._subscriptions.is_stopped:
                 if self._is_lent:
                     self._handover.wait()
-                    self._handover.wait()  # Returns when the loan has ended.
+                    self._handover.wait()  # Returns when lent() exits.
                 self.poll(self.run_guest())
         finally:
             if self._guest is not None:

@@ -1,7 +1,7 @@
-"""Turn the URLs and clients that a user gives into addresses, and say what is wrong with them.
+"""Parse the URLs and clients that a user provides into addresses, and explain what is wrong with invalid ones.
 
-redis-py knows credentials, TLS and Unix sockets. Its errors may quote a part of a password, so their text and traceback
-go no further.
+redis-py handles credentials, TLS and Unix sockets. Its errors may quote part of a password, so their text and traceback
+are not propagated.
 """
 
 import re
@@ -17,7 +17,7 @@ from redpaxos.transport.credentials import Login, WithLogin
 from redpaxos.transport.passwords import warn_of_spaces
 from redpaxos.transport.redis.address import Address, addresses_of_client, make_address
 
-# Each scheme of Sentinel, with that of its connections.
+# Maps each Sentinel scheme to the scheme of its connections.
 _SENTINEL_SCHEMES = {"sentinel": "redis", "sentinels": "rediss"}
 _SCHEMES = ("redis", "rediss", "valkey", "valkeys", "unix", *_SENTINEL_SCHEMES)
 _SENTINEL_PORT = 26379
@@ -55,7 +55,7 @@ def find_addresses(servers: object) -> list[Address]:
     twice = [name for name in names if names.count(name) > 1]
     if twice:
         raise TransportUrlError(f"the server {twice[0]} is named twice; pub/sub is the same in all its databases")
-    # A server with a login of its own keeps it. If all have one, the source would never be asked.
+    # A server with its own credentials keeps them. If all servers have their own, the source would never be used.
     if source is not None and all(map(_has_login, addresses)):
         raise TransportUrlError(
             "--credentials-file and --credentials-command are for servers without a password: "
@@ -84,19 +84,19 @@ def _with_login(address: Address, source: WithLogin | None) -> Address:
         login = source.login_for(address.name, settings.get("username"))
     else:
         return address
-    # redis-py refuses a user name beside a provider. The Login gives the name together with the password.
+    # redis-py rejects a user name together with a provider, so the Login supplies both the name and the password.
     return replace(address, settings=settings | {"credential_provider": login, "username": None})
 
 
 def _ask_provider(name: str, provider: redis.CredentialProvider) -> tuple[str, ...]:
-    """Return a provider's answer.
+    """Fetch credentials from a provider.
 
-    The text of its error may hold a secret, so only a mistake in the program is kept, as the cause.
+    Its error text may contain a secret, so an error is kept as the cause only if it is a programming error.
     """
     try:
         return provider.get_credentials()
     except Exception as error:
-        # A sound provider may raise these three kinds, as when its service is away. Any other is a mistake.
+        # A correct provider may raise these three types, as when its service is down. Any other is a programming error.
         mistake = None if isinstance(error, redis.RedisError | OSError | ValueError) else error
         raise TransportDownError(
             f"{name} raised {type(error).__name__}; call its get_credentials() to see why"
@@ -111,7 +111,7 @@ def parse_url(url: str) -> Address:
         try:
             if parts.scheme in _SENTINEL_SCHEMES:
                 return _behind_sentinels(parts)
-            # redis-py parses the URL, but knows valkey:// and valkeys:// only under its own names.
+            # redis-py parses the URL, but does not recognize the schemes valkey:// and valkeys://.
             pool = ConnectionPool.from_url(re.sub(r"(?i)^valkey", "redis", url))
             return make_address(pool.connection_class, pool.connection_kwargs)
         except (ValueError, TypeError, redis.RedisError) as error:
@@ -120,9 +120,9 @@ def parse_url(url: str) -> Address:
 
 
 def _behind_sentinels(parts: SplitResult) -> Address:
-    """Return the address of a service. Its Sentinels have the same options, but credentials of their own."""
+    """Return the address of a service. Its Sentinels have the same options, but their own credentials."""
     login, at, _ = parts.netloc.rpartition("@")
-    # redis-py parses the login and the options. The host "primary" only holds a place, until a Sentinel names one.
+    # redis-py parses the credentials and options. The host "primary" is a placeholder until a Sentinel reports one.
     pool = ConnectionPool.from_url(f"{_SENTINEL_SCHEMES[parts.scheme]}://{login}{at}primary?{parts.query}")
     settings = dict(pool.connection_kwargs)
     credentials = {name: settings.pop(f"sentinel_{name}", None) for name in ("username", "password")}
@@ -133,7 +133,7 @@ def _behind_sentinels(parts: SplitResult) -> Address:
 
 
 def _split(url: str) -> SplitResult:
-    """Return the parts of a URL. urlsplit() alone may refuse a list of hosts with an IPv6 address."""
+    """Return the parts of a URL. urlsplit() alone may reject a list of hosts with an IPv6 address."""
     found = re.fullmatch(r"(sentinels?://(?:[^/?#]*@)?)([^/?#]*)(.*)", url)
     if found is None:
         return urlsplit(url)
@@ -148,7 +148,7 @@ def _hosts(parts: SplitResult) -> list[tuple[str, int | None]]:
 
 
 def _address_problem(url: str) -> str:
-    """Return what is wrong with a URL up to its options, or an empty string."""
+    """Return what is wrong with a URL apart from its options, or an empty string."""
     scheme = url.partition("://")[0].lower()
     if scheme not in _SCHEMES:
         schemes = "redis://, rediss://, valkey://, valkeys://, unix://, sentinel:// or sentinels://"
@@ -180,17 +180,17 @@ def _address_problem(url: str) -> str:
 
 
 def _has_cut_password(parts: SplitResult) -> bool:
-    """Return whether a character of the password seems to have ended the part of the URL that holds it."""
-    # An @ ends the login. If it shows up in a later part of the URL, a #, ? or / in the password came first.
+    """Return whether an unescaped character in the password seems to have ended its URL component early."""
+    # An @ ends the credentials. If it appears in a later part of the URL, the password contains a #, ? or /.
     flags = [option for option in parts.query.split("&") if "=" not in option]
     rest = [parts.fragment, *flags, "" if parts.scheme == "unix" else parts.path]
-    has_cut_option = bool(parts.fragment) and "password=" in parts.query  # A # has ended the option password=.
+    has_cut_option = bool(parts.fragment) and "password=" in parts.query  # A # truncated the password= option.
     return "@" in "".join(rest) or has_cut_option
 
 
 def _option_problem(parts: SplitResult, reason: str) -> str:
-    """Return what is wrong with the options of a URL, for which redis-py gives this reason."""
-    # An @ among the options suggests that a ? has cut a password. The reason may quote its rest, and is left out.
+    """Explain what is wrong with the options of a URL, given redis-py's error message."""
+    # An @ in the options suggests that a ? split a password. The reason may quote the rest of it, so omit the reason.
     if "@" in parts.query:
         return f"its options are invalid; {_ESCAPES}"
     option = _OPTION.search(reason)
@@ -209,10 +209,10 @@ def _option_problem(parts: SplitResult, reason: str) -> str:
 
 
 def _without_secrets(url: str) -> str:
-    """Return the beginning of a URL, with the host only where it cannot be a part of a password."""
+    """Return the start of a URL for messages. The host is included only if it cannot be part of a password."""
     scheme, separator, rest = url.partition("://") if re.match(r"[\w+]*://", url) else ("", "", url)
     address, _, options = rest.partition("?")
     host = address.rpartition("@")[2].partition("/")[0]
-    # An @ among the options suggests that a ? has cut a password, whose beginning would then pass for the host.
+    # An @ in the options suggests that a ? split a password, whose first part would then look like the host.
     shown = host if all(map(_HOST.fullmatch, host.split(","))) and "@" not in options else "…"
     return f"{scheme}{separator}{shown}" if url else "an empty URL"

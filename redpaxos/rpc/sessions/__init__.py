@@ -1,19 +1,19 @@
-"""Have operations executed, each once, and report how each one ended.
+"""Execute operations exactly once, and report the outcome of each.
 
-A client opens a session at the leader, numbers its operations, and keeps each operation until it ends. Without an
-answer the client sends the operation again, to the node that leads by then. The cluster remembers the results of a
-session by number, and so executes a repeated operation once. Ongaro, "Consensus: Bridging Theory and Practice", 6.3.
+A client opens a session on the leader, numbers its operations, and keeps each operation until it finishes. If there
+is no response, the client resends the operation to the current leader. The cluster stores a session's results by
+number, and so executes a duplicate operation only once. Ongaro, "Consensus: Bridging Theory and Practice", 6.3.
 
 table       the sessions of one client, one for each time to live
 session     opens a session, sends its operations, and decides between done, not done and unknown
-backlog     which operations wait, and which are under way
-resending   when to send an operation again
-keep_alive  when to tell the cluster that the client is alive, and when to doubt the session
-deadlines   when to give up an operation
-ephemeral   tells the program that its ephemeral keys are lost
-closing     has the cluster confirm the end of a closed client's sessions
+backlog     which operations are queued, and which are in flight
+resending   when to resend an operation
+keep_alive  when to send a keep-alive, and when to suspect that the session has expired
+deadlines   when an operation times out
+ephemeral   notifies the program that its ephemeral keys are lost
+closing     waits for the cluster to confirm that a closed client's sessions have ended
 
-The *backlog* holds the operations that have not ended. A *keep-alive* is an empty operation that renews the session.
+The *backlog* holds the unfinished operations. A *keep-alive* is an empty operation that renews the session.
 """
 
 from redpaxos.rpc.sessions.backlog import PendingOperation

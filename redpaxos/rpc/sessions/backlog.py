@@ -1,10 +1,10 @@
-"""Hold the operations of a session until they end, and say which ones may be sent.
+"""Hold the unfinished operations of a session, and decide which ones may be sent.
 
-An operation *waits* until the client's window has room. Then it gets its number and is sent, and is *unanswered* until
-it ends. A keep-alive needs no room, and passes the operations that wait.
+An operation is *waiting* until the client's window has space. It is then numbered and sent, and is *unanswered* until
+it finishes. A keep-alive needs no space, and overtakes the waiting operations.
 
-The cluster keeps a limited size of results for a session. If the results are larger than the client has guessed, the
-cluster refuses further operations. These are *put off*: they wait again, and get new numbers.
+The cluster limits the total size of the results that it stores for a session. If the results are larger than the client
+estimated, the cluster rejects further operations. These are *deferred*: they are queued again, and get new numbers.
 """
 
 from collections import OrderedDict
@@ -21,42 +21,43 @@ from redpaxos.rpc.window import Guess, RequestFlow, Window
 
 
 class PendingOperation(Struct, eq=False):
-    """An operation that has not ended. Without a machine it is a keep-alive, which only renews the session."""
+    """An unfinished operation. If it has no machine, it is a keep-alive, which only renews the session."""
 
     machine: str = ""  # The name of the state machine that executes the operation.
     body: bytes = b""  # The encoded operation.
-    decode: Callable[[bytes], Any] = bytes  # Reads the result.
-    reply: Reply[Any] = field(default_factory=Reply)  # Gets the result or the error.
+    decode: Callable[[bytes], Any] = bytes  # Decodes the result.
+    reply: Reply[Any] = field(default_factory=Reply)  # Receives the result or the error.
     timeout: float = inf  # How many seconds the caller waits.
-    # Whether the operation may leave something that ends with the session. The session is kept alive from then on.
+    # Whether the operation may create state that expires with the session. If so, the session is kept alive from then
+    # on.
     is_ephemeral: bool = False
     returns_values: bool = False  # Whether its result may be large.
-    deadline: float = inf  # When the `timeout` is over. The session sets it when it takes the operation.
+    deadline: float = inf  # When the `timeout` expires. The session sets it on submission.
     is_internal: bool = False  # Whether it is the session's own keep-alive, for which no caller waits.
-    number: int = 0  # In the session; 0 until the operation is sent.
-    attempts: tuple[int, ...] = ()  # The numbers of the Calls (messages) by which it may be, or have been, executed.
+    number: int = 0  # The number within the session; 0 until the operation is sent.
+    attempts: tuple[int, ...] = ()  # The numbers of the Call messages that may have executed it, or still may.
     resend_round: int = 0  # The round of the resend timer in which the operation was last sent.
-    numbered_at: float = 0.0  # The operation was not sent in the present session before this time.
-    guess: Guess | None = None  # Of its result's size, if it returns values; from when it is sent.
-    room_bytes: int = 0  # How much of the window it has while it is unanswered.
+    numbered_at: float = 0.0  # The operation was not sent in the current session before this time.
+    guess: Guess | None = None  # The estimated result size, if it returns values; set when it is sent.
+    room_bytes: int = 0  # The window space that it holds while it is unanswered.
 
 
 class SessionBacklog:
-    """The operations of one session that have not ended."""
+    """The unfinished operations of one session."""
 
     def __init__(self, settings: CallSettings, window: Window, flow: RequestFlow) -> None:
-        """`flow` is the session, which takes its turns at the window."""
+        """`flow` is the session, which takes turns with other flows for window space."""
         self.waiting: OrderedDict[PendingOperation, None] = OrderedDict()  # The oldest comes first.
         self.unanswered: dict[int, PendingOperation] = {}  # By number, and in that order.
-        self.keep_alives: dict[PendingOperation, None] = {}  # Those among the waiting operations.
-        self.lacks_room = False  # Whether the window has stopped the last admit().
+        self.keep_alives: dict[PendingOperation, None] = {}  # The waiting operations that are keep-alives.
+        self.lacks_room = False  # Whether the last admit() stopped because the window was full.
         self._settings = settings
         self._window = window
         self._flow = flow
-        self._room_bytes = 0  # Of all unanswered operations.
+        self._room_bytes = 0  # The window space of all unanswered operations.
         self._guesses = {KEY_VALUE: Guess()}  # By machine.
         self.next_number = 1
-        self._put_off_number = 0  # The highest number that an operation had when it was put off.
+        self._put_off_number = 0  # The highest number of any deferred operation.
 
     def __contains__(self, pending: PendingOperation) -> bool:
         return pending in self.waiting or self.unanswered.get(pending.number) is pending
@@ -72,12 +73,12 @@ class SessionBacklog:
         if self.keep_alives:
             return False
         machines = {pending.machine for pending in self.unanswered.values()}
-        # A call to a user's machine may take long, and so may any operation of a client that is crowded.
+        # A call to a user's machine may be slow, and so may any operation while others are queued.
         is_answer_near = KEY_VALUE in machines and not self.waiting
         return not (is_answer_near or "" in machines)
 
     def add_keep_alive(self) -> PendingOperation:
-        """Let a keep-alive of the session's own wait, and return it."""
+        """Queue an internal keep-alive, and return it."""
         pending = PendingOperation(is_internal=True)
         self.waiting[pending] = None
         self.keep_alives[pending] = None
@@ -88,7 +89,7 @@ class SessionBacklog:
         return (*self.unanswered.values(), *self.waiting)
 
     def admit_keep_alives(self, now: float) -> list[PendingOperation]:
-        """Number the keep-alives ahead of the operations that wait for room, and return them for sending."""
+        """Number the keep-alives ahead of the operations that wait for window space, and return them for sending."""
         return self.admit(self.keep_alives, now)
 
     def admit(self, candidates: Iterable[PendingOperation], now: float) -> list[PendingOperation]:
@@ -97,7 +98,7 @@ class SessionBacklog:
         window = self._window
         unanswered = self.unanswered
         first_number = next(iter(unanswered)) if unanswered else self.next_number
-        # The cluster forgets results only up to the first unanswered operation, so until then it would refuse again.
+        # The cluster discards results only up to the first unanswered operation, so until then it would reject more.
         is_cluster_full = first_number < self._put_off_number
         free_bytes = window.free_bytes(self._flow) if window.turns else window.limit_bytes - window.used_bytes
         admitted = []
@@ -127,7 +128,7 @@ class SessionBacklog:
             unanswered[number] = pending
             self.next_number = number + 1
             admitted.append(pending)
-        for pending in admitted:  # Only now, because `candidates` may be one of these two.
+        for pending in admitted:  # A separate loop, because `candidates` may be one of these two dicts.
             del self.waiting[pending]
             if not pending.machine:
                 del self.keep_alives[pending]
@@ -138,11 +139,11 @@ class SessionBacklog:
         return admitted
 
     def _first_guess(self, machine: str) -> Guess:
-        """Begin the guess for a user's machine at 0, or a few slow calls would fill the window and stop the session."""
+        """Start the estimate for a user's machine at 0. Otherwise a few slow calls would fill the window."""
         return self._guesses.setdefault(machine, Guess(0))
 
     def remove(self, pending: PendingOperation) -> None:
-        """Forget an operation that has ended, and give its room back."""
+        """Remove a finished operation, and release its window space."""
         if self.unanswered.pop(pending.number, None) is None:
             del self.waiting[pending]
             self.keep_alives.pop(pending, None)
@@ -154,23 +155,23 @@ class SessionBacklog:
             window.offer_soon()
 
     def put_off(self, pending: PendingOperation) -> None:
-        """Let an operation wait again that the cluster has refused for now, so that no attempt will execute it."""
+        """Requeue an operation that the cluster has temporarily rejected, and that no attempt will execute."""
         self._put_off_number = max(self._put_off_number, pending.number)
         self._wait_again(pending)
 
     def close_attempt(self, attempt: int) -> None:
-        """Note that the Call with this number was not executed, and never will be."""
+        """Record that the Call with this number was not executed, and never will be."""
         for pending in self.unanswered.values():
             if attempt in pending.attempts:
                 pending.attempts = tuple(other for other in pending.attempts if other != attempt)
 
     def start_over(self) -> None:
-        """Let the unanswered operations wait again, ahead of the others, to be numbered in the next session."""
+        """Requeue the unanswered operations ahead of the others, to be renumbered in the next session."""
         for pending in reversed(list(self.unanswered.values())):
             self._wait_again(pending)
 
     def _wait_again(self, pending: PendingOperation) -> None:
-        """Make an unanswered operation the first one that waits."""
+        """Move an unanswered operation to the front of the queue."""
         self.remove(pending)
         pending.number = 0
         pending.attempts = ()

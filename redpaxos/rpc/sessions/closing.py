@@ -1,7 +1,7 @@
-"""Have the cluster confirm that the sessions of a closed client have ended, and with them its locks and ephemeral keys.
+"""Confirm that the sessions of a closed client have ended, which releases its locks and ephemeral keys.
 
-CloseSession gets no answer. So a keep-alive goes with it, which a leader of any release answers with EXPIRED once the
-end of the session is committed. This uses timers, because the loop of a closed client runs no tasks.
+CloseSession has no response. It is therefore sent with a keep-alive, to which a leader of any release responds with
+EXPIRED once the close is committed. This module uses timers, because the loop of a closed client runs no tasks.
 """
 
 import logging
@@ -16,15 +16,15 @@ from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder
 from redpaxos.rpc.loop import cancel_timer
 
 CONFIRM_SECONDS = 5.0
-"""The longest wait for the confirmation. An election or a restart of Redis is shorter."""
+"""The maximum wait for the confirmation. An election or a Redis restart takes less time."""
 _FIRST_PAUSE_SECONDS = 0.004
-"""About the time of a commit. The pause doubles until it reaches SEARCH_SECONDS."""
+"""Roughly the commit latency. The pause doubles until it reaches SEARCH_SECONDS."""
 
 log = logging.getLogger("redpaxos")
 
 
 class CloseConfirmation:
-    """Repeats the request to close some sessions, until the cluster confirms it or `seconds` have passed."""
+    """Resends the request to close some sessions until the cluster confirms it or `seconds` have passed."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class CloseConfirmation:
         self._timer = loop.at(min(self._deadline, loop.now + self._pause_seconds), self._repeat)
         leader = self._leaders.leader
         if leader is None or self._pause_seconds == SEARCH_SECONDS:
-            connection.send(PROPOSERS, LOG, FindLeader())  # The LeaderFinder notes the answers.
+            connection.send(PROPOSERS, LOG, FindLeader())  # The LeaderFinder records the responses.
         if leader is not None:
             for session, keep_alive in self._unconfirmed.items():
                 call = Call((CloseSession(session), keep_alive), next(connection.numbers), leader.incarnation)

@@ -1,6 +1,6 @@
-"""Give up the operations of a session whose time is over.
+"""Time out the operations of a session.
 
-One timer serves all operations, so that an operation which ends in time costs no timer.
+All operations share one timer, so an operation that finishes in time does not pay for a timer.
 """
 
 from collections.abc import Callable
@@ -10,11 +10,11 @@ from redpaxos.rpc.loop import Loop, Timer, cancel_timer
 from redpaxos.rpc.sessions.backlog import PendingOperation, SessionBacklog
 
 _PAUSE_PER_OPERATION_SECONDS = 2e-6
-"""A check reads all operations. The least pause between checks grows with their number, so checks stay cheap."""
+"""A check scans all operations. The minimum interval between checks grows with their number, to keep checks cheap."""
 
 
 class DeadlineTimer:
-    """Calls `give_up` for each operation whose deadline has come. The `backlog` has all that have not ended."""
+    """Calls `give_up` for each operation in the `backlog` whose deadline has passed."""
 
     def __init__(self, loop: Loop, backlog: SessionBacklog, give_up: Callable[[PendingOperation], object]) -> None:
         self.next_check_at = inf
@@ -34,7 +34,7 @@ class DeadlineTimer:
         cancel_timer(self._timer)
 
     def _give_up_overdue(self) -> None:
-        """Give up the operations whose deadline has come, and set the timer for the earliest of the others."""
+        """Time out the operations whose deadline has passed, and set the timer for the next deadline."""
         now = self._loop.now
         operations = self._backlog.operations()
         for pending in operations:

@@ -1,4 +1,4 @@
-"""Tell a program that the cluster has deleted its ephemeral keys, because their session has expired."""
+"""Notify a program that the cluster has deleted its ephemeral keys because their session expired."""
 
 import logging
 from collections.abc import Callable
@@ -12,13 +12,13 @@ class EphemeralKeys:
     """Tracks whether the session with this `ttl` may have ephemeral keys. Its methods run on the client's thread."""
 
     def __init__(self, ttl: float) -> None:
-        self.lost: Reply[None] = Reply()  # Done at a loss, and replaced at the next ephemeral write.
+        self.lost: Reply[None] = Reply()  # Finished when the keys are lost; replaced at the next ephemeral write.
         self.listeners: dict[Callable[[], object], None] = {}  # Called at each loss. They must not block.
         self._ttl = ttl
         self._may_exist = False
 
     def note_write(self) -> None:
-        """Note that an ephemeral write was executed in the present session, or may have been."""
+        """Record that an ephemeral write was, or may have been, executed in the current session."""
         self._may_exist = True
         if self.lost.done():
             self.lost = Reply()

@@ -1,7 +1,7 @@
-"""Decide when a session sends an operation again.
+"""Decide when a session resends an operation.
 
-One timer serves all operations, and runs in rounds. An operation is *late* once it was unanswered for a whole round.
-The length of a round, the *patience*, grows while the leader is slow, and shrinks while answers are in time.
+All operations share one timer, which runs in rounds. An operation is *late* once it has been unanswered for a whole
+round. Rounds get longer while the leader is slow, and shorter while it responds in time.
 """
 
 from collections.abc import Callable, Iterable
@@ -13,10 +13,10 @@ from redpaxos.rpc.sessions.backlog import PendingOperation
 
 
 class EndedRound(NamedTuple):
-    """What one round of the resend timer has shown."""
+    """The result of one round of the resend timer."""
 
     late: list[PendingOperation]
-    is_leader_silent: bool  # Whether an answer was due, and the leader has answered nothing at all.
+    is_leader_silent: bool  # Whether a response was due, and the leader sent none at all.
 
 
 class ResendTimer:
@@ -24,10 +24,10 @@ class ResendTimer:
 
     def __init__(self, loop: Loop, settings: CallSettings, on_due: Callable[[], object]) -> None:
         self.timer: Timer | None = None  # None between rounds.
-        self.round = 0  # The number of the latest round. An operation notes the round in which it was sent.
-        # The session sets these two at each answer.
-        self.has_progressed = False  # Whether the leader has answered in this round.
-        self.last_answered = 0  # The highest number of an operation that has an answer.
+        self.round = 0  # The number of the latest round. An operation records the round in which it was sent.
+        # The session sets these two on each response.
+        self.has_progressed = False  # Whether the leader has responded in this round.
+        self.last_answered = 0  # The highest operation number that has a response.
         self._loop = loop
         self._settings = settings
         self._on_due = on_due
@@ -46,19 +46,19 @@ class ResendTimer:
         self.timer = None
 
     def end_round(self, unanswered: Iterable[PendingOperation], *, is_opening: bool) -> EndedRound:
-        """Return which operations are late, and choose the next round's length.
+        """Return the late operations, and choose the length of the next round.
 
-        `is_opening` says that the request for a session has no answer yet.
+        `is_opening` means that the request to open a session has no response yet.
         """
         self.timer = None
         # An operation that was sent during this round has not had a whole round yet.
         late = [pending for pending in unanswered if pending.resend_round < self.round]
         was_answer_due = bool(late) or is_opening
         is_leader_silent = was_answer_due and not self.has_progressed
-        # If a later operation has an answer, the late ones were lost. Otherwise they may be in the leader's queue.
+        # If a later operation has a response, the late ones were lost. Otherwise they may be in the leader's queue.
         may_be_queued = bool(late) and late[-1].number > self.last_answered
         if may_be_queued or is_leader_silent:
-            # Wait longer, because each repetition makes that queue longer: what is sent twice is in the log twice.
+            # Back off, because each resend makes that queue longer: an operation sent twice is logged twice.
             self._patience_seconds = min(2 * self._patience_seconds, self._settings.last_resend_seconds)
         else:
             # The leader keeps up, so the rounds get shorter again, by a quarter each time.

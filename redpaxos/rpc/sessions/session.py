@@ -1,16 +1,16 @@
-"""Open a session at the leader, send its operations, and decide how each one has ended.
+"""Open a session on the leader, send its operations, and determine the outcome of each.
 
-Operations travel in Calls, and each Call has a number of its own: its attempt. An attempt is open until the client
-knows that no node will execute it. An operation ends in one of three ways:
+Operations are sent in Call messages. Each Call is an attempt and has its own number. An attempt is open until the
+client knows that no node will execute it. An operation has one of three outcomes:
 
 - done: the leader has sent its result;
 - not done: it has no open attempt, so it was not executed and never will be;
-- unknown: it has an open attempt, and the client waits no longer.
+- unknown: it has an open attempt, and the client has stopped waiting.
 
-Operations that are under way together may be executed in any order.
+Operations that are in flight together may be executed in any order.
 
-A *flush* sends the waiting operations that fit the client's window. A *nonce* is the number by which the client
-recognises the answer to its request for a session.
+A *flush* sends the waiting operations that fit the client's window. A *nonce* is the number that matches a request to
+open a session with its response.
 """
 
 from collections.abc import Hashable
@@ -35,11 +35,11 @@ from redpaxos.rpc.sessions.resending import ResendTimer
 from redpaxos.rpc.window import Window
 
 _LONGEST_SEARCH_SECONDS = 1.0
-"""Searches need not be frequent, because a new leader tells the clients that have asked."""
+"""Searches can be infrequent, because a new leader notifies the clients that have searched for it."""
 _DOUBLING_COUNT = 30
-"""The pause before a search doubles at most this often, so that a long series of refusals overflows no float."""
+"""The pause before a search doubles at most this many times, so that many rejections cannot overflow a float."""
 _UNKNOWN = "no answer came in time: the operation may have been executed, or may be later"
-# Python 3.11 is slow to find the members of an enum.
+# Enum member lookup is slow in Python 3.11.
 _OPENED = ResultKind.OPENED
 _EXPIRED = ResultKind.EXPIRED
 _REFUSED = ResultKind.REFUSED
@@ -47,28 +47,28 @@ _DONE_KINDS = (ResultKind.DONE, ResultKind.ALIVE)
 
 
 class SessionTable(Protocol):
-    """What all sessions of one client share; see table.py."""
+    """The state shared by all sessions of one client; see table.py."""
 
     connection: Connection
     leaders: LeaderFinder
     window: Window
     settings: CallSettings
-    open_count: int  # How many operations of callers have not ended.
+    open_count: int  # The number of callers' operations that have not finished.
     open_bytes: int  # The size of those operations.
     is_closed: bool
     ephemeral_keys: dict[float, EphemeralKeys]
 
 
 class ClientSession:
-    """A client's session, which the cluster ends after `ttl` seconds of silence. The next operation opens a new one."""
+    """A client's session. The cluster expires it after `ttl` idle seconds, and the next operation opens a new one."""
 
     def __init__(self, sessions: SessionTable, ttl: float) -> None:
-        # Each ephemeral stands for something that the cluster keeps only while the session lasts, such as a lock's key.
-        # While there is one, the session is kept alive.
+        # Each item represents state that the cluster keeps only while the session lasts, such as a lock's key. The
+        # session is kept alive while this set is not empty.
         self.ephemerals: set[Hashable] = set()
         self.has_ephemeral_writes = False  # Whether any of the ephemerals is a write, rather than a claim.
         self.number = 0  # The cluster's number for the session; 0 while none is open.
-        self._nonce = 0  # Names the request for a session; 0 while none is under way.
+        self._nonce = 0  # Identifies the request to open a session; 0 while none is in flight.
         self._sessions = sessions
         self._settings = sessions.settings
         self._connection = sessions.connection
@@ -86,22 +86,22 @@ class ClientSession:
         self._is_searching = False
         self._pause_seconds = 0.0  # How long to wait before the next search for a leader.
         self._refusal_count = 0  # How many attempts at the leader have failed since the last result.
-        self._refusal = ""  # Why the leader declined the last attempt; empty after any answer.
+        self._refusal = ""  # Why the leader declined the last attempt; empty after any result.
 
     @property
     def is_idle(self) -> bool:
-        """Whether no operation is waiting or under way, and the cluster keeps nothing for the session."""
+        """Whether no operation is waiting or in flight, and the cluster holds nothing for the session."""
         return self._backlog.is_empty and not self.ephemerals
 
     @property
     def can_close(self) -> bool:
-        """Whether close() would leave no session in the cluster: none is open, or there is a leader to tell."""
+        """Whether close() would leave no session behind in the cluster: either none is open, or the leader is known."""
         return not self.number or self._leader is not None
 
     def heard_at(self, session: int) -> float:
-        """Return the time from which the session with this number lasts its whole `ttl`; minus infinity if it ended.
+        """Return a time from which this session lasts at least its `ttl`, or minus infinity if it has ended.
 
-        Any thread may call this. The time is read before the number, so that it is never the time of a later session.
+        Any thread may call this. The time is read before the number, so that it never belongs to a later session.
         """
         heard_at = self._keep_alive.heard_at
         return heard_at if session == self.number else -inf
@@ -112,7 +112,7 @@ class ClientSession:
         return Operations(self.number, number, number, "", (b"",))
 
     def submit(self, pending: PendingOperation) -> None:
-        """Add an operation. All that are added in one pass of the loop are sent together."""
+        """Add an operation. Operations that are added in the same loop iteration are sent together."""
         sessions = self._sessions
         loop = self._loop
         sessions.open_count += 1
@@ -122,34 +122,40 @@ class ClientSession:
         if not pending.machine:
             self._backlog.keep_alives[pending] = None
         if pending.is_ephemeral:
-            self.ephemerals.add(pending.machine)  # For good: the client does not track when such keys are deleted.
+            self.ephemerals.add(pending.machine)  # Permanent: the client does not track when such keys are deleted.
             self.has_ephemeral_writes = True
         if not self._is_flush_due:
             self._is_flush_due = True
             loop.soon(self._flush)
         if sessions.is_closed or pending.deadline <= loop.now:
-            self._give_up(pending)  # The flush has not run yet, so the operation ends as not done.
+            self._give_up(pending)  # The flush has not run yet, so the outcome is not done.
         elif pending.deadline < self._deadlines.next_check_at:
             self._deadlines.check_at(pending.deadline)
 
     def withdraw(self, pending: PendingOperation) -> None:
-        """End an operation as not done if it has no open attempt. Otherwise it goes on until its outcome is known."""
+        """Fail an operation as not done if it has no open attempt.
+
+        Otherwise it continues until its outcome is known.
+        """
         if not pending.attempts and pending in self._backlog:
             self._give_up(pending)
 
     def follow(self, leader: ProposerId) -> None:
-        """Send everything that is under way to this leader, unless the session follows that leader already."""
+        """Switch to this leader and resend everything in flight, unless the session already uses it."""
         if leader == self._leader:
             return
         self._leader = leader
-        if self._nonce:  # The session is not open yet, so only the request for it is under way.
+        if self._nonce:  # The session is not open yet, so only the request to open it is in flight.
             self._open(leader)
         else:
             self._send_operations(leader, list(self._backlog.unanswered.values()))
             self._flush()
 
     def close(self) -> None:
-        """End all operations, and ask the leader to close the session. If that message is lost, the session expires."""
+        """Fail all operations, and ask the leader to close the session.
+
+        If that message is lost, the session expires.
+        """
         for pending in self._backlog.operations():
             self._give_up(pending)
         self._resending.stop()
@@ -164,23 +170,23 @@ class ClientSession:
     # ---- sending -----------------------------------------------------------------------------------------------------
 
     def take_turn(self) -> bool:
-        """Send the operations for which the window has room now, and return whether others still wait for room."""
+        """Send the operations that now fit the window, and return whether others are still waiting for space."""
         self._flush()
         return self._backlog.lacks_room
 
     def _flush(self) -> None:
-        """Send the waiting operations that fit the window. Before that, find the leader and open a session."""
+        """Send the waiting operations that fit the window, after finding the leader and opening a session if needed."""
         self._is_flush_due = False
         backlog = self._backlog
-        backlog.lacks_room = False  # admit() finds out anew.
+        backlog.lacks_room = False  # admit() sets it again.
         if not backlog.waiting:
             return
         if self._leader is None:
             self._start_search()
         elif not self.number:
-            if not self._nonce:  # Otherwise the session is asked for already, and the answer brings the next flush.
+            if not self._nonce:  # Otherwise a session was already requested, and the response triggers the next flush.
                 self._open(self._leader)
-        elif self._keep_alive.is_in_doubt():  # The silence was so long that the cluster may have ended the session.
+        elif self._keep_alive.is_in_doubt():  # The cluster may have expired the session by now.
             self._confirm(self._leader)
         else:
             admitted = backlog.admit_keep_alives(self._loop.now) if backlog.keep_alives else []
@@ -188,10 +194,10 @@ class ClientSession:
             self._send_operations(self._leader, admitted)
 
     def _confirm(self, leader: ProposerId) -> None:
-        """Ask with a keep-alive whether the session has outlasted a silence, such as a pause of this process.
+        """Send a keep-alive to check whether the session survived a period of inactivity, such as a process pause.
 
-        The callers' operations wait for the answer. If one were sent twice to a session that has ended, its outcome
-        would be unknown although it was never executed.
+        The callers' operations wait for the response. If an operation were sent twice to an expired session, its
+        outcome would be unknown even though it was never executed.
         """
         backlog = self._backlog
         is_asking = any(pending.is_internal for pending in reversed(backlog.unanswered.values()))
@@ -200,7 +206,7 @@ class ClientSession:
             self._send_operations(leader, admitted)
 
     def _open(self, leader: ProposerId) -> None:
-        """Ask the leader for a session. A repetition has the same nonce, so the answer to either request will do."""
+        """Ask the leader to open a session. A retry has the same nonce, so the response to either request is valid."""
         self._nonce = self._nonce or next(self._connection.numbers)
         self._resending.start()
         # The cluster takes the `ttl` in milliseconds.
@@ -227,7 +233,7 @@ class ClientSession:
                     and run.number + len(run.bodies) == pending.number
                 )
                 if not continues_run:
-                    bodies: Any = []  # The field is a tuple, but a list can grow and is encoded alike.
+                    bodies: Any = []  # The field is a tuple, but a list can grow and is encoded the same way.
                     run = Operations(self.number, pending.number, first_unanswered, pending.machine, bodies)
                     runs.append(run)
                 bodies.append(pending.body)
@@ -235,24 +241,24 @@ class ClientSession:
                 pending.resend_round = self._resending.round
                 sent_count += 1
             self._send(leader, tuple(runs), attempt)
-        is_answer_due = batch and self._leader is not None  # _send() leaves a leader that it cannot reach.
+        is_answer_due = batch and self._leader is not None  # _send() drops a leader that it cannot reach.
         if is_answer_due and self._resending.timer is None:
             self._resending.start()
 
     def _send(
         self, leader: ProposerId, actions: tuple[OpenSession | Operations | CloseSession, ...], attempt: int
     ) -> None:
-        """Send one Call. If the Call has certainly not left, close its attempt."""
+        """Send one Call. If it was definitely not sent, close its attempt."""
         if not self._connection.send(leader.node, LOG, Call(actions, attempt, leader.incarnation)):
             self._close_attempt(attempt, leader.node)
 
     def _resend_late(self) -> None:
-        """Send again what was unanswered for a whole round of the resend timer, or leave a leader that is silent."""
+        """Resend the operations that were unanswered for a whole round, or drop the leader if it is unresponsive."""
         unanswered = self._backlog.unanswered
         late, is_leader_silent = self._resending.end_round(unanswered.values(), is_opening=bool(self._nonce))
         is_under_way = unanswered or self._nonce
         if self._leader is None or not is_under_way:
-            return  # Nothing needs an answer, or follow() will send it all to the next leader.
+            return  # Nothing is in flight, or follow() will resend it all to the next leader.
         if is_leader_silent:
             self._leave_leader(pause_seconds=0.0)
         elif late:
@@ -263,7 +269,7 @@ class ClientSession:
     def _renew_or_expire(self) -> None:
         """Send a keep-alive if the session has ephemerals and nothing else renews it. Let an idle session expire."""
         if self.is_idle and self._keep_alive.is_in_doubt():
-            self.number = 0  # The cluster ends the session by itself, and the next operation opens a new one.
+            self.number = 0  # The cluster expires the session, and the next operation opens a new one.
         if not self.number:
             return  # _note_opened() starts the timer again.
         if self.ephemerals and self._backlog.needs_keep_alive:
@@ -274,13 +280,13 @@ class ClientSession:
     # ---- changing the leader -----------------------------------------------------------------------------------------
 
     def take_refusal(self, source: str, message: CallDeclined) -> None:
-        """Note that a node has declined an attempt."""
+        """Handle a node's rejection of an attempt."""
         # Only the leader's own reason matters. Another node only names the leader.
         self._refusal = message.reason if source == message.leader else ""
         self._close_attempt(message.attempt, source)
 
     def _close_attempt(self, attempt: int, node: str) -> None:
-        """Note that an attempt has no effect and never will, and stop following the node that did not take it.
+        """Record that an attempt was not executed and never will be, and stop using the node that did not accept it.
 
         The pause before the next search doubles each time, so that a cluster without a leader is not flooded.
         """
@@ -291,7 +297,7 @@ class ClientSession:
             self._leave_leader(min(seconds, self._settings.last_pause_seconds))
 
     def _leave_leader(self, pause_seconds: float) -> None:
-        """Stop sending to the present leader, and search for the leader again after this pause."""
+        """Stop sending to the current leader, and search for the leader again after this pause."""
         self._sessions.leaders.doubt(self._leader)
         self._resending.stop()
         self._leader = None
@@ -299,13 +305,13 @@ class ClientSession:
         self._start_search()
 
     def _start_search(self) -> None:
-        """Begin to search for the leader, unless a search is running or no operation needs a leader."""
+        """Start searching for the leader, unless a search is running or no operation needs a leader."""
         if not self._is_searching and not self._backlog.is_empty:
             self._is_searching = True
             self._loop.start(self._search())
 
     async def _search(self) -> None:
-        """Search until the session has a leader or no operations. follow() may name a leader meanwhile."""
+        """Search until the session has a leader or no operations are left. follow() may set a leader meanwhile."""
         loop = self._loop
         seconds = SEARCH_SECONDS
         found = None
@@ -322,7 +328,7 @@ class ClientSession:
     # ---- done, not done and unknown ----------------------------------------------------------------------------------
 
     def take_results(self, message: Results) -> None:
-        """End the operations that have a result, and send those for which the window has room now."""
+        """Finish the operations that have a result, and send those that now fit the window."""
         self._refusal = ""
         expired: set[int] = set()
         for result in message.results:
@@ -342,7 +348,7 @@ class ClientSession:
             self._flush()
 
     def _end_answered(self, result: Result) -> None:
-        """End the operations of this result that are still unanswered, and note that the session is alive."""
+        """Finish the unanswered operations that this result covers, and record that the session is alive."""
         backlog = self._backlog
         is_done = result.kind in _DONE_KINDS
         resending = self._resending
@@ -350,16 +356,16 @@ class ClientSession:
         for number, body in enumerate(result.bodies, result.number):
             pending = backlog.unanswered.get(number)
             if pending is None:
-                continue  # The operation has ended already, by an earlier answer or because it was given up.
+                continue  # The operation has already finished, through an earlier response or a timeout.
             self._refusal_count = 0
             resending.has_progressed = True
             if number > resending.last_answered:  # noqa: PLR1730 - max() would be a call for each operation.
                 resending.last_answered = number
-            if pending.is_internal:  # Any answer to a keep-alive ends the doubt that holds operations back.
+            if pending.is_internal:  # Any response to a keep-alive confirms the session, and unblocks operations.
                 keep_alive.confirmed_at = self._loop.now
-            # The log refuses an operation if the session keeps too many results, but renews the session all the same.
+            # The log rejects an operation if the session stores too many results, but still renews the session.
             is_put_off = result.kind is _REFUSED and body == TOO_MANY_KEPT_RESULTS
-            # The cluster has heard of the session at `numbered_at` or later: the operation was first sent then.
+            # The cluster renewed the session at `numbered_at` or later, because the operation was first sent then.
             if (is_done or is_put_off) and pending.numbered_at > keep_alive.heard_at:
                 keep_alive.heard_at = pending.numbered_at
             if is_done:
@@ -370,12 +376,12 @@ class ClientSession:
             elif is_put_off and pending.machine:
                 backlog.put_off(pending)
             elif is_put_off:
-                self._end(pending, b"")  # A keep-alive has done its work.
+                self._end(pending, b"")  # The keep-alive has served its purpose.
             else:
                 self._end_failed(pending, result.kind, body)
 
     def _end_failed(self, pending: PendingOperation, kind: ResultKind, reason: bytes) -> None:
-        """End an operation that has a reason in place of a result, unless another attempt may still succeed."""
+        """Fail an operation whose response is an error, unless another attempt may still succeed."""
         raised = Raised.in_reason(reason)
         if raised is not None:
             # The machine has executed the operation, so its exception is the result of every attempt.
@@ -383,12 +389,12 @@ class ClientSession:
         elif kind is _REFUSED:  # No attempt will ever execute the operation under its number.
             self._end(pending, self._not_done(pending, reason.decode(errors="replace")))
         elif len(pending.attempts) == 1:
-            # A rejection speaks of one attempt only: a leader whose settings allow more may have accepted another.
-            # So an operation with several attempts is sent again until its time is over.
+            # A rejection applies to one attempt only: a leader with more permissive settings may have accepted another.
+            # An operation with several attempts is therefore resent until it times out.
             self._end(pending, RejectedError(reason.decode(errors="replace")))
 
     def _note_opened(self, result: Result) -> None:
-        """Use the session that the leader has opened, if it is the first answer to the present request."""
+        """Use the session that the leader has opened, if this is the first response to the current request."""
         # A result of the kind OPENED has the request's nonce as its `number`.
         if result.number == self._nonce and not self.number:
             self.number = result.session
@@ -398,10 +404,11 @@ class ClientSession:
             self._keep_alive.start()
 
     def _note_ended(self, expired: set[int]) -> None:
-        """Note that the cluster has ended the session. `expired` are the operations that the leader refused for that.
+        """Handle the expiry of the session. `expired` holds the operations that the leader rejected because of it.
 
-        The cluster has forgotten the session's results, so the next session would execute a repeated operation again.
-        Therefore only operations that are certainly not done move to the next session. The others end as unknown.
+        The cluster has discarded the session's results, so the next session would execute a resent operation again.
+        Only operations that were definitely not executed move to the next session. The others fail with an unknown
+        outcome.
         """
         self.number = 0
         for pending in list(self._backlog.unanswered.values()):
@@ -412,8 +419,8 @@ class ClientSession:
         self._ephemeral_keys.note_expiry()
 
     def _give_up(self, pending: PendingOperation) -> None:
-        """End an operation without an answer: as unknown if it has an open attempt, and otherwise as not done."""
-        if pending.number and not self._is_flush_due:  # Operations that wait may have waited for this one.
+        """Fail an operation that has no response: as unknown if it has an open attempt, and otherwise as not done."""
+        if pending.number and not self._is_flush_due:  # Waiting operations may have been blocked by this one.
             self._is_flush_due = True
             self._loop.soon(self._flush)
         if pending.attempts:
@@ -425,7 +432,7 @@ class ClientSession:
             self._end(pending, self._not_done(pending, reason))
 
     def _not_done(self, pending: PendingOperation, reason: str) -> NotDoneError:
-        """Return the error for an operation that is not done. An empty reason means that no leader has given one."""
+        """Return the error for an operation that was not executed. `reason` is empty if no leader gave one."""
         if self._sessions.is_closed:
             return NotDoneError(CLOSED)
         if reason:
@@ -454,13 +461,13 @@ class ClientSession:
 
 
 def _is_certainly_not_done(pending: PendingOperation, expired: set[int]) -> bool:
-    """Return whether a session that has ended has certainly not executed this operation.
+    """Return whether this operation was definitely not executed in the expired session.
 
-    `expired` are the numbers of the operations that the leader has just refused, because the session had ended.
+    `expired` holds the numbers of the operations that the leader has just rejected because the session had expired.
     """
     if pending.number in expired:
-        # The refusal speaks of one attempt, so it settles only an operation that was sent once. Another attempt may
-        # have been executed while the session still lasted.
+        # The rejection applies to one attempt, so it settles only an operation that was sent once. Another attempt may
+        # have been executed before the session expired.
         return len(pending.attempts) == 1
-    # The leader has said nothing of this operation, so any open attempt may have been executed.
+    # The leader has not responded to this operation, so any open attempt may have been executed.
     return not pending.attempts

@@ -1,8 +1,8 @@
-"""Keep the sessions of one client, and pass each answer to its session.
+"""Manage the sessions of one client, and route each response to its session.
 
 A session has one time to live (`ttl`), so a client has one session for each `ttl` that its callers use.
 
-A session is *idle* while it has no operations, and the cluster keeps nothing for it.
+A session is *idle* while it has no operations, and the cluster holds nothing for it.
 """
 
 from operator import attrgetter
@@ -22,7 +22,7 @@ from redpaxos.rpc.window import Window
 _IDLE_COUNT = 8
 """A client keeps only this many idle sessions, so a program may compute a new `ttl` for each lock."""
 _IDLE_CHECK_SECONDS = 1.0
-_OPENED = ResultKind.OPENED  # Python 3.11 is slow to find the members of an enum.
+_OPENED = ResultKind.OPENED  # Enum member lookup is slow in Python 3.11.
 _session_of = attrgetter("session")
 
 
@@ -34,17 +34,17 @@ class ClientSessions:
         self.leaders = leaders
         self.window = window
         self.settings = settings
-        self.open_count = 0  # How many operations of callers have not ended, in all sessions.
+        self.open_count = 0  # The number of callers' unfinished operations, in all sessions.
         self.open_bytes = 0  # The size of those operations.
         self.is_closed = False
         self.ephemeral_keys: dict[float, EphemeralKeys] = {}  # By `ttl`; only those that a program can observe.
-        self._by_ttl: dict[float, ClientSession] = {}  # The session that was used last comes last.
+        self._by_ttl: dict[float, ClientSession] = {}  # Least recently used first.
         self._idle_timer: Timer | None = None
         connection.listen(RESULTS, self._hear)
         leaders.on_leader = self._follow
 
     def use(self, ttl: float) -> ClientSession:
-        """Return the session that ends after `ttl` seconds of silence. Its first operation opens it in the cluster."""
+        """Return the session with this `ttl`. Its first operation opens it in the cluster."""
         known = self._by_ttl.pop(ttl, None)
         session = known or ClientSession(self, ttl)
         self._by_ttl[ttl] = session
@@ -53,7 +53,7 @@ class ClientSessions:
         return session
 
     def submit(self, ttl: float, pending: PendingOperation) -> None:
-        """Start an operation. Its `reply` gets the result, or at the latest after its `timeout` an error."""
+        """Start an operation. Its `reply` receives the result or an error within its `timeout`."""
         self.use(ttl).submit(pending)
 
     def holding(self) -> list[ClientSession]:
@@ -61,7 +61,7 @@ class ClientSessions:
         return [session for session in self._by_ttl.values() if session.number and session.ephemerals]
 
     def close(self) -> None:
-        """End all operations as not done or unknown, and close the sessions."""
+        """Fail all operations as not done or unknown, and close the sessions."""
         self.is_closed = True
         cancel_timer(self._idle_timer)
         while self._by_ttl:
@@ -71,7 +71,7 @@ class ClientSessions:
             keys.lost.finish()
 
     def _close_idle(self) -> None:
-        """Close the idle sessions but for those that were used last. While many sessions remain, check again later."""
+        """Close all but the most recently used idle sessions. If many sessions remain, check again later."""
         cancel_timer(self._idle_timer)
         idle_ttls = [ttl for ttl, session in self._by_ttl.items() if session.is_idle]
         for ttl in idle_ttls[:-_IDLE_COUNT]:
@@ -83,9 +83,9 @@ class ClientSessions:
             self._idle_timer = loop.at(loop.now + _IDLE_CHECK_SECONDS, self._close_idle)
 
     def _hear(self, source: str, message: WireMessage) -> None:
-        """Pass a node's results, or its refusal of a Call, to the sessions that the message may concern."""
+        """Route a node's results, or its rejection of a Call, to the sessions that may be affected."""
         if isinstance(message, Results):
-            # The client notes how far into the log its answers reach, so that a later read need not be older.
+            # Record the log position that the results reflect, so that a later read can require at least that state.
             self.connection.seen_slot = max(self.connection.seen_slot, message.end_slot)
             numbers = {0, *map(_session_of, message.results)}  # A session that is being opened has the number 0.
             for session in self._by_ttl.values():
@@ -95,14 +95,14 @@ class ClientSessions:
                 if result.kind is _OPENED:
                     self._close_surplus(result.session)
         elif isinstance(message, CallDeclined):
-            # A refusal names no session, only the attempt.
+            # A rejection identifies only the attempt, not the session.
             for session in self._by_ttl.values():
                 session.take_refusal(source, message)
 
     def _close_surplus(self, number: int) -> None:
         """Close a session that the cluster has just opened, unless the client uses it.
 
-        Each repetition of a request for a session opens another one, and the client uses only the first.
+        Each retry of OpenSession opens another session, and the client uses only the first.
         If no leader is known, the surplus session is left to expire.
         """
         leader = self.leaders.leader
@@ -112,6 +112,6 @@ class ClientSessions:
         self.connection.send(leader.node, LOG, call)
 
     def _follow(self, leader: ProposerId) -> None:
-        """Tell every session which proposer leads."""
+        """Notify every session of the current leader."""
         for session in self._by_ttl.values():
             session.follow(leader)

@@ -20,7 +20,7 @@ CODEC = Codec("test", b"")
 
 
 class Rig:
-    """It is the engine's transport too."""
+    """The test harness, which also acts as the engine's transport."""
 
     def __init__(self, only_node="", settings=CALL_SETTINGS):
         self.now, self.due = 1000.0, math.inf
@@ -61,11 +61,11 @@ class Rig:
         self.run_pass(lambda: self.engine.connection.hear(channel, CODEC.encode(envelope, channel)))
 
     def names(self, node, leader, incarnation=1, members=()):
-        """Let a node say which node it takes for the leader."""
+        """Let a node report which node it considers the leader."""
         self.hear(node, LeaderInfo(leader, incarnation, members))
 
     def wait(self, seconds):
-        """Let time pass, with a pass whenever one is due."""
+        """Advance the clock, and run the loop whenever it is due."""
         until = self.now + seconds
         while self.now < until:
             self.now = min(self.due, until)

@@ -1,6 +1,6 @@
 """One session of a client, whose leader the test plays.
 
-Each verb returns the Calls that the client has sent because of it.
+Each method returns the Calls that the client has sent because of it.
 """
 
 from functools import partial
@@ -94,14 +94,14 @@ def located(timeout=inf, **settings):
 
 
 def opened(timeout=inf, **settings):
-    """Return an open session in which ticket 1 is under way as operation 1."""
+    """Return an open session in which ticket 1 is in flight as operation 1."""
     rig = located(timeout, **settings)
     rig.open()
     return rig
 
 
 def idle(*, keeps=False):
-    """Return a session that was opened a second ago, with nothing under way."""
+    """Return a session that was opened a second ago, with nothing in flight."""
     rig = opened()
     rig.session.ephemerals.update(["key"] if keeps else [])
     rig.answer(1)

@@ -50,7 +50,7 @@ def test_an_append_returns_all_entries_and_later_reads_include_the_last():
     assert call.engine.reads.told_revision == 7
 
 
-def test_the_answer_to_a_plain_proposal_with_the_same_id_is_not_taken_for_the_whole_batch():
+def test_the_response_to_a_plain_proposal_with_the_same_id_is_not_mistaken_for_the_whole_batch():
     call = Call()
     call.answer(OutcomeKind.DONE, call.first + 100, ENTRIES[:1])
     assert not call.task.done()

@@ -36,7 +36,7 @@ def finish(rig, group, request_id="r"):
 
 
 def first(rig, group):
-    """Return the proposer that a new call asks at once, or None. The call is answered."""
+    """Return the proposer that a new call uses immediately, or None. The call gets a response."""
     rig.sent()
     ask(rig, group)
     finish(rig, group)
@@ -53,7 +53,7 @@ def test_the_leader_is_asked_for_the_log_and_the_owner_for_a_decree():
 
 
 @pytest.mark.parametrize("timeout", [0.1, 1.0])
-def test_an_owner_that_did_not_answer_is_skipped_until_it_is_heard(timeout):
+def test_an_owner_that_did_not_answer_is_skipped_until_it_responds_again(timeout):
     rig = known()
     ask(rig, DECREE, timeout)
     rig.wait(timeout)
@@ -93,7 +93,7 @@ def test_a_message_without_members_keeps_the_known_owner():
     assert first(rig, DECREE) == OWNER
 
 
-def test_hearsay_and_old_news_do_not_change_the_leader():
+def test_second_hand_and_stale_reports_do_not_change_the_leader():
     rig = known()
     rig.names("n3", "n1")
     rig.names("n2", "n2", 6)
@@ -133,7 +133,7 @@ def test_requests_that_look_for_the_leader_together_ask_once():
     assert rig.sent() == [SEARCH]
 
 
-def test_the_owner_is_sought_from_time_to_time_while_it_is_missing():
+def test_the_client_periodically_searches_for_a_missing_owner():
     rig = known()
 
     def searches(group):

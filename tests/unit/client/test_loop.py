@@ -1,4 +1,4 @@
-"""The loop of a client's engine: every task ends, and says how."""
+"""The loop of a client's engine: every task finishes, and reports its outcome."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.loop import Loop, cancel_timer
 
 
-def test_an_answer_counts_more_than_a_deadline_that_has_passed_in_the_same_pass():
+def test_a_response_takes_priority_over_a_deadline_that_passed_in_the_same_iteration():
     loop, reply = Loop(0.0), Reply()
     task = loop.start(loop.wait(reply, 1.0))
     assert loop.run_pass(0.0) == 1.0
@@ -15,7 +15,7 @@ def test_an_answer_counts_more_than_a_deadline_that_has_passed_in_the_same_pass(
     assert task.take() is True
 
 
-def test_closing_lets_a_task_say_what_became_of_it_also_if_another_task_has_just_woken_it():
+def test_closing_lets_a_task_report_its_outcome_even_if_another_task_has_just_woken_it():
     loop = Loop(0.0)
 
     async def explain(other):

@@ -67,7 +67,7 @@ def test_only_the_batch_in_flight_is_unknown_and_nothing_follows_it():
     assert {request.append.id for request in sender.batches()} == {"p#1"}
 
 
-def test_a_batch_that_never_left_is_not_done():
+def test_a_batch_that_was_never_sent_is_not_done():
     sender = Sender()
     sender.failure = TransportDownError("no server")
     sender.send(b"1", b"2")
@@ -84,7 +84,7 @@ def test_closing_the_client_ends_every_future():
     assert sender.errors() == [OutcomeUnknownError, NotDoneError, NotDoneError]
 
 
-def test_a_producer_continues_behind_an_earlier_batch_that_is_shorter_or_longer():
+def test_a_producer_resumes_after_an_earlier_batch_that_is_shorter_or_longer():
     sender = Sender()
     sender.send(b"1", b"2")
     sender.commit(*sender.batches(), b"1")

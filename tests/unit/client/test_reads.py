@@ -5,9 +5,9 @@ from tests.unit.client.rig import SEARCH, Rig
 
 
 def asked(rig, *names):
-    """Answer the next search, each name with a node and its leader.
+    """Respond to the next search; each of `names` is a node and its leader.
 
-    Return the node that is read from then, and the query.
+    Return the node that the client then reads from, and the query.
     """
     rig.wait_to_send()
     assert rig.sent() == [SEARCH]
@@ -38,7 +38,7 @@ def test_a_watch_that_a_node_refuses_asks_less_and_less_often():
     assert len(numbers) == 1
 
 
-def test_a_stale_read_turns_from_a_silent_node_to_the_leader_or_else_to_any_node():
+def test_a_stale_read_switches_from_a_silent_node_to_the_leader_or_else_to_any_node():
     rig = Rig()
     task = rig.start(rig.engine.reads.ask("kv", b"", "stale", "", 10.0))
     assert asked(rig, ("n3", "n1"), ("n1", "n1"))[0] == "n3"

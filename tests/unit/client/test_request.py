@@ -1,4 +1,4 @@
-"""A command or query is repeated until it is answered, and not done is said only when no attempt is open."""
+"""A command or query is retried until it gets a response, and is reported as not done only if no attempt is open."""
 
 import pytest
 
@@ -49,7 +49,7 @@ class Call(Rig):
         )
 
     def error(self):
-        """Return the class of the error with which it ends, at the latest when its time is over."""
+        """Return the class of the error that the call fails with, at the latest when it times out."""
         self.wait(TIMEOUT)
         return type(self.task.outcomes[0][1])
 
@@ -63,7 +63,7 @@ def asked_twice():
     return call, first, call.asked("n2")
 
 
-def test_a_known_proposer_is_asked_at_once():
+def test_a_known_proposer_is_asked_immediately():
     ((target, message),) = Call().sent()
     assert (target, message) == ("n1", Submit((BLUE,), message.attempt, 3))
 
@@ -183,7 +183,7 @@ def test_a_decree_goes_to_the_leader_if_another_proposer_has_no_quorum(command):
 
 
 @pytest.mark.parametrize("leader", ["", "n1"])
-def test_without_another_leader_a_decree_is_not_done_for_want_of_a_quorum(leader):
+def test_without_another_leader_a_decree_without_a_quorum_is_not_done(leader):
     call, attempt = asks_the_owner()
     call.answer("n1", OutcomeKind.NOT_DONE, attempt, reason=NO_QUORUM)
     call.searches()
@@ -232,7 +232,7 @@ def test_a_definite_answer_ends_the_request(kind, error):
     assert call.sent() == []
 
 
-def test_not_done_is_said_only_when_no_attempt_is_open():
+def test_not_done_is_reported_only_when_no_attempt_is_open():
     call, first, second = asked_twice()
     call.answer("n2", OutcomeKind.NOT_DONE, second)
     call.answer("n2", OutcomeKind.NOT_DONE, second)
@@ -242,7 +242,7 @@ def test_not_done_is_said_only_when_no_attempt_is_open():
     assert call.error() is NotDoneError
 
 
-def test_rejected_is_said_only_when_no_attempt_is_open():
+def test_rejected_is_reported_only_when_no_attempt_is_open():
     call, first, second = asked_twice()
     call.answer("n2", OutcomeKind.REJECTED, second)
     assert not call.task.done()
@@ -322,7 +322,7 @@ def test_an_answer_during_a_search_ends_the_request():
 
 
 @pytest.mark.parametrize("ending", ["timeout", "cancel"])
-def test_a_repetition_is_not_called_not_done_while_an_earlier_call_is_unknown(ending):
+def test_a_retry_is_not_reported_as_not_done_while_an_earlier_call_is_unknown(ending):
     call = Call()
     call.wait(TIMEOUT) if ending == "timeout" else call.run_pass(lambda: call.engine.loop.cancel(call.task))
     call.failure = TransportDownError("no way")
@@ -348,7 +348,7 @@ def test_an_unknown_outcome_is_remembered_after_any_number_of_others(monkeypatch
     assert error_of("new") is NotDoneError
 
 
-def test_a_repetition_is_not_called_not_done_while_an_earlier_call_still_runs():
+def test_a_retry_is_not_reported_as_not_done_while_an_earlier_call_still_runs():
     call = Call()
     call.failure = TransportDownError("no way")
     repetition = call.start(call.engine.carry_out(LOG, "r", BLUE, 1.0))

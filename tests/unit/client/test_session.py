@@ -123,13 +123,13 @@ def test_a_call_is_split_at_its_size_limit():
     assert numbers_in(opened(call_bytes=2).submit(2, 3, 4, 5, 6)) == [[2, 3], [4, 5], [6]]
 
 
-def test_the_window_bounds_how_many_are_under_way():
+def test_the_window_bounds_how_many_are_in_flight():
     rig = opened(window_count=2)
     assert (numbers_in(rig.submit(2, 3)), rig.unended()) == ([[2]], (3, 3))
     assert (numbers_in(rig.answer(1)), rig.unended()) == ([[3]], (2, 2))
 
 
-def test_an_answer_frees_room_in_the_window():
+def test_a_response_frees_space_in_the_window():
     rig = opened(window_bytes=3)
     assert numbers_in(rig.submit(2, 3)) == [[2, 3]]
     rig.answer(1)
@@ -191,14 +191,14 @@ def test_an_operation_that_was_just_sent_is_not_late():
     assert opened().seconds_to_search() == 0.5
 
 
-def test_the_resend_timer_stops_when_nothing_is_under_way():
+def test_the_resend_timer_stops_when_nothing_is_in_flight():
     rig = idle()
     assert rig.due == rig.now + 19.0
     rig.submit(2)
     assert rig.due == rig.now + 0.25
 
 
-def test_a_leader_gets_nothing_that_it_has():
+def test_nothing_is_resent_to_a_leader_that_already_has_it():
     assert opened().lead() == idle().lead("p2") == []
 
 
@@ -234,7 +234,7 @@ def test_an_operation_is_withdrawn_only_if_it_was_certainly_not_executed():
     assert (rig.outcomes(), rig.engine.sessions.open_count) == ([(2, NOT_DONE)], 1)
 
 
-def test_a_leader_that_announces_itself_gets_the_open_operations_at_once():
+def test_a_leader_that_announces_itself_gets_the_open_operations_immediately():
     rig = opened()
     assert (numbers_in(rig.lead("p2")), rig.targets) == ([[1]], ["p2"])
 
@@ -404,7 +404,7 @@ def test_a_second_session_opened_by_a_repeated_request_is_closed():
     assert [(run.session, run.number) for run in actions_in(rig.submit(2))] == [(SESSION, 2)]
 
 
-def test_the_first_of_two_sessions_opened_at_once_is_used():
+def test_the_first_of_two_sessions_opened_together_is_used():
     assert actions_in(located().open(SESSION, 9)) == [Operations(SESSION, 1, 1, "kv", (b"x",)), CloseSession(9)]
 
 
@@ -425,7 +425,7 @@ def test_operations_wait_for_the_confirmation_of_a_session_that_was_silent_for_l
     assert numbers_in(rig.answer(2, kind=ResultKind.ALIVE)) == [[3, 4]]
 
 
-def test_a_session_counts_as_heard_from_when_its_latest_answered_operation_was_first_sent():
+def test_a_session_counts_as_renewed_when_its_latest_answered_operation_was_first_sent():
     rig = opened(first_resend_seconds=100.0)
     began, heard_at = rig.now, rig.session.heard_at
     for ticket in (2, 3):

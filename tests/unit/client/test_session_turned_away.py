@@ -10,7 +10,7 @@ def test_a_declined_client_pauses_longer_each_time():
     rig, pauses = idle(), []
     calls = rig.submit(2)
     for _ in range(6):
-        rig.after(0.05)  # Searches within this time would share one question.
+        rig.after(0.05)  # Searches within this time would share one request.
         assert rig.decline(calls) == []
         pauses.append(rig.seconds_to_search())
         assert numbers_in(calls := rig.lead()) == [[2]]

@@ -1,4 +1,4 @@
-"""The engine runs a client's sessions: it finds their leader, bounds their number, and brings them through a pause."""
+"""The engine runs a client's sessions: it finds their leader, bounds their number, and recovers them after a pause."""
 
 import math
 from itertools import count
@@ -69,7 +69,7 @@ def test_the_search_is_repeated_while_there_is_no_leader(rig):
     assert rig.sent() == [SEARCH]
 
 
-def test_a_leader_that_announces_itself_gets_the_open_operations_at_once_and_hearsay_does_not(rig):
+def test_open_operations_are_resent_immediately_only_to_a_leader_that_announces_itself(rig):
     rig.names("n1", "n1", 3)
     rig.submit()
     rig.sent()
@@ -115,7 +115,7 @@ def test_a_ttl_below_the_resolution_of_the_clock_does_not_stop_time(rig):
     assert rig.due > rig.now
 
 
-def test_what_waits_in_one_session_still_counts_after_a_pass_for_another(rig):
+def test_what_waits_in_one_session_still_counts_after_an_iteration_for_another(rig):
     rig.submit(b"abc", ttl=1.0)
     rig.submit(b"de", ttl=2.0, timeout=1.0)
     sessions = rig.engine.sessions

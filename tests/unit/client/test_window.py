@@ -1,4 +1,4 @@
-"""One window bounds what a client has under way, and what it cannot send at once comes later."""
+"""One window bounds what a client has in flight, and what it cannot send immediately is sent later."""
 
 from functools import partial
 
@@ -50,7 +50,7 @@ def refuse(rig, number):
     return rig.calls()
 
 
-def test_many_small_reads_soon_travel_together():
+def test_many_small_reads_are_soon_sent_together():
     rig = led()
     read(rig, 300)
     assert len(serve(rig, b"small")) <= 4
@@ -66,7 +66,7 @@ def test_large_answers_stay_within_the_window_even_if_the_client_expects_small_o
     assert (rig.engine.window.used_bytes, rig.engine.window.turns) == (0, {})
 
 
-def test_an_older_cluster_is_told_no_room_and_gets_few_reads_at_a_time():
+def test_an_older_cluster_is_sent_no_size_limit_and_gets_few_reads_at_a_time():
     rig = led()
     rig.engine.connection.release = 4
     read(rig, 40)
@@ -93,7 +93,7 @@ def test_a_slow_answer_is_not_asked_for_again():
     assert (task.take(), rig.sent()) == (LARGE, [])
 
 
-def test_reads_at_a_node_that_is_away_do_not_stop_other_reads():
+def test_reads_at_a_node_that_is_down_do_not_block_other_reads():
     rig = led()
     read(rig, 20, node="away")
     rig.sent()
@@ -102,7 +102,7 @@ def test_reads_at_a_node_that_is_away_do_not_stop_other_reads():
     assert [task.take() for task in tasks] == [b"small"] * 3
 
 
-def test_a_read_that_finds_no_room_in_time_says_so():
+def test_a_read_that_times_out_waiting_for_window_space_says_so():
     rig = led()
     read(rig, 8)
     (task,) = read(rig, 1, timeout=0.1)
@@ -111,7 +111,7 @@ def test_a_read_that_finds_no_room_in_time_says_so():
         task.take()
 
 
-def test_cancelled_reads_give_their_room_to_others():
+def test_cancelled_reads_release_their_window_space():
     rig = led()
     tasks = read(rig, 10)
     rig.sent()
@@ -121,7 +121,7 @@ def test_cancelled_reads_give_their_room_to_others():
     assert (rig.engine.window.used_bytes, rig.engine.window.turns) == (0, {})
 
 
-def test_large_proposals_and_pages_of_the_log_wait_for_room():
+def test_large_proposals_and_pages_of_the_log_wait_for_window_space():
     rig = led()
     for number in range(40):
         rig.start(rig.engine.carry_out(LOG, str(number), Command(str(number), LARGE), 60.0))
@@ -144,7 +144,7 @@ def test_callers_that_follow_the_log_share_one_answer():
     assert [task.take() for task in others] == [page, page]
 
 
-def test_operations_that_return_values_take_room_for_their_results():
+def test_operations_that_return_values_reserve_space_for_their_results():
     rig = idle()
     operations = [PendingOperation("kv", b"x", returns_values=True) for _ in range(40)]
     rig.run_pass(*(partial(rig.session.submit, pending) for pending in operations))
@@ -164,7 +164,7 @@ def test_writes_take_turns_with_the_reads_that_fill_the_window():
     assert numbers_in(rig.calls()) == [[3, 4]]
 
 
-def test_a_renewal_passes_the_operations_that_wait_for_room():
+def test_a_renewal_overtakes_the_operations_that_wait_for_window_space():
     rig = idle(keeps=True)
     rig.engine.window.used_bytes = 2 * WINDOW_BYTES
     assert rig.submit(2) == []
@@ -174,7 +174,7 @@ def test_a_renewal_passes_the_operations_that_wait_for_room():
     assert [run.machine for run in actions_in(sent(rig, Call))] == [""]
 
 
-def test_an_operation_that_is_put_off_is_sent_again_once_the_cluster_can_forget_results():
+def test_a_deferred_operation_is_sent_again_once_the_cluster_can_discard_results():
     rig = opened()
     rig.submit(2)
     assert (refuse(rig, 2), rig.outcomes()) == ([], [])
@@ -184,7 +184,7 @@ def test_an_operation_that_is_put_off_is_sent_again_once_the_cluster_can_forget_
     assert rig.outcomes() == [(1, DONE), (2, DONE)]
 
 
-def test_an_operation_that_is_put_off_goes_on_when_an_earlier_one_is_given_up():
+def test_a_deferred_operation_continues_when_an_earlier_one_is_given_up():
     rig = opened(timeout=0.1)
     rig.submit(2)
     refuse(rig, 2)
@@ -192,7 +192,7 @@ def test_an_operation_that_is_put_off_goes_on_when_an_earlier_one_is_given_up():
     assert rig.outcomes() == [(1, UNKNOWN)]
 
 
-def test_an_operation_that_is_put_off_until_its_time_is_over_is_not_done():
+def test_an_operation_that_is_deferred_until_its_timeout_is_not_done():
     rig = opened()
     rig.submit(2, timeout=0.1)
     refuse(rig, 2)
