@@ -1,1 +1,7 @@
-"""Utilities for every layer: durations, threads, function signatures and text."""
+"""Utilities for every layer.
+
+durations   converts a timedelta to seconds
+signatures  inspects a user's function without failing on its annotations
+text        decodes, parses and safely displays user-provided text
+threads     creates the library's threads, none of which keeps running in a forked child
+"""
