@@ -42,7 +42,7 @@ _REST_SECONDS = 5.0
 """The interval between fetches while connecting or fetching fails, if the cached credentials may still be valid."""
 _RETRY_SECONDS = 1.0
 """The same interval if there are no credentials yet, or the server has rejected the cached ones."""
-_LOOK_SECONDS = 30.0
+_REFRESH_SECONDS = 30.0
 """How often credentials are refreshed while no new connection is being opened."""
 _RENEW_SECONDS = 300.0
 """The minimum age at which connections are replaced, if the source returns a different token each time."""
@@ -76,22 +76,22 @@ class Credentials:
 class Login:
     """The rotating credentials of one server. This class is thread-safe."""
 
-    def __init__(self, name: str, ask: Callable[[], Any], *, is_cheap: bool = False) -> None:
+    def __init__(self, name: str, fetch: Callable[[], Any], *, is_cheap: bool = False) -> None:
         """`is_cheap` is for a file, which needs no rate limit, and whose content changes only on purpose."""
         self.name = name
-        self._ask = ask
+        self._fetch = fetch
         self._is_cheap = is_cheap
-        self._answer: Credentials | None = None  # The cached credentials; kept if a later fetch fails.
+        self._cached: Credentials | None = None  # The cached credentials; kept if a later fetch fails.
         self._is_repeated = False  # Whether the last two fetches returned the same credentials.
-        self.forget_questions()
+        self.reset_fetch_state()
         _logins.add(self)
 
-    def forget_questions(self) -> None:
+    def reset_fetch_state(self) -> None:
         """Reset the fetch state, but keep the cached credentials. No other thread may be using this object."""
         self._changed = threading.Condition()
         self._error: Exception | None = None  # Why the last fetch failed.
-        self._is_asking = False
-        self._asked_at = -math.inf
+        self._is_fetching = False
+        self._fetch_started_at = -math.inf
         self._rest_until = -math.inf  # No fetch starts before this time, unless it is urgent.
         self._retry_at = -math.inf  # No fetch starts before this time, even if it is urgent.
 
@@ -101,25 +101,25 @@ class Login:
         Raises the source's error.
         """
         with self._changed:
-            is_urgent = self._answer in (None, refused)  # There are no credentials that the connection could try.
+            is_urgent = self._cached in (None, refused)  # There are no credentials that the connection could try.
             has_other_answer = refused is not None and not is_urgent
             # Another connection has already fetched newer credentials, so no fetch is needed.
-            if self._answer is not None and has_other_answer:
-                return self._answer
-            may_ask_at = self._retry_at if is_urgent else self._rest_until
-            if self._is_cheap or time.monotonic() >= may_ask_at:
-                self._start_asking()
+            if self._cached is not None and has_other_answer:
+                return self._cached
+            may_fetch_at = self._retry_at if is_urgent else self._rest_until
+            if self._is_cheap or time.monotonic() >= may_fetch_at:
+                self._start_fetch()
                 # A server may reject all credentials, and a command must not run for each rejection.
                 if refused:
-                    self._retry_at = self._asked_at + _RETRY_SECONDS
+                    self._retry_at = self._fetch_started_at + _RETRY_SECONDS
             # An urgent caller waits beyond the command's own timeout, because the command's error is more informative.
             seconds = ASK_SECONDS + _RETRY_SECONDS if is_urgent else _BRIEF_SECONDS
-            self._changed.wait_for(lambda: not self._is_asking, self._asked_at + seconds - time.monotonic())
-            is_unanswered = self._is_asking or self._error is not None
+            self._changed.wait_for(lambda: not self._is_fetching, self._fetch_started_at + seconds - time.monotonic())
+            is_unanswered = self._is_fetching or self._error is not None
             lacks_urgent_answer = is_urgent and is_unanswered
-            if self._answer is not None and not lacks_urgent_answer:
-                return self._answer
-            if self._is_asking or self._error is None:
+            if self._cached is not None and not lacks_urgent_answer:
+                return self._cached
+            if self._is_fetching or self._error is None:
                 raise TransportDownError(f"{self.name} did not respond within {ASK_SECONDS:g} s")
             # Many callers get this same error, whose traceback would grow with each raise.
             raise self._error.with_traceback(None)
@@ -129,31 +129,31 @@ class Login:
 
         Further attempts follow quickly, and a command must not run for each.
         """
-        self._rest_until = max(self._rest_until, self._asked_at + _REST_SECONDS)
+        self._rest_until = max(self._rest_until, self._fetch_started_at + _REST_SECONDS)
 
     def supersedes(self, used: object, age_seconds: float) -> bool:
         """Return whether to replace connections of this age and credentials before the server closes them."""
-        is_look_due = self._is_cheap or time.monotonic() >= self._asked_at + _LOOK_SECONDS
-        answer = self.get() if is_look_due else self._answer
+        is_refresh_due = self._is_cheap or time.monotonic() >= self._fetch_started_at + _REFRESH_SECONDS
+        answer = self.get() if is_refresh_due else self._cached
         if answer == used:
             return False
         # Some sources return a new token each time, so a change alone does not mean that the old token is expiring.
         is_real_change = self._is_cheap or self._is_repeated
         return is_real_change or age_seconds >= _RENEW_SECONDS
 
-    def _start_asking(self) -> None:
-        if not self._is_asking:
+    def _start_fetch(self) -> None:
+        if not self._is_fetching:
             start_thread("transport login", self._run)
-            self._is_asking = True
-            self._asked_at = time.monotonic()
+            self._is_fetching = True
+            self._fetch_started_at = time.monotonic()
 
     def _run(self) -> None:
         """Fetch credentials once, and wake the threads that are waiting for them."""
-        answer = self._answer
+        answer = self._cached
         error = None
         try:
-            answer = Credentials(tuple(self._ask() or ()))
-            self._is_repeated = answer == self._answer
+            answer = Credentials(tuple(self._fetch() or ()))
+            self._is_repeated = answer == self._cached
             self._warn_of_spaces(answer)
         except Exception as raised:
             error = raised
@@ -164,14 +164,14 @@ class Login:
             if answer is not None and self._error is None:
                 _log.warning("%s; the previous credentials stay in use", raised, extra={"event": "redis_login_failed"})
         with self._changed:
-            self._answer = answer
+            self._cached = answer
             self._error = error
-            self._is_asking = False
+            self._is_fetching = False
             self._changed.notify_all()
 
     def _warn_of_spaces(self, answer: Credentials) -> None:
         """Warn about spaces around the user or the password, unless the previous credentials had them too."""
-        if self._answer is not None and any(map(has_outer_space, self._answer.words)):
+        if self._cached is not None and any(map(has_outer_space, self._cached.words)):
             return
         for part, word in zip(("password", "user"), reversed(answer.words), strict=False):
             warn_of_spaces(f"the {part} from {self.name}", word)
@@ -299,13 +299,13 @@ def _end_group(child: subprocess.Popen[bytes], parent: int) -> None:
                 child.kill()
 
 
-def _forget_inherited_questions() -> None:
+def _reset_inherited_fetches() -> None:
     _no_fork.release()  # The lock was taken before the fork, so the child has it too.
     for login in _logins:
-        login.forget_questions()
+        login.reset_fetch_state()
 
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(
-        before=_no_fork.acquire, after_in_parent=_no_fork.release, after_in_child=_forget_inherited_questions
+        before=_no_fork.acquire, after_in_parent=_no_fork.release, after_in_child=_reset_inherited_fetches
     )

@@ -44,7 +44,7 @@ class Folding:
         self.lacks_patterns = False
         self.is_needed = False  # Whether to pass commands through fold().
         self._own: list[bytes] = []  # The folded channels that this connection announces.
-        self._heard_at: dict[bytes, float] = {}  # When each other subscriber was last seen, by its folded channel.
+        self._seen_at: dict[bytes, float] = {}  # When each other subscriber was last seen, by its folded channel.
 
     @property
     def announcement(self) -> bytes:
@@ -79,7 +79,7 @@ class Folding:
             if not self.lacks_patterns:
                 yield command
             channel, sender, size = head.groups()
-            if self.lacks_patterns or channel in self._heard_at:
+            if self.lacks_patterns or channel in self._seen_at:
                 folded_size = len(sender) + 1 + int(size)
                 payload_and_end = command[head.end() :]
                 parts = len(channel), channel, folded_size, sender, payload_and_end
@@ -112,14 +112,14 @@ class Folding:
             return
         for channel in filter(is_folded, channels):
             # A full table is cleared. Real subscribers return with their next request or announcement.
-            if len(self._heard_at) >= _LISTENER_COUNT:
-                self._heard_at = {}
-            self._heard_at[channel] = now
+            if len(self._seen_at) >= _LISTENER_COUNT:
+                self._seen_at = {}
+            self._seen_at[channel] = now
             self.is_needed = True
 
     def forget_silent(self, now: float) -> None:
         """Stop publishing copies for subscribers that have gone silent."""
-        self._heard_at = {
-            channel: heard_at for channel, heard_at in self._heard_at.items() if heard_at > now - FORGET_SECONDS
+        self._seen_at = {
+            channel: seen_at for channel, seen_at in self._seen_at.items() if seen_at > now - FORGET_SECONDS
         }
-        self.is_needed = self.lacks_patterns or bool(self._heard_at)
+        self.is_needed = self.lacks_patterns or bool(self._seen_at)

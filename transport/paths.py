@@ -40,7 +40,7 @@ _KEPT_COUNT = 64
 # Larger payloads are not resent, so that a channel stays below the 32 MB at which Redis disconnects a subscriber.
 _KEPT_BYTES = 300_000
 # A server that has delivered nothing from a peer for this long gets only the infrequent full probes.
-_UNHEARD_SECONDS = 0.25
+_SILENT_SECONDS = 0.25
 # A probe that is due waits this long for a small payload.
 # Under heavy load payloads are few and large, and their copies cost most.
 _LARGE_DELAY_SECONDS = 0.12
@@ -64,7 +64,7 @@ Servers = tuple[int, ...]
 class _Peer:
     """A node or client, with timestamps for each server."""
 
-    heard_at: list[float]
+    seen_at: list[float]
     avoided_until: list[float]
 
 
@@ -155,7 +155,7 @@ class Paths:
         if peer is None:
             # Without a sender, equal payloads are duplicates only if their servers forward to each other.
             return self.relays.is_new(server, channel, payload, now)
-        peer.heard_at[server] = now
+        peer.seen_at[server] = now
         key = hash((channel, payload))
         arrival = self._arrivals.get(key) or self._older_arrivals.get(key)
         # If one server delivers a payload twice, the payload was published twice.
@@ -193,8 +193,8 @@ class Paths:
         peer = self._nodes.get(route.target) or self._clients.get(route.target)
         if peer is None:
             return servers  # The target is an audience, or has never sent anything.
-        since = now - _UNHEARD_SECONDS
-        return tuple(server for server in servers if server in route.servers or peer.heard_at[server] > since)
+        since = now - _SILENT_SECONDS
+        return tuple(server for server in servers if server in route.servers or peer.seen_at[server] > since)
 
     def _choose(self, target: str, now: float) -> tuple[Servers, Servers]:
         """Return the servers for a target's payloads, and those for its probes.
@@ -203,7 +203,7 @@ class Paths:
         too. The peer has no other way to learn that its own payloads are late.
         """
         if target in _AUDIENCES:
-            peers = [node for node in list(self._nodes.values()) if max(node.heard_at) > now - FORGET_SECONDS]
+            peers = [node for node in list(self._nodes.values()) if max(node.seen_at) > now - FORGET_SECONDS]
         else:
             peer = self._nodes.get(target) or self._clients.get(target)
             peers = [peer] if peer else []
@@ -212,8 +212,8 @@ class Paths:
         for server in prompt:
             # A server must have delivered each peer's latest payloads, however old, so that a dead node rules out no
             # server. It must also have delivered something recently.
-            reaches_all = all(peer.heard_at[server] > max(peer.heard_at) - SUSPICION_SECONDS for peer in peers)
-            if reaches_all and any(peer.heard_at[server] > now - SUSPICION_SECONDS for peer in peers):
+            reaches_all = all(peer.seen_at[server] > max(peer.seen_at) - SUSPICION_SECONDS for peer in peers)
+            if reaches_all and any(peer.seen_at[server] > now - SUSPICION_SECONDS for peer in peers):
                 return (server,), prompt
         # No single server is known to reach the target, so all are used.
         return self._up, self._up

@@ -8,7 +8,7 @@ its own heartbeats. Callers pass in the time.
 from collections import Counter
 
 # After this many consecutive heartbeats that were not forwarded, a relay is first suspected, and then forgotten.
-_DOUBT_COUNT = 3
+_SUSPECT_COUNT = 3
 _FORGET_COUNT = 10
 COPY_SECONDS = 3.0
 """A duplicate is expected for at least this long, and for at most three times as long."""
@@ -83,6 +83,6 @@ class Relays:
         # Of two servers that forward to each other, keep the one that the user listed first. A pair without a relay
         # gets the default, and so counts as suspected.
         for target in reversed(self._up):
-            if any(self._missed.get((source, target), _DOUBT_COUNT) < _DOUBT_COUNT for source in announcing):
+            if any(self._missed.get((source, target), _SUSPECT_COUNT) < _SUSPECT_COUNT for source in announcing):
                 announcing.remove(target)
         self.announcing = tuple(announcing)

@@ -64,7 +64,7 @@ class Seen(Struct, gc=False):
         self.bits = ((self.bits << count) | new_bits) & _ALL
         self.noted = self.highest
 
-    def may_have_come(self, number: int) -> bool:
+    def may_be_duplicate(self, number: int) -> bool:
         """Return whether this number was received, or is too old to check. Call note() first."""
         age = self.highest - number
         if age < 0:
@@ -93,7 +93,7 @@ class DuplicateFilter:
             return True
         seen.note()
         self._seen.move_to_end(sender)
-        if incarnation < seen.incarnation or seen.may_have_come(number):
+        if incarnation < seen.incarnation or seen.may_be_duplicate(number):
             self.duplicate_count += 1
             return False
         if number > seen.highest:

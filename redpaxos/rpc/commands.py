@@ -38,20 +38,20 @@ from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import LeaderFinder, ProposerId, answers, leads
 from redpaxos.rpc.reads import Reads
-from redpaxos.rpc.window import Guess, Room, Window
+from redpaxos.rpc.window import Reservation, SizeEstimate, Window
 
 _SEARCH_SECONDS = 0.25
 # How long an attempt waits for its response. The timeout doubles with each attempt of a call.
-_FIRST_PATIENCE_SECONDS = 0.25
-_LAST_PATIENCE_SECONDS = 2.0
+_FIRST_ATTEMPT_SECONDS = 0.25
+_MAX_ATTEMPT_SECONDS = 2.0
 # The backoff after a redirect, which also doubles.
 _FIRST_PAUSE_SECONDS = 0.02
-_LAST_PAUSE_SECONDS = 0.25
+_MAX_PAUSE_SECONDS = 0.25
 _BUSY_SECONDS = 0.25
 """A proposer that has responded to any command this recently is considered busy rather than down."""
 _STAY_SECONDS = 3.0
 """How long the client keeps sending an undecided decree to the same proposer, if that proposer follows a leader."""
-_OWNER_SECONDS = 10.0
+_OWNER_SEARCH_SECONDS = 10.0
 """How often the client searches for the owner of first ballots while it is unreachable."""
 _EXACT_COUNT = 10_000
 """The client stores the ids of this many calls with an unknown outcome. Older calls are hashed into a bitmap."""
@@ -126,7 +126,7 @@ class _Attempts:
         """Whether the command has been or may still be chosen, although the caller got no response."""
         return bool(self.open) and not self.is_answered
 
-    def hear(self, source: str, message: WireMessage) -> None:
+    def receive(self, source: str, message: WireMessage) -> None:
         """Close the attempts that got a definite response, and finish the call if the response settles it."""
         if not isinstance(message, Outcome) or self.ended.outcomes:
             return  # The message is not a response, or the call has already finished.
@@ -145,11 +145,11 @@ class _Attempts:
         # Done, undecided and forgotten apply to the whole group. Any other response is a rejection by one node, and a
         # node with different settings may still accept an open attempt.
         settles_all = message.kind in (OutcomeKind.DONE, OutcomeKind.UNDECIDED) or message.reason == FORGOTTEN_REASON
-        is_final_conflict = message.kind is OutcomeKind.CONFLICT and self.is_passed(message.last_revision)
+        is_final_conflict = message.kind is OutcomeKind.CONFLICT and self.is_past_condition(message.last_revision)
         if settles_all or is_final_conflict or not self.open:
             self.ended.finish(message)
 
-    def is_passed(self, last_revision: int) -> bool:
+    def is_past_condition(self, last_revision: int) -> bool:
         """Return whether a log whose last revision is this one can never again meet the call's condition."""
         expected = self._append.if_last_revision if self._append is not None else None
         return expected is not None and last_revision > expected
@@ -165,17 +165,17 @@ class Commands:
         self._loop = connection.loop
         self._leaders = leaders
         self._window = window
-        self._guess = Guess()  # A response contains the chosen value, which may be another client's.
+        self._estimate = SizeEstimate()  # A response contains the chosen value, which may be another client's.
         self._reads = reads
         self._only_node = only_node
         # The proposer that responded last, and when.
         self._answered: ProposerId | None = None
         self._answered_at = -math.inf
-        self._owner_sought_at = -math.inf  # When the client last searched for an unreachable owner.
+        self._owner_searched_at = -math.inf  # When the client last searched for an unreachable owner.
         self._running: dict[_Key, list[_Attempts]] = {}  # Concurrent calls may share an id.
         self._unknown = _UnknownCalls()
 
-    async def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Entry:
+    async def execute(self, group: str, request_id: str, command: Command | None, timeout: float) -> Entry:
         """Propose a command in a group, and return the chosen entry. Without a command, only look up the entry."""
         deadline = self._loop.now + timeout
         attempts = _Attempts()
@@ -185,7 +185,7 @@ class Commands:
             if str(error) != NO_QUORUM or self._only_node or not is_decree(group):
                 raise
             # NotDoneError means that no attempt is open, so it is safe to start a second call.
-            self._doubt(attempts.asked)
+            self._suspect(attempts.asked)
             leader = await self._leaders.search(leads, min(deadline, self._loop.now + _SEARCH_SECONDS))
             left_seconds = round(deadline - self._loop.now, 2)  # Rounded, because error messages include it.
             if leader in (None, attempts.asked) or left_seconds <= 0:
@@ -210,7 +210,7 @@ class Commands:
         try:
             return await self._call(LOG, append.id, append, timeout, attempts)
         except ConflictError as error:
-            if not attempts.is_passed(error.last_revision):
+            if not attempts.is_past_condition(error.last_revision):
                 self._check_other_calls((LOG, append.id), error)
             raise
 
@@ -228,21 +228,21 @@ class Commands:
         key = group, request_id
         value_bytes = sum(map(len, command.values)) if command is not None else 0
         flow_key = "entries" if group == LOG else "decrees"
-        room = Room(flow_key, value_bytes, self._guess, least_bytes=value_bytes)
+        reservation = Reservation(flow_key, value_bytes, self._estimate, min_bytes=value_bytes)
         answer_bytes = None
-        self._window.take(room)
-        asking = self._loop.start(self._keep_asking(group, request_id, command, attempts, room))
+        self._window.take(reservation)
+        asking = self._loop.start(self._keep_trying(group, request_id, command, attempts, reservation))
         # The task never returns. If it raises, the call fails with its error. A finished reply calls its `wakers`.
         asking.wakers[lambda: attempts.ended.finish(*asking.outcomes[0])] = None
-        self._connection.listen(key, attempts.hear)
-        namesakes = self._running.setdefault(key, [])
-        namesakes.append(attempts)
+        self._connection.listen(key, attempts.receive)
+        same_id_calls = self._running.setdefault(key, [])
+        same_id_calls.append(attempts)
         try:
             await self._loop.wait(attempts.ended, self._loop.now + timeout)
-            if room.turn is not None and not attempts.ended.outcomes:
-                raise self._connection.crowding(timeout)
+            if reservation.turn is not None and not attempts.ended.outcomes:
+                raise self._connection.window_timeout_error(timeout)
             if not attempts.ended.outcomes:
-                self._doubt(attempts.asked)
+                self._suspect(attempts.asked)
                 raise self._connection.silence(f"no answer within {timeout} s")
             self._answered = attempts.asked
             self._answered_at = self._loop.now
@@ -258,31 +258,31 @@ class Commands:
                 self._check_other_calls(key, error)
             raise
         finally:
-            self._connection.stop_listening(key, attempts.hear)
-            namesakes.remove(attempts)
-            if not namesakes:
+            self._connection.stop_listening(key, attempts.receive)
+            same_id_calls.remove(attempts)
+            if not same_id_calls:
                 del self._running[key]
             asking.wakers.clear()  # Otherwise the cancellation would become the outcome in `attempts`.
             self._loop.cancel(asking)
-            self._window.give_back(room, answer_bytes)
+            self._window.give_back(reservation, answer_bytes)
             if command is not None and attempts.may_succeed_unseen:
                 self._unknown.add(key)
         self._unknown.latest.pop(key, None)  # The entry settles the earlier calls with this id too.
         if group == LOG:  # Later reads of the log have to include the entry.
-            self._reads.told_revision = max(self._reads.told_revision, entries[-1].revision)
+            self._reads.seen_revision = max(self._reads.seen_revision, entries[-1].revision)
         return entries
 
-    async def _keep_asking(
-        self, group: str, request_id: str, command: LogCommand | None, attempts: _Attempts, room: Room
+    async def _keep_trying(
+        self, group: str, request_id: str, command: LogCommand | None, attempts: _Attempts, reservation: Reservation
     ) -> None:
         """Try one proposer after another until _call() cancels this task. `attempts` receives the responses."""
         loop = self._loop
         connection = self._connection
-        if room.turn is not None:
-            await self._window.wait(room, math.inf)
+        if reservation.turn is not None:
+            await self._window.wait(reservation, math.inf)
         proposer = attempts.first or self._first(group)
         stay_until = loop.now + _STAY_SECONDS
-        patience = _FIRST_PATIENCE_SECONDS
+        attempt_seconds = _FIRST_ATTEMPT_SECONDS
         pause = 0.0
         while True:
             while proposer is None:
@@ -300,27 +300,27 @@ class Commands:
             await connection.ask(
                 proposer.node,
                 message,
-                loop.now + patience,
+                loop.now + attempt_seconds,
                 group=group,
                 # Only a redirect interrupts this wait. After a final response, _call() cancels the task.
                 accept=lambda *_: attempts.is_redirected,
                 on_sent=partial(attempts.open.add, number),
             )
-            patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
+            attempt_seconds = min(2 * attempt_seconds, _MAX_ATTEMPT_SECONDS)
             is_busy = proposer == self._answered and loop.now - self._answered_at < _BUSY_SECONDS
             if attempts.is_redirected:  # The proposer is not the leader.
                 # Back off from the second redirect on, because two nodes may each believe that the other leads.
                 await loop.sleep(loop.now + pause * connection.random.uniform(0.5, 1.0))
-                pause = min(2 * pause, _LAST_PAUSE_SECONDS) if pause else _FIRST_PAUSE_SECONDS
+                pause = min(2 * pause, _MAX_PAUSE_SECONDS) if pause else _FIRST_PAUSE_SECONDS
             elif is_busy:
                 # Thousands of commands may be queued there. If each searched for another proposer, all would slow down.
                 continue
-            self._doubt(proposer)
+            self._suspect(proposer)
             proposer = None
 
-    def _doubt(self, proposer: ProposerId | None) -> None:
+    def _suspect(self, proposer: ProposerId | None) -> None:
         """Mark a proposer as suspected after a failed call, so that the next call does not start with it."""
-        self._leaders.doubt(proposer)
+        self._leaders.suspect(proposer)
         if self._answered == proposer:
             self._answered = None
 
@@ -336,9 +336,9 @@ class Commands:
         # A decree is sent to the owner. While the owner is unreachable, it is sent to any other known proposer.
         if leaders.owner is not None or other is None:
             return leaders.owner  # If that is None too, the caller searches.
-        if now - self._owner_sought_at >= _OWNER_SECONDS:
+        if now - self._owner_searched_at >= _OWNER_SEARCH_SECONDS:
             # This call does not wait for the search. Later calls benefit if the owner is back.
-            self._owner_sought_at = now
+            self._owner_searched_at = now
             self._loop.start(leaders.search(answers, now + _SEARCH_SECONDS))
         return other
 

@@ -49,7 +49,7 @@ from redpaxos.transport.base import (
     TransportError,
 )
 
-Heard: TypeAlias = tuple[str, WireMessage]
+Response: TypeAlias = tuple[str, WireMessage]
 """The node that sent a response, and the response."""
 Listener: TypeAlias = Callable[[str, WireMessage], object]
 
@@ -73,7 +73,7 @@ _TOPICS: dict[type, str] = {
 class ForeignCluster(NamedTuple):
     """A different cluster with the same name, which responds instead of the client's own cluster."""
 
-    first_heard_at: float
+    first_seen_at: float
     id: str  # Empty if that cluster has none.
 
 
@@ -93,7 +93,7 @@ class Connection:
         self.cluster_id = ""  # The only cluster that the client trusts: configured, or the first one seen.
         self.other_cluster: ForeignCluster | None = None  # Reset when the client's own cluster responds.
         self.seen_slot = 0  # All responses to this client, in any session, reflect only slots below this one.
-        self.heard_incarnation = ("", 0)  # The store and incarnation that sent the frame being dispatched.
+        self.sender_incarnation = ("", 0)  # The store and incarnation that sent the frame being dispatched.
         self.refused: Counter[str] = Counter()  # The number of rejected frames, by kind.
         self.last_error = ""  # Why the last frame could not be sent; empty if it was sent.
         self._transport = transport
@@ -116,7 +116,7 @@ class Connection:
         accept: Listener | None = None,
         repeat_seconds: float = math.inf,
         on_sent: Callable[[], object] | None = None,
-    ) -> Heard | None:
+    ) -> Response | None:
         """Send a message, and return the first response for which `accept` returns true, or None at the deadline.
 
         A failed send is retried shortly; after a successful send, the message is resent every `repeat_seconds`. With an
@@ -124,26 +124,26 @@ class Connection:
         """
         loop = self.loop
         topic = topic_of(group, message)
-        heard: Reply[Heard] = Reply()
+        response: Reply[Response] = Reply()
 
-        def hear(source: str, answer: WireMessage) -> None:
-            if heard.outcomes:
+        def on_response(source: str, answer: WireMessage) -> None:
+            if response.outcomes:
                 return  # An earlier response was accepted.
             if accept is None or accept(source, answer):
-                heard.finish((source, answer))
+                response.finish((source, answer))
 
-        self.listen(topic, hear)
+        self.listen(topic, on_response)
         try:
             while loop.now < deadline:
                 is_sent = self.send(target, group, message) if target else True
                 if is_sent and on_sent is not None:
                     on_sent()
                 seconds = repeat_seconds if is_sent else PAUSE_SECONDS
-                if await loop.wait(heard, min(deadline, loop.now + seconds)):
-                    return heard.take()
+                if await loop.wait(response, min(deadline, loop.now + seconds)):
+                    return response.take()
             return None
         finally:
-            self.stop_listening(topic, hear)
+            self.stop_listening(topic, on_response)
 
     def send(self, target: str, group: str, message: WireMessage) -> bool:
         """Publish a message.
@@ -205,7 +205,7 @@ class Connection:
         kind = NotDoneError if self.other_cluster is None else OtherClusterError
         return kind(f"{what}: {self.why_silent()} ({self.where})")
 
-    def crowding(self, timeout: float) -> NotDoneError:
+    def window_timeout_error(self, timeout: float) -> NotDoneError:
         """Return the error for a call that timed out waiting for space in the client's window."""
         advice = "make fewer concurrent large calls, or increase the timeout"
         return self.silence(f"it waited {timeout} s behind this client's other calls ({advice})")
@@ -246,10 +246,10 @@ class Connection:
             self.other_cluster = None
             self.release = min(envelope.offer or 1, RELEASE)  # To a client, `offer` is the cluster's release.
         elif not _is_report_of_new_node(envelope):
-            first_heard_at = self.loop.now if self.other_cluster is None else self.other_cluster.first_heard_at
-            self.other_cluster = ForeignCluster(first_heard_at, printable(envelope.cluster_id))
+            first_seen_at = self.loop.now if self.other_cluster is None else self.other_cluster.first_seen_at
+            self.other_cluster = ForeignCluster(first_seen_at, printable(envelope.cluster_id))
             return
-        self.heard_incarnation = (envelope.store_id, envelope.incarnation)
+        self.sender_incarnation = (envelope.store_id, envelope.incarnation)
         for group_message in envelope.messages:
             topic = topic_of(group_message.group, group_message.message)
             for listener in tuple(self._listeners.get(topic, ())):  # A copy, because a listener may stop listening.

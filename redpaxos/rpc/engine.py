@@ -37,7 +37,7 @@ class Engine:
         self.reads = Reads(self.connection, self.leaders, self.window, only_node)
         self.sessions = ClientSessions(self.connection, self.leaders, self.window, settings)
         commands = Commands(self.connection, self.leaders, self.window, self.reads, only_node)
-        self.carry_out = commands.carry_out
+        self.carry_out = commands.execute
         self.append = commands.append
         self.producer_tasks: dict[Reply[None], None] = {}  # One for each producer that has values queued.
         self.run_pass = self.loop.run_pass

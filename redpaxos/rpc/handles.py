@@ -51,8 +51,8 @@ class SessionHandle:
         check_size("operation", pending.body)
         thread = self.thread
         thread.posted_bytes += len(pending.body)  # await_room() counts these too.
-        # With `may_gather`, a busy client may delay the operation by a millisecond to batch it with others.
-        if not thread.post(thread.engine.sessions.submit, self.ttl, pending, reply=pending.reply, may_gather=True):
+        # With `may_batch`, a busy client may delay the operation by a millisecond to batch it with others.
+        if not thread.post(thread.engine.sessions.submit, self.ttl, pending, reply=pending.reply, may_batch=True):
             raise RejectedError(FORKED)  # post() fails only in a forked process.
 
     def await_room(self, timeout: float) -> None:

@@ -30,10 +30,10 @@ class ProposerId(NamedTuple):
     incarnation: int
 
 
-class _LastAnswer(NamedTuple):
+class _LastResponse(NamedTuple):
     """A proposer's most recent response."""
 
-    question: int  # The number of the client's last request before the response arrived.
+    request: int  # The number of the client's last request before the response arrived.
     proposer: ProposerId
     leader: str  # The leader according to that proposer; empty if there is none.
 
@@ -73,15 +73,15 @@ class LeaderFinder:
         # Called whenever a proposer claims to lead. ClientSessions replaces this placeholder.
         self.on_leader: Callable[[ProposerId], object] = lambda leader: None
         # The proposer that responded last, and when.
-        self.last_heard_node = ""
-        self.last_heard_at = -math.inf
+        self.last_responder = ""
+        self.last_response_at = -math.inf
         self._connection = connection
         self._loop = connection.loop
         self._owner_name = ""  # The owner's node, derived from the member list.
         # When a search last sent FindLeader. Searches that start soon afterwards share that request.
         self._asked_at = -math.inf
-        self._question_count = 0  # Numbers the requests, so that a search can skip older responses.
-        self._heard: dict[str, _LastAnswer] = {}  # By node, in the order of arrival.
+        self._request_count = 0  # Numbers the requests, so that a search can skip older responses.
+        self._responses: dict[str, _LastResponse] = {}  # By node, in the order of arrival.
         connection.listen(LEADERS, self._hear)
 
     async def search(self, wanted: Wanted, until: float, *otherwise: Wanted) -> ProposerId | None:
@@ -92,17 +92,17 @@ class LeaderFinder:
         is_asking = self._loop.now - self._asked_at >= _SHARE_SECONDS  # Otherwise share the last search's request.
         if is_asking:
             self._asked_at = self._loop.now
-            self._question_count += 1
-        question = self._question_count
+            self._request_count += 1
+        request = self._request_count
 
         def first_that(test: Wanted) -> ProposerId | None:
             """Return the first proposer that has responded since the request and matches the predicate."""
-            for answer in self._heard.values():
-                if answer.question >= question and test(answer.proposer, answer.leader):
+            for answer in self._responses.values():
+                if answer.request >= request and test(answer.proposer, answer.leader):
                     return answer.proposer
             return None
 
-        # _hear() is registered before ask()'s listener, so each response is in `_heard` before `accept` is called.
+        # _hear() is registered before ask()'s listener, so each response is in `_responses` before `accept` is called.
         if first_that(wanted) is None:
             target = PROPOSERS if is_asking else ""  # Without a target, ask() only listens.
             await self._connection.ask(target, FindLeader(), until, accept=lambda *_: first_that(wanted))
@@ -118,7 +118,7 @@ class LeaderFinder:
                 return found
         return None
 
-    def doubt(self, proposer: ProposerId | None) -> None:
+    def suspect(self, proposer: ProposerId | None) -> None:
         """Mark a proposer as suspected after a failed call, so that the next call does not start with it."""
         if self.leader == proposer:
             self.leader = None
@@ -135,9 +135,9 @@ class LeaderFinder:
         deadline = self._loop.now + timeout
 
         async def ask(until: float, is_enough: Callable[[str, WireMessage], bool]) -> bool:
-            question = FindLeader(release, leaving)
-            heard = await connection.ask(PROPOSERS, question, until, accept=is_enough, repeat_seconds=SEARCH_SECONDS)
-            return heard is not None
+            request = FindLeader(release, leaving)
+            response = await connection.ask(PROPOSERS, request, until, accept=is_enough, repeat_seconds=SEARCH_SECONDS)
+            return response is not None
 
         def is_finalized(*_: object) -> bool:
             return connection.release >= release
@@ -188,18 +188,18 @@ class LeaderFinder:
         sent until the leader gives a definite response, so that transfer() can distinguish not done from unknown.
         """
         request = TransferLeadership(transferee, next(self._connection.numbers), leader.incarnation)
-        heard = await self._connection.ask(
+        response = await self._connection.ask(
             leader.node,
             request,
             min(deadline, self._loop.now + _TRANSFER_SECONDS),
             repeat_seconds=_TRANSFER_REPEAT_SECONDS,
             on_sent=lambda: open_attempts.add(request.attempt),
         )
-        match heard:
+        match response:
             case _, LeadershipTransferred() as answer:
                 if answer.kind is OutcomeKind.REJECTED:
                     raise RejectedError(answer.reason)
-                self.doubt(leader)  # The leader may have changed, so the next call has to search.
+                self.suspect(leader)  # The leader may have changed, so the next call has to search.
                 if answer.kind is not OutcomeKind.UNKNOWN:
                     open_attempts.discard(request.attempt)
                 if answer.kind in (OutcomeKind.NOT_DONE, OutcomeKind.UNKNOWN):
@@ -219,10 +219,10 @@ class LeaderFinder:
             if message.leader != source:
                 self.leader = None  # The known leader reports that it no longer leads.
         proposer = ProposerId(source, message.incarnation)
-        self.last_heard_node = source
-        self.last_heard_at = self._loop.now
-        self._heard.pop(source, None)  # Move the new response to the end.
-        self._heard[source] = _LastAnswer(self._question_count, proposer, message.leader)
+        self.last_responder = source
+        self.last_response_at = self._loop.now
+        self._responses.pop(source, None)  # Move the new response to the end.
+        self._responses[source] = _LastResponse(self._request_count, proposer, message.leader)
         # A new leader's announcement may list no members. The owner then stays the same.
         self._owner_name = first_ballot_owner(message.members) or self._owner_name
         is_cut_off = not message.leader and self.leader is not None

@@ -5,7 +5,7 @@ Any node can serve the pages, but it may lag. A reader that reaches the end of t
 gets there. If no quorum confirms an end, the reader logs a warning and stops at the node's end, so that a sole
 surviving node can still be read.
 
-`told_revision` is the highest revision that this client has seen.
+`seen_revision` is the highest revision that this client has seen.
 """
 
 import logging
@@ -188,29 +188,29 @@ class LogReader:
             # The timeout runs only while the nodes lag and deliver nothing.
             if not is_behind:
                 budget.renew()
-            question = ReadLog(waiting, revision, waits=True)
+            request = ReadLog(waiting, revision, waits=True)
             if is_at_end and not is_behind:
                 if not follow:
                     return
-                self._thread.run(self._reads.await_page, source, LOG, question, PAGE_SECONDS)
+                self._thread.run(self._reads.await_page, source, LOG, request, PAGE_SECONDS)
             elif is_at_end:
-                self._await_revision(source, question, wanted_end - 1, budget)
+                self._await_revision(source, request, wanted_end - 1, budget)
             # If the node lags, the next read gets the remaining budget, but at least enough time for one page.
             seconds = max(budget.left, min(timeout, PAGE_SECONDS)) if is_behind else timeout
 
-    def _await_revision(self, source: str, question: ReadLog, wanted: int, budget: TimeBudget) -> None:
+    def _await_revision(self, source: str, request: ReadLog, wanted: int, budget: TimeBudget) -> None:
         """Wait briefly for a lagging node to get more entries, and switch to the leader if it does not.
 
         Raises NotDoneError once the budget is used up.
         """
         left = budget.left
-        page = self._thread.run(self._reads.await_page, source, LOG, question, min(left / 2, _BEHIND_SECONDS))
+        page = self._thread.run(self._reads.await_page, source, LOG, request, min(left / 2, _BEHIND_SECONDS))
         if page is None:
             self._give_up_on(source, f"revision {wanted}", left, budget)
 
     def _give_up_on(self, source: str, missing: str, left: float, budget: TimeBudget) -> None:
         """Switch to reading from the leader. Raises NotDoneError if no time is `left`."""
-        self._thread.run(self._reads.leave_for_leader, source)
+        self._thread.run(self._reads.switch_to_leader, source)
         if not left:
             problem = f"node {source} has not learned {missing} within {budget.timeout} s"
             raise NotDoneError(f"{problem}, though another node has; try again ({self._thread.where})")
@@ -298,15 +298,15 @@ class LogReader:
 
     def _wanted_end(self, end: _End, node: str) -> int:
         """Return the revision that a read must reach. Unless it names a node, that covers all this client has seen."""
-        return end.position if node else max(end.position, self._reads.told_revision + 1)
+        return end.position if node else max(end.position, self._reads.seen_revision + 1)
 
-    def _end(self, question: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool) -> _End:
+    def _end(self, request: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool) -> _End:
         """Create the end of a new read, in the unit of the request. This does not contact a quorum yet."""
 
         def confirm() -> int | None:
             if node and not needs_quorum:
                 return 0  # One node's view ends where that node's log does.
-            page = self._confirmed(question, node, timeout, needs_quorum=needs_quorum)
+            page = self._confirmed(request, node, timeout, needs_quorum=needs_quorum)
             if page is None:
                 return None
             return page.end_slot if isinstance(page, SlotsPage) else page.end_revision
@@ -314,7 +314,7 @@ class LogReader:
         return _End(confirm)
 
     def _confirmed(
-        self, question: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool
+        self, request: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool
     ) -> LogPage | SlotsPage | LogStart | None:
         """Return a page that a quorum confirms. Without one, return None, or raise NotDoneError if `needs_quorum`."""
         seconds = timeout
@@ -322,7 +322,7 @@ class LogReader:
             # A program that repeatedly reads a sole surviving node waits long only the first time.
             has_just_waited = time.monotonic() - self._unconfirmed_at < _QUORUM_SECONDS
             seconds = min(timeout, PAGE_SECONDS if has_just_waited else _QUORUM_SECONDS)
-        page = self._thread.run(self._reads.confirmed_page, question, node, seconds)
+        page = self._thread.run(self._reads.confirmed_page, request, node, seconds)
         self._unconfirmed_at = time.monotonic() if page is None else -math.inf
         if page is None and needs_quorum:
             advice = "redpaxos status shows which nodes are down"
@@ -333,19 +333,19 @@ class LogReader:
         """Return the responding node, and its page of the group's entries from this revision on."""
         check_type("node", node or "", str)
         # The response echoes the number, so a random number distinguishes it from responses to other requests.
-        question = ReadLog(secrets.randbits(60), revision)
+        request = ReadLog(secrets.randbits(60), revision)
         return read_within(
             self._thread,
             timeout,
-            lambda left: self._thread.run(self._reads.read_page, group, question, LogPage, node, left),
+            lambda left: self._thread.run(self._reads.read_page, group, request, LogPage, node, left),
         )
 
     def _slots(self, slot: int, node: str, timeout: float) -> tuple[str, SlotsPage]:
         """Return the responding node, and its page of the log's slots from this one on."""
         check_type("node", node or "", str)
-        question = ReadSlots(secrets.randbits(60), slot)
+        request = ReadSlots(secrets.randbits(60), slot)
         return read_within(
             self._thread,
             timeout,
-            lambda left: self._thread.run(lambda: self._reads.read_page(LOG, question, SlotsPage, node, left)),
+            lambda left: self._thread.run(lambda: self._reads.read_page(LOG, request, SlotsPage, node, left)),
         )

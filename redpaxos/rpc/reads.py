@@ -22,11 +22,11 @@ from redpaxos.paxos.messages.log import LogStart, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
 from redpaxos.paxos.releases import ROOM_RELEASE
-from redpaxos.rpc.connection import Connection, Heard
+from redpaxos.rpc.connection import Connection, Response
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, answers, leads
 from redpaxos.rpc.loop import Work
-from redpaxos.rpc.window import Guess, Room, Window
+from redpaxos.rpc.window import Reservation, SizeEstimate, Window
 
 Page = TypeVar("Page", LogPage, SlotsPage)
 
@@ -41,14 +41,14 @@ Consistency = Literal["linearizable", "session", "stale"]
 PAGE_SECONDS = 1.0
 """How long the client waits for one node's page of the log."""
 # How long a read waits for one node. The timeout doubles with each attempt.
-_FIRST_PATIENCE_SECONDS = 0.25
-_LAST_PATIENCE_SECONDS = 2.0
+_FIRST_ATTEMPT_SECONDS = 0.25
+_MAX_ATTEMPT_SECONDS = 2.0
 # The backoff after a node declines a read. For a watch, it doubles each time.
 _FIRST_PAUSE_SECONDS = 0.02
-_LAST_PAUSE_SECONDS = 2.0
+_MAX_PAUSE_SECONDS = 2.0
 _WATCH_SECONDS = 2.0
 """How long a watch waits for one node. A node responds sooner than this, even if nothing has changed."""
-_LEAST_ANSWER_BYTES = 1024
+_MIN_ANSWER_BYTES = 1024
 _UNLIMITED_ANSWER_BYTES = 256 * 1024
 """The minimum reservation for a response that nodes send regardless of size: a log page, or any before ROOM_RELEASE."""
 _SLOW_BYTES_PER_SECOND = 4 * 1024 * 1024
@@ -65,17 +65,19 @@ class Reads:
         self._loop = connection.loop
         self._leaders = leaders
         self._window = window
-        self._guesses: defaultdict[str, Guess] = defaultdict(Guess)  # By machine.
+        self._estimates: defaultdict[str, SizeEstimate] = defaultdict(SizeEstimate)  # By machine.
         self._watch_count = 0  # The number of watches that are waiting on nodes.
         # The long polls for a log entry, by node, group and revision. Each reply receives the response.
-        self._log_waits: dict[Hashable, Reply[Heard | None]] = {}
+        self._log_waits: dict[Hashable, Reply[Response | None]] = {}
         self._only_node = only_node
         self._any_node = ""  # The node for reads that need no leader, as long as it responds.
         # Toggled whenever a watch fails: an arbitrary node may lag, and the leader may have no capacity for watches.
         self._waits_at_leader = False
         # The highest log revision that this client has seen. Some nodes may not have it yet.
-        self.told_revision = 0
-        self.patience_seconds = math.inf  # A watch fails once only a foreign cluster has responded this long.
+        self.seen_revision = 0
+        self.foreign_cluster_timeout_seconds = (
+            math.inf
+        )  # A watch fails once only a foreign cluster has responded this long.
 
     async def ask(self, machine: str, question: bytes, consistency: Consistency, node: str, timeout: float) -> bytes:
         """Query a state machine, on `node` if given, and return the result.
@@ -88,19 +90,19 @@ class Reads:
         # reflected.
         from_slot = connection.seen_slot if consistency == "session" else 0
         read = Read(next(connection.numbers), machine, question, is_linearizable, from_slot=from_slot)
-        least_bytes = _LEAST_ANSWER_BYTES if connection.release >= ROOM_RELEASE else _UNLIMITED_ANSWER_BYTES
+        min_bytes = _MIN_ANSWER_BYTES if connection.release >= ROOM_RELEASE else _UNLIMITED_ANSWER_BYTES
         flow_key = node, machine, consistency  # A node may be able to serve one kind of read but not another.
-        room = Room(flow_key, len(question), self._guesses[machine], least_bytes)
+        reservation = Reservation(flow_key, len(question), self._estimates[machine], min_bytes)
         answer_bytes = None
-        self._window.take(room)
+        self._window.take(reservation)
         try:
-            body = await self._keep_asking(room, read, node, timeout)
+            body = await self._keep_trying(reservation, read, node, timeout)
             answer_bytes = len(body)
             return body
         finally:
-            self._window.give_back(room, answer_bytes)
+            self._window.give_back(reservation, answer_bytes)
 
-    async def _keep_asking(self, room: Room, read: Read, node: str, timeout: float) -> bytes:
+    async def _keep_trying(self, reservation: Reservation, read: Read, node: str, timeout: float) -> bytes:
         """Wait for the reservation, and then try one node after another until one responds."""
         window = self._window
         loop = self._loop
@@ -108,36 +110,36 @@ class Reads:
         needs_leader = read.linearizable and not node
         began = loop.now
         deadline = began + timeout
-        patience = _FIRST_PATIENCE_SECONDS
+        attempt_seconds = _FIRST_ATTEMPT_SECONDS
         has_failed = False
         was_declined = False  # Whether a node has declined the read.
         delay = ""  # What the read is waiting for, if a node reported that.
         while loop.now < deadline:
-            if room.turn is not None and not await window.wait(room, deadline):
-                raise self._connection.crowding(timeout)
+            if reservation.turn is not None and not await window.wait(reservation, deadline):
+                raise self._connection.window_timeout_error(timeout)
             leader = leaders.leader if needs_leader else None
             target = leader.node if leader is not None else node
-            heard = None
+            response = None
             if not target:
-                leader, target, heard = await self._search(read, deadline, has_failed=has_failed)
-            if heard is None:
-                others_bytes = window.used_bytes - room.request_bytes - room.answer_bytes
-                until = min(deadline, loop.now + patience + others_bytes / _SLOW_BYTES_PER_SECOND)
-                heard = await self._send(target, read, room.answer_bytes, until)
-            answer = self._answer_in(heard)
+                leader, target, response = await self._search(read, deadline, has_failed=has_failed)
+            if response is None:
+                others_bytes = window.used_bytes - reservation.request_bytes - reservation.answer_bytes
+                until = min(deadline, loop.now + attempt_seconds + others_bytes / _SLOW_BYTES_PER_SECOND)
+                response = await self._send(target, read, reservation.answer_bytes, until)
+            answer = self._answer_in(response)
             if answer is not None:
                 if answer.known:
                     return answer.body
                 if answer.needed_bytes:
-                    window.enlarge(room, answer.needed_bytes)
+                    window.enlarge(reservation, answer.needed_bytes)
                     continue
                 was_declined = True
                 delay = answer.delay or delay
                 await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
             # This node did not serve the read, so the next attempt searches again.
-            leaders.doubt(leader)
+            leaders.suspect(leader)
             self.leave(target)
-            patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
+            attempt_seconds = min(2 * attempt_seconds, _MAX_ATTEMPT_SECONDS)
             has_failed = True
         if delay:
             problem = f"no answer within {timeout} s, because {delay}"
@@ -147,14 +149,14 @@ class Reads:
             advice = "redpaxos status shows the leader, and which nodes have no state"
             raise NotDoneError(f"{asked} answer within {timeout} s: {advice} ({self._connection.where})")
         # A proposer has responded during this call, so the connection works, and only a leader is missing.
-        if needs_leader and leaders.last_heard_at >= began:
-            problem = f"no quorum answered within {timeout} s, though node {leaders.last_heard_node} is up"
+        if needs_leader and leaders.last_response_at >= began:
+            problem = f"no quorum answered within {timeout} s, though node {leaders.last_responder} is up"
             raise NotDoneError(f"{problem}: redpaxos status shows which nodes are down ({self._connection.where})")
         raise self._silence(f"node {node}" if node else "any node", timeout)
 
     async def _search(
         self, read: Read, deadline: float, *, has_failed: bool
-    ) -> tuple[ProposerId | None, str, Heard | None]:
+    ) -> tuple[ProposerId | None, str, Response | None]:
         """Return the leader if the read needs it, the node to try, and any late response to an earlier attempt.
 
         The response to a search is queued behind everything that Redis has buffered for this client. A response that
@@ -194,7 +196,7 @@ class Reads:
                 return answer.body
             # A cluster with the same name but another id may have replaced this client's, for example after a restore.
             other = self._connection.other_cluster
-            if other is not None and loop.now - other.first_heard_at >= self.patience_seconds:
+            if other is not None and loop.now - other.first_seen_at >= self.foreign_cluster_timeout_seconds:
                 raise self._connection.silence("the watch has ended")
             # The watch failed on this node, so the next attempt switches between the leader and an arbitrary node.
             if self._any_node == target:
@@ -202,7 +204,7 @@ class Reads:
                 self._waits_at_leader = not self._waits_at_leader
             if answer is not None:  # The node has no capacity for the query.
                 await loop.sleep(min(deadline, loop.now + pause * self._connection.random.uniform(0.5, 1.0)))
-                pause = min(2 * pause, _LAST_PAUSE_SECONDS)
+                pause = min(2 * pause, _MAX_PAUSE_SECONDS)
         return None
 
     async def _wait_at(self, node: str, read: Read, deadline: float) -> Answer | None:
@@ -211,19 +213,21 @@ class Reads:
         self._watch_count += 1
         try:
             allowance = self._window.allowance(self._watch_count)
-            heard = await self._send(node, read, allowance, min(deadline, loop.now + _WATCH_SECONDS))
+            response = await self._send(node, read, allowance, min(deadline, loop.now + _WATCH_SECONDS))
         finally:
             self._watch_count -= 1
-        answer = self._answer_in(heard)
+        answer = self._answer_in(response)
         while answer is not None and answer.needed_bytes:
             # More changes may occur meanwhile, so reserve twice the size.
-            with self._room((node, "watches"), 2 * answer.needed_bytes) as room:
-                await self._window.wait(room, deadline)  # At the deadline nothing is sent.
-                heard = await self._send(node, read, room.answer_bytes, min(deadline, loop.now + _WATCH_SECONDS))
-            answer = self._answer_in(heard)
+            with self._reserve((node, "watches"), 2 * answer.needed_bytes) as reservation:
+                await self._window.wait(reservation, deadline)  # At the deadline nothing is sent.
+                response = await self._send(
+                    node, read, reservation.answer_bytes, min(deadline, loop.now + _WATCH_SECONDS)
+                )
+            answer = self._answer_in(response)
         return answer
 
-    def _send(self, node: str, read: Read, room_bytes: int, until: float) -> Work[Heard | None]:
+    def _send(self, node: str, read: Read, room_bytes: int, until: float) -> Work[Response | None]:
         """Send a read to one node, once. Include the size limit for the response, if the cluster supports that."""
         if self._connection.release >= ROOM_RELEASE:
             read = replace(read, room_bytes=room_bytes)
@@ -240,8 +244,8 @@ class Reads:
         read = Read(next(self._connection.numbers), machine, question, linearizable=False, waits=True)
         answer = None
         try:
-            heard = await self._connection.ask(node, read, until)
-            answer = self._answer_in(heard)
+            response = await self._connection.ask(node, read, until)
+            answer = self._answer_in(response)
         finally:
             if answer is None and node:
                 # Cancel the query with an empty one of the same number, so that the node wakes another client instead.
@@ -261,9 +265,9 @@ class Reads:
         Raises NotDoneError if no node responds.
         """
         deadline = self._loop.now + timeout
-        with self._room((node, "pages"), _UNLIMITED_ANSWER_BYTES) as room:
-            if not await self._window.wait(room, deadline):
-                raise self._connection.crowding(timeout)
+        with self._reserve((node, "pages"), _UNLIMITED_ANSWER_BYTES) as reservation:
+            if not await self._window.wait(reservation, deadline):
+                raise self._connection.window_timeout_error(timeout)
             while self._loop.now < deadline:
                 source = node or self._only_node or await self._find_any(deadline)
                 page = await self.await_page(source, group, question, min(deadline - self._loop.now, PAGE_SECONDS))
@@ -282,25 +286,25 @@ class Reads:
         loop = self._loop
         deadline = loop.now + timeout
         node = node or self._only_node
-        patience = _FIRST_PATIENCE_SECONDS
+        attempt_seconds = _FIRST_ATTEMPT_SECONDS
         while loop.now < deadline:
             leader = None
             if not node:
                 leader = self._leaders.leader or await self._leaders.find(leads, deadline)
             # A search that finds no leader has used up the time, so nothing is sent in that case.
             target = leader.node if leader is not None else node
-            page = await self._page_after_read(target, question, patience, deadline)
+            page = await self._page_after_read(target, question, attempt_seconds, deadline)
             if isinstance(page, LogPage | SlotsPage | LogStart):
                 return page
-            self._leaders.doubt(leader)
+            self._leaders.suspect(leader)
             await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
-            patience = min(2 * patience, _LAST_PATIENCE_SECONDS)
+            attempt_seconds = min(2 * attempt_seconds, _MAX_ATTEMPT_SECONDS)
         if self._connection.other_cluster is not None:
             raise self._silence("a quorum", timeout)
         return None
 
     async def _page_after_read(
-        self, node: str, question: ReadLog | ReadSlots, patience: float, deadline: float
+        self, node: str, question: ReadLog | ReadSlots, attempt_seconds: float, deadline: float
     ) -> WireMessage | None:
         """Send one node a linearizable read, and then request the page, without retries.
 
@@ -310,13 +314,13 @@ class Reads:
         incarnations = []
 
         def note_incarnation(*_: object) -> bool:
-            incarnations.append(connection.heard_incarnation)
+            incarnations.append(connection.sender_incarnation)
             return True
 
         async def ask(message: WireMessage) -> WireMessage | None:
-            until = min(deadline, self._loop.now + patience)
-            heard = await connection.ask(node, message, until, accept=note_incarnation)
-            return heard[1] if heard is not None else None
+            until = min(deadline, self._loop.now + attempt_seconds)
+            response = await connection.ask(node, message, until, accept=note_incarnation)
+            return response[1] if response is not None else None
 
         answer = await ask(Read(next(connection.numbers), KEY_VALUE, _NO_KEYS, linearizable=True))
         # A node without a key-value store reports that in the body, but only after the quorum has confirmed the read.
@@ -324,8 +328,8 @@ class Reads:
         if not is_confirmed:
             return None
         # A new number ensures that a late response to an earlier attempt does not match this request.
-        with self._room((node, "pages"), _UNLIMITED_ANSWER_BYTES) as room:
-            await self._window.wait(room, deadline)  # At the deadline nothing is sent.
+        with self._reserve((node, "pages"), _UNLIMITED_ANSWER_BYTES) as reservation:
+            await self._window.wait(reservation, deadline)  # At the deadline nothing is sent.
             page = await ask(replace(question, number=next(connection.numbers)))
         # Learned slots are not synced, so a node that has restarted between its two responses may have lost some.
         has_restarted = incarnations[0] != incarnations[-1]
@@ -337,10 +341,10 @@ class Reads:
         """Request a page from one node, without retries. Return None on timeout."""
         until = self._loop.now + timeout
         if isinstance(question, ReadLog) and question.waits:
-            heard = await self._await_entry(node, group, question, until)
+            response = await self._await_entry(node, group, question, until)
         else:
-            heard = await self._connection.ask(node, question, until, group=group)
-        match heard:
+            response = await self._connection.ask(node, question, until, group=group)
+        match response:
             case None:
                 return None
             case _, LogStart(first_revision=first):  # The node no longer has the requested entries.
@@ -348,10 +352,10 @@ class Reads:
             case _, page:
                 entries = page.entries if isinstance(page, LogPage) else ()
                 if group == LOG and entries:
-                    self.told_revision = max(self.told_revision, entries[-1].revision)
+                    self.seen_revision = max(self.seen_revision, entries[-1].revision)
                 return page
 
-    async def _await_entry(self, node: str, group: str, question: ReadLog, until: float) -> Heard | None:
+    async def _await_entry(self, node: str, group: str, question: ReadLog, until: float) -> Response | None:
         """Long-poll a node for an entry, or share the response to an identical request.
 
         A long poll reserves no window space, because it may wait a long time. A new entry must therefore be sent only
@@ -361,24 +365,24 @@ class Reads:
         while (shared := self._log_waits.get(key)) is not None:
             if not await self._loop.wait(shared, until):
                 return None
-            if (heard := shared.take()) is not None:
-                return heard
+            if (response := shared.take()) is not None:
+                return response
         shared = Reply()
         self._log_waits[key] = shared
-        heard = None
+        response = None
         try:
-            heard = await self._connection.ask(node, question, until, group=group)
+            response = await self._connection.ask(node, question, until, group=group)
         finally:
             del self._log_waits[key]
-            shared.finish(heard)
-        return heard
+            shared.finish(response)
+        return response
 
     def leave(self, node: str) -> None:
         """Stop using this node after a failed read, so that the next read searches for a node."""
         if self._any_node == node:
             self._any_node = ""
 
-    async def leave_for_leader(self, node: str) -> None:
+    async def switch_to_leader(self, node: str) -> None:
         """Send the next reads to the leader, because this node keeps lagging and might again respond first."""
         self.leave(node)
         await self._find_any(self._loop.now + SEARCH_SECONDS, prefers_leader=True)
@@ -397,23 +401,23 @@ class Reads:
         return self._any_node
 
     @contextmanager
-    def _room(self, flow_key: Hashable, answer_bytes: int) -> Iterator[Room]:
+    def _reserve(self, flow_key: Hashable, answer_bytes: int) -> Iterator[Reservation]:
         """Request window space for a response of this size, and release it on exit."""
-        room = Room(flow_key, 0, Guess(answer_bytes))
-        self._window.take(room)
+        reservation = Reservation(flow_key, 0, SizeEstimate(answer_bytes))
+        self._window.take(reservation)
         try:
-            yield room
+            yield reservation
         finally:
-            self._window.give_back(room)
+            self._window.give_back(reservation)
 
-    def _answer_in(self, heard: Heard | None) -> Answer | None:
+    def _answer_in(self, response: Response | None) -> Answer | None:
         """Extract the Answer from a response, if any.
 
         Raises RejectedError if it says that no node can serve the query.
         """
-        if heard is None:
+        if response is None:
             return None
-        _, answer = heard
+        _, answer = response
         if not isinstance(answer, Answer):
             return None
         if answer.known:

@@ -26,7 +26,7 @@ from redpaxos.errors import CLOSED, FORKED, NotDoneError, OutcomeUnknownError, R
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Codec, Secret
 from redpaxos.paxos.messages.wire import WireMessage
-from redpaxos.rpc.connection import Heard, topic_of
+from redpaxos.rpc.connection import Response, topic_of
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import (
     CLIENT_THREAD,
@@ -48,9 +48,9 @@ T = TypeVar("T")
 
 _REPEAT_SECONDS = 0.25
 """answers() resends its request after this long without a response."""
-_GATHER_COUNT = 8
+_BATCH_COUNT = 8
 """With this many operations in flight, the client briefly delays new ones to send them in a batch."""
-_GATHER_SECONDS = 0.001
+_BATCH_SECONDS = 0.001
 _FLUSH_MARGIN_SECONDS = 1.0
 """Process exit waits this much longer than a flush, so that the flush can log its failure."""
 _CANNOT_WAIT = (
@@ -62,7 +62,7 @@ _CANNOT_WAIT = (
 class _Link(NamedTuple):
     """One response in a linked list of replies, which passes responses to a caller without a lock."""
 
-    heard: Heard
+    response: Response
     following: "Reply[_Link | None]"  # Receives the next link, or None at the end of the list.
 
 
@@ -85,7 +85,7 @@ class ClientThread:
         codec = Codec(cluster, secret)
         self.engine = Engine(transport, cluster, self.name, codec=codec, random=random, only_node=only_node)
         self.engine.connection.cluster_id = cluster_id
-        self.engine.reads.patience_seconds = self._timeout
+        self.engine.reads.foreign_cluster_timeout_seconds = self._timeout
         self.locks = ClientLocks(self.engine.loop)
         self.transport = transport
         self.where = self.engine.connection.where  # The cluster and its servers, for errors and reprs.
@@ -101,10 +101,11 @@ class ClientThread:
         # Each entry holds a function, its arguments, and the reply to fail if the function is never called.
         self.inbox: deque[tuple[Callable[..., object], tuple[Any, ...], Reply[Any] | None]] = deque()
         self.posted_bytes = 0  # The approximate size of the operations in the inbox.
-        # The thread numbers its sleeps, and a caller records which one it interrupted, so many posts cause one wakeup.
+        # The thread numbers its sleeps, and a caller records which one it interrupted. Many posts thus cause one
+        # wakeup.
         self._sleep_count = 1
         self._woken_count = 0
-        self._is_gathering = False  # Whether the thread wakes soon by itself, so that operations need not wake it.
+        self._is_batching = False  # Whether the thread wakes soon by itself, so that operations need not wake it.
 
         self._is_guest = False
         bell = Bell()
@@ -156,11 +157,11 @@ class ClientThread:
     # ---- for callers -------------------------------------------------------------------------------------------------
 
     def post(
-        self, act: Callable[..., object], *arguments: Any, reply: Reply[Any] | None = None, may_gather: bool = False
+        self, act: Callable[..., object], *arguments: Any, reply: Reply[Any] | None = None, may_batch: bool = False
     ) -> bool:
         """Schedule `act` on the client's thread, after everything posted earlier. Returns False in a forked child.
 
-        If the client has shut down, `reply` fails with NotDoneError instead. With `may_gather`, `act` may be delayed by
+        If the client has shut down, `reply` fails with NotDoneError instead. With `may_batch`, `act` may be delayed by
         a millisecond for batching while many operations are in flight.
         """
         if os.getpid() != self._process:
@@ -172,7 +173,7 @@ class ClientThread:
             return True
         sleep_count = self._sleep_count
         is_woken = sleep_count == self._woken_count
-        wakes_in_time = may_gather and self._is_gathering
+        wakes_in_time = may_batch and self._is_batching
         if not is_woken and not wakes_in_time:
             self._wake()
             # Set this after waking, so that if an exception intervenes, the next caller wakes the thread.
@@ -213,7 +214,7 @@ class ClientThread:
         if not can_wait():
             raise NotDoneError(f"the call was not made, because {_CANNOT_WAIT}")
 
-    def answers(self, target: str, message: WireMessage, timeout: float) -> Iterator[Heard]:
+    def answers(self, target: str, message: WireMessage, timeout: float) -> Iterator[Response]:
         """Resend a request until there is a response, and yield every response that arrives within `timeout` seconds.
 
         Raises NotDoneError if nothing could be sent.
@@ -254,7 +255,7 @@ class ClientThread:
             self.start(task, ask)
             while (link := self.result_of(unread)) is not None:
                 unread = link.following
-                yield link.heard
+                yield link.response
         finally:
             self.post(loop.cancel, task)
 
@@ -300,7 +301,7 @@ class ClientThread:
         loop = self.engine.loop
         inbox = self.inbox
         has_new_operations = self.posted_bytes > 0
-        self._is_gathering = False
+        self._is_batching = False
         self.posted_bytes = 0
         loop.now = time.monotonic()
         for _ in range(len(inbox)):  # Later posts wait an iteration, so busy callers cannot starve the engine.
@@ -316,9 +317,9 @@ class ClientThread:
         # Increment the count before checking the inbox, so that a post is either seen here or wakes the thread.
         self._sleep_count += 1
         # A busy client wakes again shortly, so the operations that arrive until then are sent in one batch.
-        self._is_gathering = has_new_operations and self.engine.sessions.open_count >= _GATHER_COUNT
+        self._is_batching = has_new_operations and self.engine.sessions.open_count >= _BATCH_COUNT
         seconds = 0.0 if inbox else due - time.monotonic()
-        return min(seconds, _GATHER_SECONDS) if self._is_gathering else seconds
+        return min(seconds, _BATCH_SECONDS) if self._is_batching else seconds
 
     def end(self) -> None:
         """Fail all calls, reject later ones, and close the transport. This is idempotent."""
@@ -352,11 +353,11 @@ class ClientThread:
 
     def _deliver(self, channel: str, payload: bytes) -> None:
         """Queue a payload from the transport for the engine's next iteration."""
-        hear = self.engine.connection.hear
+        receive = self.engine.connection.hear
         if self._is_guest:
-            self.inbox.append((hear, (channel, payload), None))  # The host runs the loop after a delivery.
+            self.inbox.append((receive, (channel, payload), None))  # The host runs the loop after a delivery.
         else:
-            self.post(hear, channel, payload)
+            self.post(receive, channel, payload)
 
     def _refuse_posted(self) -> None:
         """Drain the inbox of a client that has shut down, and fail each reply with NotDoneError."""

@@ -24,9 +24,9 @@ from msgspec import Struct
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.loop import Loop
 
-FIRST_GUESS_BYTES = 512 * 1024
+FIRST_ESTIMATE_BYTES = 512 * 1024
 """The estimate before any response has arrived. The window then fits a few values of the maximum size."""
-_LEAST_ALLOWANCE_BYTES = 256
+_MIN_ALLOWANCE_BYTES = 256
 """Enough for a response that reports no changes."""
 
 
@@ -37,28 +37,28 @@ class RequestFlow(Protocol):
         """Send the waiting requests that fit, and return whether others are still waiting."""
 
 
-class Guess:
+class SizeEstimate:
     """An estimate of the size of the next response of some kind."""
 
-    def __init__(self, size_bytes: int = FIRST_GUESS_BYTES) -> None:
+    def __init__(self, size_bytes: int = FIRST_ESTIMATE_BYTES) -> None:
         self.size_bytes = size_bytes
 
-    def learn(self, answer_bytes: int, *, is_crowded: bool) -> None:
+    def learn(self, answer_bytes: int, *, is_contended: bool) -> None:
         """Grow immediately after a larger response. Shrink slowly, and only while other requests wait for space.
 
         Thus a client that has made one call at a time for hours is still conservative at the start of a sudden burst.
         """
-        kept_bytes = self.size_bytes * 7 // 8 if is_crowded else self.size_bytes
+        kept_bytes = self.size_bytes * 7 // 8 if is_contended else self.size_bytes
         self.size_bytes = max(kept_bytes, answer_bytes * 5 // 4)
 
 
-class Room(Struct, eq=False):
-    """The window space of one request. The response gets the size in `guess`, and at least `least_bytes`."""
+class Reservation(Struct, eq=False):
+    """The window space of one request. The response gets the size in `estimate`, and at least `min_bytes`."""
 
     flow_key: Hashable  # Requests with the same key form a flow.
     request_bytes: int
-    guess: Guess
-    least_bytes: int = 0
+    estimate: SizeEstimate
+    min_bytes: int = 0
     answer_bytes: int = 0  # The space for the response, once it is reserved.
     turn: Reply[None] | None = None  # Set while the request waits for space; finished when it is granted.
 
@@ -78,7 +78,7 @@ class Window:
         self._is_offer_due = False
         # For the flows of tasks, by key: the number of granted requests, if any, and the waiting requests, if any.
         self._taken_counts: dict[Hashable, int] = {}
-        self._queues: dict[Hashable, _RoomQueue] = {}
+        self._queues: dict[Hashable, _ReservationQueue] = {}
 
     @property
     def may_overdraw(self) -> bool:
@@ -95,86 +95,86 @@ class Window:
 
         The allowances of 10,000 watches add up to about one window.
         """
-        return max(self.limit_bytes // 16 // watch_count, _LEAST_ALLOWANCE_BYTES)
+        return max(self.limit_bytes // 16 // watch_count, _MIN_ALLOWANCE_BYTES)
 
     # ---- the requests of tasks ---------------------------------------------------------------------------------------
 
-    def take(self, room: Room) -> None:
+    def take(self, reservation: Reservation) -> None:
         """Reserve space for a request, or queue the request until there is space."""
-        key = room.flow_key
-        answer_bytes = max(room.guess.size_bytes, room.least_bytes)
-        used_bytes = self.used_bytes + room.request_bytes + answer_bytes
+        key = reservation.flow_key
+        answer_bytes = max(reservation.estimate.size_bytes, reservation.min_bytes)
+        used_bytes = self.used_bytes + reservation.request_bytes + answer_bytes
         if not self.turns and used_bytes <= self.limit_bytes:
             # The common case: no request is waiting.
-            room.answer_bytes = answer_bytes
+            reservation.answer_bytes = answer_bytes
             self.used_bytes = used_bytes
             self._taken_counts[key] = self._taken_counts.get(key, 0) + 1
         else:
-            self._queue_up(room).take_turn()
+            self._queue_up(reservation).take_turn()
 
-    async def wait(self, room: Room, deadline: float) -> bool:
+    async def wait(self, reservation: Reservation, deadline: float) -> bool:
         """Wait until the reservation is granted, and return True. Return False at the deadline."""
-        return room.turn is None or await self._loop.wait(room.turn, deadline)
+        return reservation.turn is None or await self._loop.wait(reservation.turn, deadline)
 
-    def give_back(self, room: Room, answer_bytes: int | None = None) -> None:
+    def give_back(self, reservation: Reservation, answer_bytes: int | None = None) -> None:
         """Release a reservation, or remove it from its queue. The size of the response updates the estimate."""
-        key = room.flow_key
+        key = reservation.flow_key
         if answer_bytes is not None:
-            room.guess.learn(answer_bytes, is_crowded=key in self._queues)
-        if room.turn is None:
-            self.used_bytes -= room.request_bytes + room.answer_bytes
+            reservation.estimate.learn(answer_bytes, is_contended=key in self._queues)
+        if reservation.turn is None:
+            self.used_bytes -= reservation.request_bytes + reservation.answer_bytes
             self._taken_counts[key] -= 1
             if not self._taken_counts[key]:
                 del self._taken_counts[key]
         else:
-            del self._queues[key].rooms[room]
+            del self._queues[key].reservations[reservation]
         if self.turns:
             self.offer_soon()
 
-    def enlarge(self, room: Room, answer_bytes: int) -> None:
+    def enlarge(self, reservation: Reservation, answer_bytes: int) -> None:
         """Replace a reservation with one that fits a response of this size, ahead of the flow's other requests."""
-        self.give_back(room, answer_bytes)
-        room.least_bytes = answer_bytes * 5 // 4  # The response may grow meanwhile.
-        queue = self._queue_up(room)
-        queue.rooms.move_to_end(room, last=False)
+        self.give_back(reservation, answer_bytes)
+        reservation.min_bytes = answer_bytes * 5 // 4  # The response may grow meanwhile.
+        queue = self._queue_up(reservation)
+        queue.reservations.move_to_end(reservation, last=False)
         queue.take_turn()
 
-    def _queue_up(self, room: Room) -> "_RoomQueue":
+    def _queue_up(self, reservation: Reservation) -> "_ReservationQueue":
         """Append a request to the queue of its flow."""
-        key = room.flow_key
+        key = reservation.flow_key
         if key not in self._queues:
-            self._queues[key] = _RoomQueue(partial(self._serve, key))
-        room.turn = Reply()
-        self._queues[key].rooms[room] = None
+            self._queues[key] = _ReservationQueue(partial(self._serve, key))
+        reservation.turn = Reply()
+        self._queues[key].reservations[reservation] = None
         return self._queues[key]
 
     def _serve(self, key: Hashable) -> bool:
         """Grant space to the waiting requests of one flow that fit, and return whether others are still waiting."""
         queue = self._queues[key]
         free_bytes = self.free_bytes(queue)
-        while queue.rooms:
-            room = next(iter(queue.rooms))
-            room.answer_bytes = max(room.guess.size_bytes, room.least_bytes)
-            size_bytes = room.request_bytes + room.answer_bytes
+        while queue.reservations:
+            reservation = next(iter(queue.reservations))
+            reservation.answer_bytes = max(reservation.estimate.size_bytes, reservation.min_bytes)
+            size_bytes = reservation.request_bytes + reservation.answer_bytes
             fits = size_bytes <= free_bytes or (key not in self._taken_counts and self.may_overdraw)
             if not fits:
                 self.await_turn(queue)
                 return True
-            del queue.rooms[room]
+            del queue.reservations[reservation]
             free_bytes -= size_bytes
-            self._grant(room)
+            self._grant(reservation)
             self.end_turn(queue)
         del self._queues[key]
         self.end_turn(queue)
         return False
 
-    def _grant(self, room: Room) -> None:
+    def _grant(self, reservation: Reservation) -> None:
         """Account for the space of a queued request, and wake its task."""
-        assert room.turn is not None
-        self.used_bytes += room.request_bytes + room.answer_bytes
-        self._taken_counts[room.flow_key] = self._taken_counts.get(room.flow_key, 0) + 1
-        room.turn.finish()
-        room.turn = None
+        assert reservation.turn is not None
+        self.used_bytes += reservation.request_bytes + reservation.answer_bytes
+        self._taken_counts[reservation.flow_key] = self._taken_counts.get(reservation.flow_key, 0) + 1
+        reservation.turn.finish()
+        reservation.turn = None
 
     # ---- taking turns ------------------------------------------------------------------------------------------------
 
@@ -203,11 +203,11 @@ class Window:
                 self.end_turn(flow)
 
 
-class _RoomQueue:
+class _ReservationQueue:
     """The queue of a flow of tasks. It exists only while some of its requests wait for space."""
 
     def __init__(self, serve: Callable[[], bool]) -> None:
-        self.rooms: OrderedDict[Room, None] = OrderedDict()
+        self.reservations: OrderedDict[Reservation, None] = OrderedDict()
         self._serve = serve
 
     def take_turn(self) -> bool:

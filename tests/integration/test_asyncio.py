@@ -50,7 +50,7 @@ def test_a_client_connects_and_closes(cluster: Cluster) -> None:
         with pytest.raises(NotDoneError, match="closed"):
             await client.propose({"order": 2})
         before = set(threading.enumerate())
-        with pytest.raises(TimeoutError):  # noqa: PT012 - a quick connect may end before its time-out can.
+        with pytest.raises(TimeoutError):  # noqa: PT012 - a quick connect may end before its timeout can.
             for _ in range(20):
                 async with asyncio.timeout(0):
                     quick = await redpaxos.asyncio.connect(url, cluster="test")

@@ -57,26 +57,26 @@ def cluster():
 
 
 def warnings(client):
-    return [trouble.text for trouble in Health(client.status()).troubles() if trouble.kind == "class_impaired"]
+    return [warning.text for warning in Health(client.status()).troubles() if warning.kind == "class_impaired"]
 
 
 @pytest.mark.slow
 def test_every_node_and_a_restored_cluster_have_the_state_that_the_caller_saw(cluster):
     client = cluster.connect()
-    told = {ticket: client.machine("lottery").proxy(Lottery).draw(ticket) for ticket in range(3)}
+    drawn = {ticket: client.machine("lottery").proxy(Lottery).draw(ticket) for ticket in range(3)}
     for _ in range(2):
         leader = cluster.leader()
         cluster.stop(leader)
-        assert client.machine("lottery").proxy(Lottery, timeout=DEADLINE_SECONDS).all() == told
+        assert client.machine("lottery").proxy(Lottery, timeout=DEADLINE_SECONDS).all() == drawn
         cluster.start(leader)
-    assert client.machine("lottery").proxy(Lottery, consistency="session").all() == told
+    assert client.machine("lottery").proxy(Lottery, consistency="session").all() == drawn
     file = io.BytesIO()
     take_backup(client, cluster.name, file)
     with LocalCluster("memory", machines={"lottery": Lottery, "other": Lottery}) as new:
         restore_backup(new.connect(), BackupFile(file))
         lottery = new.connect().machine("lottery").proxy(Lottery)
-        assert lottery.draw(1) > told[1]
-        assert lottery.all()[2] == told[2]
+        assert lottery.draw(1) > drawn[1]
+        assert lottery.all()[2] == drawn[2]
 
 
 @pytest.mark.slow
@@ -97,8 +97,8 @@ def test_a_method_that_hangs_is_reported_and_blocks_neither_locks_nor_other_clas
             assert ENTERED.wait(DEADLINE_SECONDS)
         finally:
             LET_GO.set()
-        told = hanging.result()
-    assert client.machine("lottery").proxy(Lottery).all() == {1: told}
+        drawn = hanging.result()
+    assert client.machine("lottery").proxy(Lottery).all() == {1: drawn}
 
 
 def test_a_caller_that_gives_up_on_a_slow_method_does_not_know_the_outcome(cluster):
@@ -120,7 +120,7 @@ def test_a_version_that_cannot_load_the_state_is_reported_and_a_rollback_recover
     with LocalCluster("memory", members=["n1"], machines={"lottery": make}) as cluster:
         client = cluster.connect(timeout=DEADLINE_SECONDS)
         lottery = client.machine("lottery").proxy(Lottery)
-        told = lottery.draw(1)
+        drawn = lottery.draw(1)
 
         def deploy(kind):
             deployed.append(kind)
@@ -133,7 +133,7 @@ def test_a_version_that_cannot_load_the_state_is_reported_and_a_rollback_recover
             lottery.draw(2)
         client.kv.put("key", "value")
         deploy(Lottery)
-        assert (lottery.all(), warnings(client)) == ({1: told}, [])
+        assert (lottery.all(), warnings(client)) == ({1: drawn}, [])
 
 
 @pytest.mark.slow
@@ -146,12 +146,12 @@ def test_a_node_that_cannot_load_the_state_leaves_calls_and_reads_to_the_others(
     with LocalCluster("memory", machines={"lottery": make}) as cluster:
         client = cluster.connect(timeout=DEADLINE_SECONDS)
         machine = client.machine("lottery")
-        told = {1: machine.proxy(Lottery).draw(1)}
+        drawn = {1: machine.proxy(Lottery).draw(1)}
         cluster.stop("n3")
         deployed.append(Unfit)
         cluster.start("n3")
         eventually(lambda: client.transfer_lead("n3"))
-        eventually(lambda: told.update({2: machine.proxy(Lottery).draw(2)}))
+        eventually(lambda: drawn.update({2: machine.proxy(Lottery).draw(2)}))
         assert cluster.leader() != "n3"
         ask = machine.ask
 
@@ -160,7 +160,7 @@ def test_a_node_that_cannot_load_the_state_leaves_calls_and_reads_to_the_others(
             return ask(question, consistency=consistency, node=node, timeout=timeout)
 
         monkeypatch.setattr(machine, "ask", ask_unfit_node)
-        assert machine.proxy(Lottery, consistency="session").all() == told
+        assert machine.proxy(Lottery, consistency="session").all() == drawn
 
 
 def test_a_read_that_times_out_behind_a_method_names_the_method(cluster):

@@ -265,7 +265,7 @@ def test_the_timeout_for_a_node_that_is_behind_starts_when_it_falls_behind(monke
         entries = client.entries(1, follow=True, timeout=10.0)
         assert next(entries).revision == 1
         passed_seconds = 11.0
-        thread_of(client).engine.reads.told_revision = 2  # As if this client had proposed something.
+        thread_of(client).engine.reads.seen_revision = 2  # As if this client had proposed something.
         asked.clear()
         with ThreadPoolExecutor() as pool:
             later = pool.submit(next, entries)

@@ -99,7 +99,7 @@ def test_a_node_that_is_behind_and_then_silent_gets_only_the_time_that_is_left(n
 
     script(monkeypatch, behind)
     monkeypatch.setattr("redpaxos.rpc.log_reader.PAGE_SECONDS", 0.1)
-    thread_of(client).engine.reads.told_revision = 5
+    thread_of(client).engine.reads.seen_revision = 5
     with within(2.5), pytest.raises(NotDoneError):
         list(client.log())
 

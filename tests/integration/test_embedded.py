@@ -243,7 +243,7 @@ def test_an_argument_overrides_a_variable_and_a_variable_overrides_the_file(tmp_
 
 
 @pytest.mark.parametrize(
-    ("wrong", "told"),
+    ("wrong", "expected_text"),
     [
         ({"members": None}, "set REDPAXOS_MEMBERS"),
         ({"members": "n2,n3"}, "not among the members"),
@@ -259,8 +259,8 @@ def test_an_argument_overrides_a_variable_and_a_variable_overrides_the_file(tmp_
         ({"settings": {"heartbeat": 1}}, "no setting 'heartbeat'"),
     ],
 )
-def test_a_wrong_option_is_named_before_anything_is_stored(options, tmp_path, wrong, told):
-    with pytest.raises(redpaxos.AddressError, match=told):
+def test_a_wrong_option_is_named_before_anything_is_stored(options, tmp_path, wrong, expected_text):
+    with pytest.raises(redpaxos.AddressError, match=expected_text):
         redpaxos.serve("n1", **options | wrong)
     with pytest.raises(TypeError, match="no option 'datadir'"):
         redpaxos.serve("n1", datadir="here")

@@ -44,7 +44,7 @@ class Proposals:
     def __init__(self, transport, cluster, members, secret=b""):
         self._codec = Codec(cluster, secret)
         # The slot and the target of each.
-        self._heard = []
+        self._received = []
         for target in (OTHER_ACCEPTORS, *(member + THRIFTY_SUFFIX for member in members)):
             transport.subscribe(Channels(cluster).outgoing(target, "n1"), self._note)
 
@@ -52,22 +52,22 @@ class Proposals:
         target = channel.partition(":from:")[0].rpartition(":")[2].partition("/")[0]
         for group_message in self._codec.decode(payload, channel).messages:
             if type(group_message.message) is Accept:
-                self._heard.append((group_message.message.slot, target))
+                self._received.append((group_message.message.slot, target))
 
     @property
     def slot_count(self):
-        return len({slot for slot, _ in list(self._heard)})
+        return len({slot for slot, _ in list(self._received)})
 
     @property
-    def partners(self):
+    def thrifty_peers(self):
         """Return the thrifty quorum members that received a proposal, in the order of the proposals."""
-        return [target for _, target in list(self._heard) if target != "acceptors"]
+        return [target for _, target in list(self._received) if target != "acceptors"]
 
-    def count_slots_to(self, partner_count):
+    def count_slots_to(self, peer_count):
         """Return how many slots were sent to exactly this many other members, and never to all."""
-        heard = set(self._heard.copy())
-        to_all = {slot for slot, target in heard if target == "acceptors"}
-        return list(Counter(slot for slot, _ in heard if slot not in to_all).values()).count(partner_count)
+        received = set(self._received.copy())
+        to_all = {slot for slot, target in received if target == "acceptors"}
+        return list(Counter(slot for slot, _ in received if slot not in to_all).values()).count(peer_count)
 
 
 class Nodes:
@@ -145,21 +145,21 @@ def put_until(client, is_enough):
     assert client.kv.get("key", timeout=20).value == b"9"
 
 
-def assert_short_way(nodes, client, proposals, partner_count=1):
+def assert_fast_path(nodes, client, proposals, peer_count=1):
     """Assert that puts take both fast paths, and are sent to exactly this many other members."""
     put_until(client, lambda: min(nodes.fast_path_counts["leader"], nodes.fast_path_counts["acceptor"]) >= 10)
-    if partner_count:
-        put_until(client, lambda: proposals.count_slots_to(partner_count) >= 10)
+    if peer_count:
+        put_until(client, lambda: proposals.count_slots_to(peer_count) >= 10)
     else:
-        assert proposals.partners == []
+        assert proposals.thrifty_peers == []
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("member_count", "partner_count"), [(1, 0), (2, 0), (4, 2), (5, 2)])
-def test_puts_take_the_fast_path_with_any_number_of_members(nodes, redis_server, member_count, partner_count):
+@pytest.mark.parametrize(("member_count", "peer_count"), [(1, 0), (2, 0), (4, 2), (5, 2)])
+def test_puts_take_the_fast_path_with_any_number_of_members(nodes, redis_server, member_count, peer_count):
     members = [f"n{number + 1}" for number in range(member_count)]
     proposals = nodes.listen(open_transport(redis_server.url), members)
-    assert_short_way(nodes, nodes.start_all(members, redis=redis_server.url), proposals, partner_count)
+    assert_fast_path(nodes, nodes.start_all(members, redis=redis_server.url), proposals, peer_count)
 
 
 @pytest.mark.slow
@@ -167,16 +167,16 @@ def test_puts_take_the_fast_path_over_two_servers_and_continue_when_one_dies(ser
     urls = [server.url, redis_server.url]
     proposals = nodes.listen(open_transport(urls))
     client = nodes.start_all(redis=urls)
-    assert_short_way(nodes, client, proposals)
+    assert_fast_path(nodes, client, proposals)
     server.kill()
     nodes.fast_path_counts.clear()
-    assert_short_way(nodes, client, proposals)
+    assert_fast_path(nodes, client, proposals)
 
 
 def test_puts_take_the_fast_path_with_signed_frames(nodes, redis_server):
     secret = b"s" * 32
     proposals = nodes.listen(open_transport(redis_server.url), secret=secret)
-    assert_short_way(nodes, nodes.start_all(redis=redis_server.url, secret=secret), proposals)
+    assert_fast_path(nodes, nodes.start_all(redis=redis_server.url, secret=secret), proposals)
 
 
 def test_puts_take_the_fast_path_under_the_acl_of_release_4(server, nodes):
@@ -189,14 +189,14 @@ def test_puts_take_the_fast_path_under_the_acl_of_release_4(server, nodes):
         server.cli("ACL", "SETUSER", name, "on", ">secret", *rules)
         node = nodes.start(name, MEMBERS, redis=server.url.replace("://", f"://{name}:secret@"))
     with node.connect() as client:
-        assert_short_way(nodes, client, proposals)
+        assert_fast_path(nodes, client, proposals)
     assert "redpaxos:" not in repr(server.cli("ACL", "LOG"))
 
 
 def test_puts_take_the_fast_path_without_patterns(nodes):
     with RedisServer(*NO_PATTERNS) as server:
         proposals = nodes.listen(open_transport(server.url))
-        assert_short_way(nodes, nodes.start_all(redis=server.url), proposals)
+        assert_fast_path(nodes, nodes.start_all(redis=server.url), proposals)
 
 
 def test_a_leader_that_is_not_a_member_takes_its_fast_path_and_proposes_to_all(nodes, redis_server):
@@ -205,7 +205,7 @@ def test_a_leader_that_is_not_a_member_takes_its_fast_path_and_proposes_to_all(n
     for name in members:
         nodes.start(name, members, redis=redis_server.url, roles="acceptor")
     with nodes.start("n1", members, redis=redis_server.url, roles="proposer").connect() as client:
-        assert_short_way(nodes, client, proposals, 0)
+        assert_fast_path(nodes, client, proposals, 0)
 
 
 def test_a_leader_whose_acceptor_runs_separately_publishes_to_it_as_to_any_quorum_member(nodes, redis_server, tmp_path):
@@ -214,7 +214,7 @@ def test_a_leader_whose_acceptor_runs_separately_publishes_to_it_as_to_any_quoru
         nodes.start(name, MEMBERS, redis=redis_server.url)
     nodes.start("n1", MEMBERS, redis=redis_server.url, roles="acceptor", data_dir=tmp_path / "apart")
     with nodes.start("n1", MEMBERS, redis=redis_server.url, roles="proposer").connect() as client:
-        put_until(client, lambda: "n1" in proposals.partners)
+        put_until(client, lambda: "n1" in proposals.thrifty_peers)
 
 
 def test_over_a_users_transport_puts_go_to_a_quorum_without_the_fast_paths(nodes):
@@ -237,7 +237,7 @@ def test_no_frame_uses_a_thrifty_channel_before_finalization_or_with_the_setting
     proposals = nodes.listen(open_transport(redis_server.url))
     client = nodes.start_all(redis=redis_server.url, **options[way])
     put_until(client, lambda: proposals.slot_count >= 40)
-    assert_short_way(nodes, client, proposals, 0)
+    assert_fast_path(nodes, client, proposals, 0)
 
 
 @pytest.mark.processes
@@ -257,11 +257,11 @@ def test_a_silent_thrifty_quorum_member_causes_no_election_and_no_put_waits_for_
         cluster.start("n1")
         proposals = Proposals(transport, cluster.name, MEMBERS)
         put_until(client, lambda: proposals.count_slots_to(1) > 0)
-        partner = proposals.partners[-1]
-        (other,) = {"n2", "n3"} - {partner}
+        member = proposals.thrifty_peers[-1]
+        (other,) = {"n2", "n3"} - {member}
         said = [cluster.log(node).read_text() for node in ("n1", other)]
-        cluster.signal(partner, how)
+        cluster.signal(member, how)
         ends_at = time.monotonic() + 1.2
-        put_until(client, lambda: time.monotonic() > ends_at and proposals.partners[-1] == other)
+        put_until(client, lambda: time.monotonic() > ends_at and proposals.thrifty_peers[-1] == other)
         # A node logs when it loses its leader, steps down or is elected.
         assert [cluster.log(node).read_text() for node in ("n1", other)] == said

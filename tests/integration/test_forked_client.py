@@ -20,19 +20,19 @@ def in_a_fork(call: Callable[[], object]) -> str:
     """Call a function in a fork of this process, and return the exception as text."""
     reading, writing = os.pipe()
     if not (child := os.fork()):
-        told = "nothing"
+        message = "nothing"
         try:
             call()
         except BaseException as error:
-            told = f"{type(error).__name__}: {error}"
+            message = f"{type(error).__name__}: {error}"
         finally:
-            os.write(writing, told.encode())
+            os.write(writing, message.encode())
             os._exit(0)
     os.close(writing)
     with os.fdopen(reading) as pipe:
-        told = pipe.read()
+        message = pipe.read()
     os.waitpid(child, 0)
-    return told
+    return message
 
 
 @pytest.mark.parametrize("ask", ASK.values(), ids=ASK)

@@ -71,19 +71,19 @@ def test_the_results_of_a_cluster_are_linearizable(client: Client, history: Chro
     assert history.contradictions() == []
 
 
-def decisions(spoil: Callable[[Decision], Decision]) -> tuple[str, object]:
+def decisions(corrupt: Callable[[Decision], Decision]) -> tuple[str, object]:
     """Return a patch that corrupts decisions of the log and of decrees."""
-    return "redpaxos.client.to_decision", lambda entry, mine: spoil(to_decision(entry, mine=mine))
+    return "redpaxos.client.to_decision", lambda entry, mine: corrupt(to_decision(entry, mine=mine))
 
 
-def results(spoil: Callable[[KeyValueResult], KeyValueResult]) -> tuple[str, object]:
+def results(corrupt: Callable[[KeyValueResult], KeyValueResult]) -> tuple[str, object]:
     """Return a patch that corrupts results of the key-value store."""
-    return "redpaxos.rpc.kv_messages.decode_result", lambda body: spoil(decode_result(body))
+    return "redpaxos.rpc.kv_messages.decode_result", lambda body: corrupt(decode_result(body))
 
 
 right_entries = LogReader.entries
 OLD = Item("k", b"x", 1, 1, 1)
-PLANTED: dict[str, tuple[tuple[str, object], str]] = {
+MUTANTS: dict[str, tuple[tuple[str, object], str]] = {
     "two proposals at one revision": (decisions(lambda good: replace(good, revision=1)), "log"),
     "another winner": (decisions(lambda good: replace(good, json=b'"green"')), "decree"),
     "a log in another order": (
@@ -105,10 +105,10 @@ PLANTED: dict[str, tuple[tuple[str, object], str]] = {
 }
 
 
-@pytest.mark.parametrize("planted", PLANTED.values(), ids=PLANTED)
+@pytest.mark.parametrize("mutant", MUTANTS.values(), ids=MUTANTS)
 def test_a_wrong_result_is_detected(
-    client: Client, history: Chronicle, monkeypatch: pytest.MonkeyPatch, planted: tuple[tuple[str, object], str]
+    client: Client, history: Chronicle, monkeypatch: pytest.MonkeyPatch, mutant: tuple[tuple[str, object], str]
 ) -> None:
-    mistake, model = planted
-    ask_everything(client, lambda: monkeypatch.setattr(*mistake))
+    patch, model = mutant
+    ask_everything(client, lambda: monkeypatch.setattr(*patch))
     assert any(f"not linearizable: {model}," in contradiction for contradiction in history.contradictions())

@@ -25,9 +25,10 @@ class Cluster:
         self.decided = {members_group(number): text for number, text in enumerate(decided, 1)}
 
     def status(self, timeout: float) -> list[dict[str, Any]]:
-        told = msgspec.to_builtins(self.members)
+        reported = msgspec.to_builtins(self.members)
         return [
-            {"node": name, "kind": "acceptor", "admitted": votes, "membership": told} for name, votes in self.up.items()
+            {"node": name, "kind": "acceptor", "admitted": votes, "membership": reported}
+            for name, votes in self.up.items()
         ]
 
     def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Decision:

@@ -90,8 +90,8 @@ def test_a_frozen_process_that_lost_its_lock_writes_nothing_under_its_guard(clus
             assert lock.acquire(20.0)
             assert client.kv.txn([lock.guard], [Put("written", b"by the holder")]).succeeded
             os.kill(process.pid, signal.SIGCONT)
-            told, _ = process.communicate(b"\n", timeout=20.0)
-        assert told.decode().split() == ["False", "False", "lost"]
+            notice, _ = process.communicate(b"\n", timeout=20.0)
+        assert notice.decode().split() == ["False", "False", "lost"]
         assert lock.holds()
         item = client.kv.get("written")
         assert item is not None

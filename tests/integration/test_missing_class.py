@@ -44,7 +44,7 @@ def serve(redis_server, tmp_path):
 def test_keys_locks_and_backups_work_without_the_class_and_its_state_is_kept(serve, caplog):
     with serve({"lottery": Lottery}) as node, node.connect() as client:
         eventually(lambda: client.kv.put("key", "value") and client.machine("lottery").proxy(Lottery).all() == {})
-        told = client.machine("lottery").proxy(Lottery).draw(1)
+        drawn = client.machine("lottery").proxy(Lottery).draw(1)
     for machines, reason in BROKEN:
         with serve(machines) as node, node.connect() as client:
             with client.lock("door"):
@@ -60,7 +60,7 @@ def test_keys_locks_and_backups_work_without_the_class_and_its_state_is_kept(ser
             take_backup(client, node.config.cluster, file)
             assert BackupFile(file).header.machines == ("lottery",)
     with serve({"lottery": Lottery}) as node, node.connect() as client:
-        assert client.machine("lottery").proxy(Lottery).all() == {1: told}
+        assert client.machine("lottery").proxy(Lottery).all() == {1: drawn}
         assert warnings(client) == []
 
 

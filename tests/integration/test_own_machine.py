@@ -180,7 +180,7 @@ class Averages(Sum):
         return self.total << 32 | self.count
 
 
-class MendedAverages(Averages):
+class FixedAverages(Averages):
     """Its snapshot has everything."""
 
     def snapshot(self) -> Iterator[bytes]:
@@ -222,7 +222,7 @@ def test_the_log_is_kept_whole_until_a_machine_can_be_restored_from_its_snapshot
     assert (
         "n1 cannot truncate its log, because its snapshot cannot be restored: state machine 'averages'" in caplog.text
     )
-    nodes, hub = start(MendedAverages)
+    nodes, hub = start(FixedAverages)
     with Client(MemoryTransport(hub), "test") as client:
         assert client.machine("averages").ask(b"") == b"200 of 100"
     for node in nodes:

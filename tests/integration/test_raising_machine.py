@@ -33,7 +33,7 @@ class Votes:
 TOLD = "the command ran and may have changed state, but the state machine raised ValueError: invalid literal"
 
 
-def await_turn(client):
+def await_finalization(client):
     """Wait until all members have executed the finalization."""
     eventually(lambda: client.propose("a cluster with an empty log does not turn", id="first"))
     eventually(
@@ -49,24 +49,24 @@ class Broken(Sum):
         raise ValueError("only here")
 
 
-@pytest.mark.parametrize("lone", ["n1", "n2"], ids=["leader", "follower"])
-def test_a_node_that_alone_raises_stops_in_an_idle_cluster_and_the_caller_gets_the_result_of_the_others(lone):
+@pytest.mark.parametrize("broken_node", ["n1", "n2"], ids=["leader", "follower"])
+def test_a_node_that_alone_raises_stops_in_an_idle_cluster_and_the_caller_gets_the_result_of_the_others(broken_node):
     hub, nodes = MemoryHub(), {}
     for name in MEMBERS:
         # No check ends because a report is slow.
         config = NodeConfig(name, "test", MEMBERS, settings=Settings(audit_seconds=5.0))
-        machines = (("sum", Broken if name == lone else Sum),)
+        machines = (("sum", Broken if name == broken_node else Sum),)
         nodes[name] = Node(config, MemoryTransport(hub), partial(make_storage, name), machines=machines)
         nodes[name].start()
     try:
         with Client(MemoryTransport(hub), "test") as client:
-            await_turn(client)
+            await_finalization(client)
             eventually(lambda: client.transfer_lead("n1"))
             eventually(lambda: {one["leader"] for one in client.status() if "leader" in one} == {"n1"})
             assert client.machine("sum").call(b"5", timeout=DEADLINE_SECONDS) == b"5"
             with pytest.raises(NodeFailedError, match="state differs"):
-                nodes[lone].wait(DEADLINE_SECONDS)
-            del nodes[lone]
+                nodes[broken_node].wait(DEADLINE_SECONDS)
+            del nodes[broken_node]
             assert client.machine("sum").call(b"2", timeout=DEADLINE_SECONDS) == b"7"
     finally:
         for node in nodes.values():
@@ -97,7 +97,7 @@ def test_every_kind_of_client_gets_the_error_and_nodes_start_again(cluster, rele
     options = ("--machines", "votes=tally:Votes")
     cluster.start(options=options)
     with cluster.client() as client:
-        await_turn(client)
+        await_finalization(client)
         votes = client.machine("votes")
         with pytest.raises(CommandRaisedError, match=TOLD) as raised:
             votes.call(b"five", timeout=DEADLINE_SECONDS)
@@ -110,8 +110,8 @@ def test_every_kind_of_client_gets_the_error_and_nodes_start_again(cluster, rele
         assert {type(result) for result in results[1::2]} == {CommandRaisedError}
         for number in EARLIER:
             with releases[number].client(cluster) as old:
-                told = f"(Rejected|CommandRaised)Error: {TOLD}|^OutcomeUnknownError"
-                with pytest.raises(OldClientError, match=told):
+                expected_text = f"(Rejected|CommandRaised)Error: {TOLD}|^OutcomeUnknownError"
+                with pytest.raises(OldClientError, match=expected_text):
                     old("client.machine('votes').call(b'five')")
                 assert old("client.machine('votes').call(b'0', timeout=20)") == b"100"
         cluster.kill(*MEMBERS)
@@ -142,7 +142,7 @@ def test_a_cluster_that_is_stuck_under_release_3_recovers_as_the_manual_says(clu
             cluster.kill(*MEMBERS)
             cluster.start(options=patient, release=release)
             assert votes.ask(b"", timeout=DEADLINE_SECONDS) == b"5"
-        await_turn(client)
+        await_finalization(client)
         with pytest.raises(CommandRaisedError, match=TOLD):
             votes.call(b"five", timeout=DEADLINE_SECONDS)
         cluster.kill(*MEMBERS)

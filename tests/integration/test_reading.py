@@ -95,7 +95,7 @@ def test_a_session_read_reflects_results_of_all_sessions_even_after_a_stale_read
 def test_the_error_names_a_node_that_does_not_catch_up(hub: MemoryHub, chronicle: Chronicle) -> None:
     with chronicle.client(MemoryTransport(hub), "test") as client:
         client.propose(1)
-        thread_of(client).engine.reads.told_revision = 1000
+        thread_of(client).engine.reads.seen_revision = 1000
         with pytest.raises(NotDoneError, match=r"node n\d has not learned revision 1000 within 0.5 s"):
             list(client.entries(timeout=0.5))
 

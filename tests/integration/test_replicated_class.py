@@ -146,7 +146,7 @@ class Shelf:
         self.counts[name] = 1
         return self.counts
 
-    def put_and_tell_day(self, name: str) -> Receipt:
+    def put_and_return_day(self, name: str) -> Receipt:
         self.counts[name] = 1
         return {"name": name, "day": date(2030, 1, 1)}
 
@@ -161,7 +161,7 @@ class Shelf:
 def test_a_call_whose_result_would_arrive_as_another_value_is_undone(start):
     shelf = start("one", shelf=Shelf)[1].machine("shelf").proxy(Shelf)
     with pytest.raises(TypeError, match="a key would be lost; the call was undone") as caught:
-        shelf.put_and_tell_day("a")
+        shelf.put_and_return_day("a")
     assert isinstance(caught.value, RejectedError)
     assert shelf.put("b") == {"b": 1}
 

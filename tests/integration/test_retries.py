@@ -101,16 +101,16 @@ def store_a_key(options):
 
 
 @pytest.mark.parametrize(
-    ("error", "told"), [(FULL, "no space left"), (MemoryError(), "MemoryError"), (SystemExit(3), "SystemExit")]
+    ("error", "expected_text"), [(FULL, "no space left"), (MemoryError(), "MemoryError"), (SystemExit(3), "SystemExit")]
 )
 @pytest.mark.slow
-def test_a_node_recovers_automatically_and_reports_its_real_state_meanwhile(options, caplog, error, told):
+def test_a_node_recovers_automatically_and_reports_its_real_state_meanwhile(options, caplog, error, expected_text):
     with redpaxos.serve(**options) as node, node.connect() as client:
         client.kv.put("key", "value")
         with raising(JournalStorage, "open", FULL):
             with raising(JournalStorage, "write", error):
                 provoke(node)
-            assert told in next(record.message for record in caplog.records if "n1 stops" in record.message)
+            assert expected_text in next(record.message for record in caplog.records if "n1 stops" in record.message)
             eventually(lambda: events(caplog).count("retrying") > 1)
             assert not node.is_ready
             with pytest.raises(NodeFailedError, match="node n1 stopped: no space left"):

@@ -115,7 +115,7 @@ def test_a_watch_of_dropped_changes_raises(chronicle: Chronicle) -> None:
 
 
 def test_invalid_arguments_are_refused_without_a_node(stopped_group: Group) -> None:
-    for mistake in (
+    for invalid_call in (
         lambda: stopped_group.kv.put("k" * 1025, b""),
         lambda: stopped_group.kv.put("\ud800", b""),
         lambda: stopped_group.kv.put("a", b"x" * 9_000_000),
@@ -123,7 +123,7 @@ def test_invalid_arguments_are_refused_without_a_node(stopped_group: Group) -> N
         lambda: stopped_group.kv.submit(Put("\ud800", b"")),
     ):
         with pytest.raises(RejectedError):
-            mistake()
+            invalid_call()
 
 
 def test_an_error_has_the_reason_for_which_the_cluster_rejected(group: Group) -> None:

@@ -23,7 +23,7 @@ def test_a_frozen_server_is_noticed_and_used_again_after_it_thaws(server, connec
     publish_until_received(transport, "x", inbox)
 
 
-def publish_for_ever(transport):
+def publish_forever(transport):
     while True:
         transport.publish("x", bytes(1_000_000))
 
@@ -32,7 +32,7 @@ def test_a_frozen_server_blocks_publishers_only_briefly(server, connect):
     transport = connect(server.url)
     server.freeze()
     with within(2.5), pytest.raises(TransportError):
-        publish_for_ever(transport)
+        publish_forever(transport)
 
 
 def test_a_frozen_server_delays_close_only_briefly(server, connect):

@@ -21,18 +21,18 @@ def test_a_connection_begins_by_waiting_for_a_sign_of_life() -> None:
 
 def test_a_heartbeat_is_due_periodically_and_never_while_one_is_in_flight() -> None:
     heartbeat = HeartbeatTracker(now=0.0)
-    heartbeat.heard()
+    heartbeat.received()
     assert heartbeat.is_due(0.0)
     heartbeat.sent(0.0)
     assert not heartbeat.is_due(10.0)
-    heartbeat.heard()
+    heartbeat.received()
     assert not heartbeat.is_due(BEAT_SECONDS / 2)
     assert heartbeat.is_due(BEAT_SECONDS)
 
 
 def test_a_missing_echo_is_tolerated_longer_while_other_messages_arrive() -> None:
     heartbeat = HeartbeatTracker(now=0.0)
-    heartbeat.heard()
+    heartbeat.received()
     heartbeat.sent(0.0)
     assert not heartbeat.is_lost(SILENCE_SECONDS / 2, idle=True)
     assert heartbeat.is_lost(SILENCE_SECONDS, idle=True)
@@ -42,7 +42,7 @@ def test_a_missing_echo_is_tolerated_longer_while_other_messages_arrive() -> Non
 
 def test_an_echo_gives_no_reason_to_give_up() -> None:
     heartbeat = HeartbeatTracker(now=0.0)
-    heartbeat.heard()
+    heartbeat.received()
     assert not heartbeat.is_lost(1000.0, idle=True)
 
 
@@ -51,7 +51,7 @@ def timed(*seconds: float) -> RoundTrips:
     trips = RoundTrips()
     for sent_at, each in enumerate(seconds):
         trips.sending(sent_at)
-        trips.heard(sent_at + each)
+        trips.received(sent_at + each)
     return trips
 
 
@@ -74,9 +74,9 @@ def test_an_echo_is_not_taken_for_that_of_a_later_heartbeat() -> None:
     trips = RoundTrips()
     trips.sending(0.0)
     trips.sending(0.0625)
-    trips.heard(0.125)
+    trips.received(0.125)
     trips.sending(0.15625)
-    trips.heard(0.1875)
+    trips.received(0.1875)
     assert trips.recent_seconds == 0.125
 
 
@@ -93,7 +93,7 @@ def test_the_backoff_doubles_to_its_cap_with_jitter_and_can_be_reset() -> None:
 def test_after_a_pause_of_the_process_one_echo_gets_less_time() -> None:
     heartbeat = HeartbeatTracker(now=0.0)
     for now, is_lost in ((60.0, True), (61.0, False)):
-        heartbeat.heard()
+        heartbeat.received()
         heartbeat.sent(now)
         assert heartbeat.is_lost(now + SILENCE_SECONDS / 2, idle=True) is is_lost
 

@@ -22,7 +22,7 @@ def paths():
     return made
 
 
-def hear(paths, sender, servers, now=0.0):
+def receive(paths, sender, servers, now=0.0):
     """Let one payload arrive over these servers."""
     payload = b"%d" % next(NUMBERS)
     return [paths.is_new(server, CHANNELS.outgoing("n1", sender), payload, now) for server in servers]
@@ -34,20 +34,20 @@ def route(paths, target, now=0.0):
 
 
 @pytest.mark.parametrize("target", ["n2", "n2" + LEARNER_SUFFIX, ACCEPTORS, LEARNERS])
-@pytest.mark.parametrize(("heard", "used"), [((), BOTH), ((B,), (B,)), ((B, A), (A,))])
-def test_a_payload_uses_the_first_server_that_delivers_from_its_target(paths, target, heard, used):
-    hear(paths, "n2", heard)
+@pytest.mark.parametrize(("arrivals", "used"), [((), BOTH), ((B,), (B,)), ((B, A), (A,))])
+def test_a_payload_uses_the_first_server_that_delivers_from_its_target(paths, target, arrivals, used):
+    receive(paths, "n2", arrivals)
     assert route(paths, target) == used
 
 
 @pytest.mark.parametrize("target", [EVERYONE, PROPOSERS])
 def test_heartbeats_and_searches_go_over_all_servers(paths, target):
-    hear(paths, "n2", BOTH)
+    receive(paths, "n2", BOTH)
     assert route(paths, target) == BOTH
 
 
 def test_now_and_then_a_payload_probes_the_other_servers(paths):
-    hear(paths, "n2", BOTH)
+    receive(paths, "n2", BOTH)
     assert [paths.servers_for(TO_N2, b"", share * PROBE_SECONDS) for share in (0, 0.9, 1, 1.1)] == [
         BOTH,
         (A,),
@@ -59,24 +59,24 @@ def test_now_and_then_a_payload_probes_the_other_servers(paths):
 def test_large_payloads_are_probes_less_often(paths):
     used = []
     for number in range(4):
-        hear(paths, "n2", BOTH, number * PROBE_SECONDS)
+        receive(paths, "n2", BOTH, number * PROBE_SECONDS)
         used.append(paths.servers_for(TO_N2, bytes(10_000), number * PROBE_SECONDS))
     assert used == [BOTH, (A,), (A,), BOTH]
 
 
 def test_an_audience_gets_a_server_that_all_its_nodes_share_or_else_all(paths):
-    hear(paths, "n2", BOTH)
-    hear(paths, "n3", (B,))
-    hear(paths, f"{CLIENT_PREFIX}1", (A,))
+    receive(paths, "n2", BOTH)
+    receive(paths, "n3", (B,))
+    receive(paths, f"{CLIENT_PREFIX}1", (A,))
     assert route(paths, ACCEPTORS) == (B,)
-    hear(paths, "n2", (A,), 1.0)
+    receive(paths, "n2", (A,), 1.0)
     assert route(paths, ACCEPTORS, 1.0) == BOTH
-    hear(paths, "n2", (A,), FORGET_SECONDS)
+    receive(paths, "n2", (A,), FORGET_SECONDS)
     assert route(paths, ACCEPTORS, FORGET_SECONDS) == (A,)
 
 
 def test_the_last_payloads_are_sent_again_once_when_their_server_falls_silent(paths):
-    hear(paths, "n2", BOTH)
+    receive(paths, "n2", BOTH)
     route(paths, "n2")
     assert paths.review(SUSPICION_SECONDS / 2) == []
     assert paths.review(SUSPICION_SECONDS) == [(B, TO_N2, b"next")]
@@ -84,7 +84,7 @@ def test_the_last_payloads_are_sent_again_once_when_their_server_falls_silent(pa
 
 
 def test_a_lost_connection_is_abandoned_immediately(paths):
-    hear(paths, "n2", BOTH)
+    receive(paths, "n2", BOTH)
     route(paths, "n2")
     paths.set_up((B,))
     assert route(paths, "n2") == (B,)
@@ -95,23 +95,23 @@ def test_a_slow_server_does_not_even_get_probes_and_is_used_again_later(paths):
     paths.is_new(B, FROM_N2, b"x", 0.0)
     paths.is_new(A, FROM_N2, b"x", 0.1)
     assert paths.servers_for(TO_N2, b"", 0.1) == (B,)
-    hear(paths, "n2", (A,), 2 * AVOID_SECONDS)
+    receive(paths, "n2", (A,), 2 * AVOID_SECONDS)
     assert route(paths, "n2", 2 * AVOID_SECONDS) == (A,)
 
 
 def test_copies_are_dropped_but_equal_proposals_are_not(paths):
-    assert hear(paths, "n2", (B, A)) == [True, False]
+    assert receive(paths, "n2", (B, A)) == [True, False]
     assert [paths.is_new(server, PROPOSE, b"1", 0.0) for server in BOTH] == [True, True]
 
 
 def test_a_payload_that_its_sender_repeats_is_not_a_duplicate(paths):
-    assert hear(paths, "n2", (A, B, B, B)) == [True, False, True, True]
+    assert receive(paths, "n2", (A, B, B, B)) == [True, False, True, True]
 
 
 def test_a_server_that_delivers_nothing_from_a_live_peer_is_seldom_probed(paths):
     probes = []
     for now in (0.0, AVOID_SECONDS / 2, AVOID_SECONDS):
-        hear(paths, "n2", (B,), now)
+        receive(paths, "n2", (B,), now)
         probes.append(paths.servers_for(TO_N2, b"", now))
     assert probes == [BOTH, (B,), BOTH]
 

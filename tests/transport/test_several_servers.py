@@ -105,7 +105,7 @@ def test_a_url_and_a_users_client_follow_a_sentinel_failover(stack, how):
 
 def test_what_a_sentinel_refuses_is_explained_without_a_password(stack, redis_server, caplog):
     sentinel = stack.enter_context(Sentinel(redis_server.port))
-    for rest, told in (
+    for rest, expected_text in (
         (f"{sentinel.port}/other", "it knows no service 'other'"),
         (
             f"{sentinel.port}/main?sentinel_username=u&sentinel_password=S3cret",
@@ -114,7 +114,7 @@ def test_what_a_sentinel_refuses_is_explained_without_a_password(stack, redis_se
         (f"{redis_server.port}/main", "the server has no command SENTINEL, which redpaxos needs"),
     ):
         with closing(open_transport(f"sentinel://:S3cret@127.0.0.1:{rest}")) as transport:
-            assert transport.stats().problem.endswith(told)
+            assert transport.stats().problem.endswith(expected_text)
     assert "S3cret" not in caplog.text
 
 

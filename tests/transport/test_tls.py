@@ -92,7 +92,7 @@ def why_not(url):
 
 
 @pytest.mark.parametrize(
-    ("options", "told"),
+    ("options", "expected_text"),
     [
         (
             "",
@@ -103,9 +103,9 @@ def why_not(url):
         ("ssl_certfile=here.pem&ssl_keyfile=elsewhere.key", " if a key is encrypted: here.pem, elsewhere.key"),
     ],
 )
-def test_the_error_names_the_files_that_cannot_be_used(files, tls_port, options, told, monkeypatch):
+def test_the_error_names_the_files_that_cannot_be_used(files, tls_port, options, expected_text, monkeypatch):
     monkeypatch.chdir(files)
-    assert why_not(f"rediss://127.0.0.1:{tls_port}?{options}").endswith(told)
+    assert why_not(f"rediss://127.0.0.1:{tls_port}?{options}").endswith(expected_text)
 
 
 def test_a_certificate_for_another_host_is_refused(files, start):

@@ -43,10 +43,10 @@ def test_no_part_of_a_password_is_shown_where_one_of_its_characters_ends_it(url,
     if "password=" in url and "#" not in password:
         assert parse_url(url.format(password)).settings["password"] == password
         return
-    told = refusal(url.format(password))
-    assert ESCAPES in told
-    assert "zx7" not in told
-    assert "qw9" not in told
+    message = refusal(url.format(password))
+    assert ESCAPES in message
+    assert "zx7" not in message
+    assert "qw9" not in message
 
 
 def test_a_password_may_have_any_character_in_its_percent_encoding():
@@ -55,7 +55,7 @@ def test_a_password_may_have_any_character_in_its_percent_encoding():
 
 
 @pytest.mark.parametrize(
-    ("url", "told"),
+    ("url", "message"),
     [
         ("", f"cannot use an empty URL: {SCHEMES}"),
         ("localhost:6379", f"cannot use localhost:6379: {SCHEMES}"),
@@ -103,9 +103,9 @@ def test_a_password_may_have_any_character_in_its_percent_encoding():
         ("unix://", "cannot use unix://: the socket path is missing"),
     ],
 )
-def test_the_cause_is_named(url, told):
+def test_the_cause_is_named(url, message):
     shown = refusal(url)
-    assert shown.endswith(told)
+    assert shown.endswith(message)
     assert "hunter2" not in shown
 
 

@@ -17,7 +17,16 @@ from redpaxos.transport.credentials import Login
 _HAS_DRIVER_INFO = "driver_info" in signature(AbstractConnection.__init__).parameters
 _NO_NAME = {"driver_info": None} if _HAS_DRIVER_INFO else {"lib_name": None, "lib_version": None}
 # The prefixes of the settings that tie a connection to its original pool or client.
-_OF_THE_POOL = ("connection_pool", "maint", "orig_", "oss_cluster", "himport", "cache", "client_cache", "parser_class")
+_POOL_SETTING_PREFIXES = (
+    "connection_pool",
+    "maint",
+    "orig_",
+    "oss_cluster",
+    "himport",
+    "cache",
+    "client_cache",
+    "parser_class",
+)
 # The maximum number of Redis Cluster nodes that a transport uses.
 _CLUSTER_NODE_COUNT = 3
 _LONGEST_SECONDS = 3600.0  # A socket does not accept an infinite timeout.
@@ -83,7 +92,7 @@ def make_address(connection_class: Any, given: dict[str, Any]) -> Address:
 
     Raises redis-py's error if the settings are invalid.
     """
-    settings = {name: value for name, value in given.items() if not name.startswith(_OF_THE_POOL)}
+    settings = {name: value for name, value in given.items() if not name.startswith(_POOL_SETTING_PREFIXES)}
     reply_seconds = _bounded(given.get("socket_timeout") or IO_SECONDS)
     settings.update(
         retry=Retry(NoBackoff(), retries=0),  # Retries would hide how long the server was down.

@@ -61,7 +61,7 @@ class Contact:
         self.is_idle = True  # Whether no socket has made progress since the last call of maintain().
         # The dialer sets these two, because its thread must not use the link.
         self.ending = ""  # MOVED or NEW_LOGIN.
-        self.errand: Callable[[], None] | None = None  # Called by the next maintain(), to send for the dialer.
+        self.pending_send: Callable[[], None] | None = None  # Called by the next maintain(), to send for the dialer.
         self.connect_problem = ""  # The dialer sets this while its trial connections keep failing.
         self.echo_count = 0
         self.sent_count = 0
@@ -115,10 +115,10 @@ class Contact:
         # also waits for the reply to the probe, unless heartbeats show that the server sends none.
         awaits_probe = self.denials.awaits_probe and self.echo_count < _PROBE_ECHO_COUNT
         self.is_ready = self.is_ready or not (awaits_probe or any(self._unanswered.values()))
-        errand = self.errand
-        if errand is not None:
-            self.errand = None
-            errand()
+        pending_send = self.pending_send
+        if pending_send is not None:
+            self.pending_send = None
+            pending_send()
         ending = self.ending
         if ending:
             if ending == MOVED:
@@ -162,8 +162,8 @@ class Contact:
     def note_echo(self) -> None:
         """Record that a heartbeat has returned."""
         if self._heartbeat:
-            self._heartbeat.heard()
-        self._round_trips.heard(time.monotonic())
+            self._heartbeat.received()
+        self._round_trips.received(time.monotonic())
         self.echo_count += 1
 
     def note_answer(self, subscriptions: Subscriptions, listener: Listener, reply: Any) -> None:
@@ -189,7 +189,7 @@ class Contact:
             subscription.confirmed_by.add(self.server)
         elif self._heartbeat:
             # The confirmation of the heartbeat channel is the first sign of life that the tracker waits for.
-            self._heartbeat.heard()
+            self._heartbeat.received()
 
     def _request_all(self, subscriptions: list[Subscription]) -> None:
         """Request each subscription on the connection that is to carry it."""

@@ -72,7 +72,7 @@ class ServerReport:
         self.problem = ""  # Why the last attempt or connection failed; empty at first, and while connected.
         self.loss = (-math.inf, "")  # When and why a ready connection was last lost.
         # The error of the first attempt, if it is a programming error rather than a connection failure.
-        self.mistake: BaseException | None = None
+        self.programming_error: BaseException | None = None
         self.ready_count = 0  # The connections that became ready, not counting credential rotations.
         self.cut_count = 0  # The ready connections that lost only their subscriber socket.
         self.is_renewing = False  # Whether the last connection was closed only to rotate credentials.
@@ -210,7 +210,7 @@ class Dialer:
         is_first_attempt = not report.problem and not report.ready_count
         if is_first_attempt:
             # A TransportDownError has a cause only if it stems from a programming error; otherwise this is None.
-            report.mistake = error.__cause__ if is_explained else error
+            report.programming_error = error.__cause__ if is_explained else error
         login = self._address.login
         if login is not None and login.name not in str(error):
             report.suspect = None  # The server is down, which explains the loss better.
@@ -387,7 +387,7 @@ class Dialer:
             connection.read_response()
             self._note_trial(contact, "")
             # A small server has no connection to spare, so send a heartbeat now to keep the check short.
-            contact.errand = partial(contact.signal, self._heartbeat_channel)
+            contact.pending_send = partial(contact.signal, self._heartbeat_channel)
             self._wake()
             end_count = contact.echo_count + _ECHO_COUNT
             while not self._is_contact_over():
@@ -410,7 +410,7 @@ class Dialer:
             return False
         contact.link.replies.clear()
         end_count = contact.echo_count + 2  # Without a reply by then, assume that the server has capacity.
-        contact.errand = partial(contact.link.ask, _INFO)
+        contact.pending_send = partial(contact.link.ask, _INFO)
         self._wake()
         found = None
         while found is None and contact.echo_count <= end_count:

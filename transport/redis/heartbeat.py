@@ -48,7 +48,7 @@ class HeartbeatTracker:
         self._silence_seconds = SILENCE_AFTER_PAUSE_SECONDS if now > self._next_at + PAUSE_SECONDS else SILENCE_SECONDS
         self._next_at = now + BEAT_SECONDS
 
-    def heard(self) -> None:
+    def received(self) -> None:
         """Record that the heartbeat has returned."""
         self._unanswered_since = None
 
@@ -104,7 +104,7 @@ class RoundTrips:
             self._timed_since = now
         self._sent_at = now
 
-    def heard(self, now: float) -> None:
+    def received(self, now: float) -> None:
         """Record that a heartbeat has returned."""
         if self._timed_since is None:
             return  # It is unknown which heartbeat this echo belongs to.

@@ -97,10 +97,10 @@ def _ask_provider(name: str, provider: redis.CredentialProvider) -> tuple[str, .
         return provider.get_credentials()
     except Exception as error:
         # A correct provider may raise these three types, as when its service is down. Any other is a programming error.
-        mistake = None if isinstance(error, redis.RedisError | OSError | ValueError) else error
+        programming_error = None if isinstance(error, redis.RedisError | OSError | ValueError) else error
         raise TransportDownError(
             f"{name} raised {type(error).__name__}; call its get_credentials() to see why"
-        ) from mistake
+        ) from programming_error
 
 
 def parse_url(url: str) -> Address:

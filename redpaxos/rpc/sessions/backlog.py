@@ -17,7 +17,7 @@ from msgspec import Struct, field
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.rpc.futures import Reply
-from redpaxos.rpc.window import Guess, RequestFlow, Window
+from redpaxos.rpc.window import RequestFlow, SizeEstimate, Window
 
 
 class PendingOperation(Struct, eq=False):
@@ -38,8 +38,8 @@ class PendingOperation(Struct, eq=False):
     attempts: tuple[int, ...] = ()  # The numbers of the Call messages that may have executed it, or still may.
     resend_round: int = 0  # The round of the resend timer in which the operation was last sent.
     numbered_at: float = 0.0  # The operation was not sent in the current session before this time.
-    guess: Guess | None = None  # The estimated result size, if it returns values; set when it is sent.
-    room_bytes: int = 0  # The window space that it holds while it is unanswered.
+    estimate: SizeEstimate | None = None  # The estimated result size, if it returns values; set when it is sent.
+    reserved_bytes: int = 0  # The window space that it holds while it is unanswered.
 
 
 class SessionBacklog:
@@ -50,14 +50,14 @@ class SessionBacklog:
         self.waiting: OrderedDict[PendingOperation, None] = OrderedDict()  # The oldest comes first.
         self.unanswered: dict[int, PendingOperation] = {}  # By number, and in that order.
         self.keep_alives: dict[PendingOperation, None] = {}  # The waiting operations that are keep-alives.
-        self.lacks_room = False  # Whether the last admit() stopped because the window was full.
+        self.is_window_full = False  # Whether the last admit() stopped because the window was full.
         self._settings = settings
         self._window = window
         self._flow = flow
-        self._room_bytes = 0  # The window space of all unanswered operations.
-        self._guesses = {KEY_VALUE: Guess()}  # By machine.
+        self._reserved_bytes = 0  # The window space of all unanswered operations.
+        self._estimates = {KEY_VALUE: SizeEstimate()}  # By machine.
         self.next_number = 1
-        self._put_off_number = 0  # The highest number of any deferred operation.
+        self._deferred_number = 0  # The highest number of any deferred operation.
 
     def __contains__(self, pending: PendingOperation) -> bool:
         return pending in self.waiting or self.unanswered.get(pending.number) is pending
@@ -99,7 +99,7 @@ class SessionBacklog:
         unanswered = self.unanswered
         first_number = next(iter(unanswered)) if unanswered else self.next_number
         # The cluster discards results only up to the first unanswered operation, so until then it would reject more.
-        is_cluster_full = first_number < self._put_off_number
+        is_cluster_full = first_number < self._deferred_number
         free_bytes = window.free_bytes(self._flow) if window.turns else window.limit_bytes - window.used_bytes
         admitted = []
         for pending in candidates:
@@ -113,15 +113,15 @@ class SessionBacklog:
                     break
                 size_bytes = len(pending.body)
                 if pending.returns_values:
-                    pending.guess = self._guesses.get(pending.machine) or self._first_guess(pending.machine)
-                    size_bytes += pending.guess.size_bytes
-                fits = size_bytes <= free_bytes or (not self._room_bytes and window.may_overdraw)
+                    pending.estimate = self._estimates.get(pending.machine) or self._first_estimate(pending.machine)
+                    size_bytes += pending.estimate.size_bytes
+                fits = size_bytes <= free_bytes or (not self._reserved_bytes and window.may_overdraw)
                 if not fits:
-                    self.lacks_room = True
+                    self.is_window_full = True
                     break
-                pending.room_bytes = size_bytes
+                pending.reserved_bytes = size_bytes
                 free_bytes -= size_bytes
-                self._room_bytes += size_bytes
+                self._reserved_bytes += size_bytes
                 window.used_bytes += size_bytes
             pending.number = number
             pending.numbered_at = now
@@ -132,15 +132,15 @@ class SessionBacklog:
             del self.waiting[pending]
             if not pending.machine:
                 del self.keep_alives[pending]
-        if window.turns and any(pending.room_bytes for pending in admitted):
+        if window.turns and any(pending.reserved_bytes for pending in admitted):
             window.end_turn(self._flow)
-        if self.lacks_room:
+        if self.is_window_full:
             window.await_turn(self._flow)
         return admitted
 
-    def _first_guess(self, machine: str) -> Guess:
+    def _first_estimate(self, machine: str) -> SizeEstimate:
         """Start the estimate for a user's machine at 0. Otherwise a few slow calls would fill the window."""
-        return self._guesses.setdefault(machine, Guess(0))
+        return self._estimates.setdefault(machine, SizeEstimate(0))
 
     def remove(self, pending: PendingOperation) -> None:
         """Remove a finished operation, and release its window space."""
@@ -149,14 +149,14 @@ class SessionBacklog:
             self.keep_alives.pop(pending, None)
             return
         window = self._window
-        self._room_bytes -= pending.room_bytes
-        window.used_bytes -= pending.room_bytes
+        self._reserved_bytes -= pending.reserved_bytes
+        window.used_bytes -= pending.reserved_bytes
         if window.turns:
             window.offer_soon()
 
-    def put_off(self, pending: PendingOperation) -> None:
+    def defer(self, pending: PendingOperation) -> None:
         """Requeue an operation that the cluster has temporarily rejected, and that no attempt will execute."""
-        self._put_off_number = max(self._put_off_number, pending.number)
+        self._deferred_number = max(self._deferred_number, pending.number)
         self._wait_again(pending)
 
     def close_attempt(self, attempt: int) -> None:

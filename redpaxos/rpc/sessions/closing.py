@@ -43,7 +43,7 @@ class CloseConfirmation:
         loop = connection.loop
         self._deadline = loop.now + seconds
         self._timer = loop.at(loop.now + self._pause_seconds, self._repeat)
-        connection.listen(RESULTS, self._hear)
+        connection.listen(RESULTS, self._on_message)
 
     def _repeat(self) -> None:
         connection = self._connection
@@ -67,7 +67,7 @@ class CloseConfirmation:
                 call = Call((CloseSession(session), keep_alive), next(connection.numbers), leader.incarnation)
                 connection.send(leader.node, LOG, call)
 
-    def _hear(self, source: str, message: WireMessage) -> None:
+    def _on_message(self, source: str, message: WireMessage) -> None:
         if not isinstance(message, Results):
             return
         for result in message.results:
@@ -78,5 +78,5 @@ class CloseConfirmation:
 
     def _end(self) -> None:
         cancel_timer(self._timer)
-        self._connection.stop_listening(RESULTS, self._hear)
+        self._connection.stop_listening(RESULTS, self._on_message)
         self._on_end()

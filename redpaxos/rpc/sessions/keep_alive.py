@@ -10,7 +10,7 @@ from redpaxos.rpc.loop import Loop, Timer, cancel_timer
 
 SURE_PART = 2 / 3
 """A session is suspected to have expired if the cluster has confirmed nothing for this fraction of its `ttl`."""
-_LEAST_INTERVAL_SECONDS = 0.001
+_MIN_INTERVAL_SECONDS = 0.001
 """The interval for a tiny `ttl`. A timer that is due immediately and restarts itself would block the loop."""
 
 
@@ -19,7 +19,7 @@ class KeepAliveTimer:
 
     def __init__(self, loop: Loop, ttl: float, on_due: Callable[[], object]) -> None:
         # The session sets these two when responses arrive.
-        self.heard_at = -inf  # The cluster renewed the current session at this time or later.
+        self.renewed_at = -inf  # The cluster renewed the current session at this time or later.
         self.confirmed_at = -inf  # When the session was opened, or a keep-alive was last acknowledged.
         self._loop = loop
         self._ttl = ttl
@@ -28,13 +28,13 @@ class KeepAliveTimer:
 
     def is_in_doubt(self) -> bool:
         """Return whether the session has gone unconfirmed for so long that the cluster may have expired it."""
-        # `confirmed_at` counts too, because a session that has just been opened has no `heard_at` yet.
-        return self._loop.now > max(self.heard_at, self.confirmed_at) + SURE_PART * self._ttl
+        # `confirmed_at` counts too, because a session that has just been opened has no `renewed_at` yet.
+        return self._loop.now > max(self.renewed_at, self.confirmed_at) + SURE_PART * self._ttl
 
     def start(self) -> None:
         """Call `on_due` once, after a third of the `ttl`. The response then has another third to arrive in time."""
         cancel_timer(self._timer)
-        seconds = max(self._ttl / 3, _LEAST_INTERVAL_SECONDS)
+        seconds = max(self._ttl / 3, _MIN_INTERVAL_SECONDS)
         self._timer = self._loop.at(self._loop.now + seconds, self._on_due)
 
     def stop(self) -> None:

@@ -31,14 +31,14 @@ class ResendTimer:
         self._loop = loop
         self._settings = settings
         self._on_due = on_due
-        self._patience_seconds = settings.first_resend_seconds
+        self._round_seconds = settings.first_resend_seconds
 
     def start(self) -> None:
         """Begin a round, unless one is running."""
         if self.timer is None:
             self.has_progressed = False
             self.round += 1
-            self.timer = self._loop.at(self._loop.now + self._patience_seconds, self._on_due)
+            self.timer = self._loop.at(self._loop.now + self._round_seconds, self._on_due)
 
     def stop(self) -> None:
         """Cancel the round that is running, if there is one."""
@@ -59,8 +59,8 @@ class ResendTimer:
         may_be_queued = bool(late) and late[-1].number > self.last_answered
         if may_be_queued or is_leader_silent:
             # Back off, because each resend makes that queue longer: an operation sent twice is logged twice.
-            self._patience_seconds = min(2 * self._patience_seconds, self._settings.last_resend_seconds)
+            self._round_seconds = min(2 * self._round_seconds, self._settings.last_resend_seconds)
         else:
             # The leader keeps up, so the rounds get shorter again, by a quarter each time.
-            self._patience_seconds = max(0.75 * self._patience_seconds, self._settings.first_resend_seconds)
+            self._round_seconds = max(0.75 * self._round_seconds, self._settings.first_resend_seconds)
         return EndedRound(late, is_leader_silent)

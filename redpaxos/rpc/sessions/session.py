@@ -103,8 +103,8 @@ class ClientSession:
 
         Any thread may call this. The time is read before the number, so that it never belongs to a later session.
         """
-        heard_at = self._keep_alive.heard_at
-        return heard_at if session == self.number else -inf
+        renewed_at = self._keep_alive.renewed_at
+        return renewed_at if session == self.number else -inf
 
     def next_keep_alive(self) -> Operations:
         """Return a keep-alive with an unused number, for a session that is about to close."""
@@ -172,13 +172,13 @@ class ClientSession:
     def take_turn(self) -> bool:
         """Send the operations that now fit the window, and return whether others are still waiting for space."""
         self._flush()
-        return self._backlog.lacks_room
+        return self._backlog.is_window_full
 
     def _flush(self) -> None:
         """Send the waiting operations that fit the window, after finding the leader and opening a session if needed."""
         self._is_flush_due = False
         backlog = self._backlog
-        backlog.lacks_room = False  # admit() sets it again.
+        backlog.is_window_full = False  # admit() sets it again.
         if not backlog.waiting:
             return
         if self._leader is None:
@@ -256,8 +256,8 @@ class ClientSession:
         """Resend the operations that were unanswered for a whole round, or drop the leader if it is unresponsive."""
         unanswered = self._backlog.unanswered
         late, is_leader_silent = self._resending.end_round(unanswered.values(), is_opening=bool(self._nonce))
-        is_under_way = unanswered or self._nonce
-        if self._leader is None or not is_under_way:
+        is_in_flight = unanswered or self._nonce
+        if self._leader is None or not is_in_flight:
             return  # Nothing is in flight, or follow() will resend it all to the next leader.
         if is_leader_silent:
             self._leave_leader(pause_seconds=0.0)
@@ -279,7 +279,7 @@ class ClientSession:
 
     # ---- changing the leader -----------------------------------------------------------------------------------------
 
-    def take_refusal(self, source: str, message: CallDeclined) -> None:
+    def handle_declined(self, source: str, message: CallDeclined) -> None:
         """Handle a node's rejection of an attempt."""
         # Only the leader's own reason matters. Another node only names the leader.
         self._refusal = message.reason if source == message.leader else ""
@@ -298,7 +298,7 @@ class ClientSession:
 
     def _leave_leader(self, pause_seconds: float) -> None:
         """Stop sending to the current leader, and search for the leader again after this pause."""
-        self._sessions.leaders.doubt(self._leader)
+        self._sessions.leaders.suspect(self._leader)
         self._resending.stop()
         self._leader = None
         self._pause_seconds = pause_seconds
@@ -327,7 +327,7 @@ class ClientSession:
 
     # ---- done, not done and unknown ----------------------------------------------------------------------------------
 
-    def take_results(self, message: Results) -> None:
+    def handle_results(self, message: Results) -> None:
         """Finish the operations that have a result, and send those that now fit the window."""
         self._refusal = ""
         expired: set[int] = set()
@@ -364,18 +364,18 @@ class ClientSession:
             if pending.is_internal:  # Any response to a keep-alive confirms the session, and unblocks operations.
                 keep_alive.confirmed_at = self._loop.now
             # The log rejects an operation if the session stores too many results, but still renews the session.
-            is_put_off = result.kind is _REFUSED and body == TOO_MANY_KEPT_RESULTS
+            is_deferred = result.kind is _REFUSED and body == TOO_MANY_KEPT_RESULTS
             # The cluster renewed the session at `numbered_at` or later, because the operation was first sent then.
-            if (is_done or is_put_off) and pending.numbered_at > keep_alive.heard_at:
-                keep_alive.heard_at = pending.numbered_at
+            if (is_done or is_deferred) and pending.numbered_at > keep_alive.renewed_at:
+                keep_alive.renewed_at = pending.numbered_at
             if is_done:
-                guess = pending.guess
-                if guess is not None and (backlog.lacks_room or len(body) > guess.size_bytes):
-                    guess.learn(len(body), is_crowded=backlog.lacks_room)
+                estimate = pending.estimate
+                if estimate is not None and (backlog.is_window_full or len(body) > estimate.size_bytes):
+                    estimate.learn(len(body), is_contended=backlog.is_window_full)
                 self._end(pending, body)
-            elif is_put_off and pending.machine:
-                backlog.put_off(pending)
-            elif is_put_off:
+            elif is_deferred and pending.machine:
+                backlog.defer(pending)
+            elif is_deferred:
                 self._end(pending, b"")  # The keep-alive has served its purpose.
             else:
                 self._end_failed(pending, result.kind, body)
@@ -425,8 +425,8 @@ class ClientSession:
             self._loop.soon(self._flush)
         if pending.attempts:
             self._end(pending, self._connection.doubt(_UNKNOWN))
-        elif self._backlog.lacks_room and not (self._refusal or self._sessions.is_closed):
-            self._end(pending, self._connection.crowding(pending.timeout))
+        elif self._backlog.is_window_full and not (self._refusal or self._sessions.is_closed):
+            self._end(pending, self._connection.window_timeout_error(pending.timeout))
         else:
             reason = f"the last answer was: {self._refusal} ({self._connection.where})" if self._refusal else ""
             self._end(pending, self._not_done(pending, reason))

@@ -40,7 +40,7 @@ class ClientSessions:
         self.ephemeral_keys: dict[float, EphemeralKeys] = {}  # By `ttl`; only those that a program can observe.
         self._by_ttl: dict[float, ClientSession] = {}  # Least recently used first.
         self._idle_timer: Timer | None = None
-        connection.listen(RESULTS, self._hear)
+        connection.listen(RESULTS, self._on_message)
         leaders.on_leader = self._follow
 
     def use(self, ttl: float) -> ClientSession:
@@ -82,7 +82,7 @@ class ClientSessions:
             loop = self.connection.loop
             self._idle_timer = loop.at(loop.now + _IDLE_CHECK_SECONDS, self._close_idle)
 
-    def _hear(self, source: str, message: WireMessage) -> None:
+    def _on_message(self, source: str, message: WireMessage) -> None:
         """Route a node's results, or its rejection of a Call, to the sessions that may be affected."""
         if isinstance(message, Results):
             # Record the log position that the results reflect, so that a later read can require at least that state.
@@ -90,14 +90,14 @@ class ClientSessions:
             numbers = {0, *map(_session_of, message.results)}  # A session that is being opened has the number 0.
             for session in self._by_ttl.values():
                 if session.number in numbers:
-                    session.take_results(message)
+                    session.handle_results(message)
             for result in message.results:
                 if result.kind is _OPENED:
                     self._close_surplus(result.session)
         elif isinstance(message, CallDeclined):
             # A rejection identifies only the attempt, not the session.
             for session in self._by_ttl.values():
-                session.take_refusal(source, message)
+                session.handle_declined(source, message)
 
     def _close_surplus(self, number: int) -> None:
         """Close a session that the cluster has just opened, unless the client uses it.

@@ -52,7 +52,7 @@ class Rig:
         self.run_pass(lambda: self.engine.loop.start(work, task))
         return task
 
-    def hear(self, node, message, group=LOG):
+    def receive(self, node, message, group=LOG):
         """Deliver a node's message."""
         channel = Channels("test").outgoing("client-1", node)
         envelope = Envelope(
@@ -62,7 +62,7 @@ class Rig:
 
     def names(self, node, leader, incarnation=1, members=()):
         """Let a node report which node it considers the leader."""
-        self.hear(node, LeaderInfo(leader, incarnation, members))
+        self.receive(node, LeaderInfo(leader, incarnation, members))
 
     def wait(self, seconds):
         """Advance the clock, and run the loop whenever it is due."""

@@ -44,19 +44,19 @@ class SessionRig(Rig):
         return self.calls()
 
     def open(self, *sessions):
-        self.hear(
+        self.receive(
             "p1",
             Results(tuple(Result(number, self.nonce, ResultKind.OPENED, (b"",)) for number in sessions or [SESSION])),
         )
         return self.calls()
 
     def answer(self, *numbers, kind=ResultKind.DONE, session=SESSION):
-        self.hear("p1", Results(tuple(Result(session, number, kind, (b"r",)) for number in numbers)))
+        self.receive("p1", Results(tuple(Result(session, number, kind, (b"r",)) for number in numbers)))
         return self.calls()
 
     def decline(self, calls, node="p1", reason="no node leads", leader=""):
         (call,) = calls
-        self.hear(node, CallDeclined(call.attempt, reason, leader))
+        self.receive(node, CallDeclined(call.attempt, reason, leader))
         return self.calls()
 
     def after(self, seconds):

@@ -40,14 +40,14 @@ class Call(Rig):
         return self.asked()
 
     def answer(self, kind, attempt, entries=(), reason="", last_revision=0):
-        self.hear("n1", Outcome("r", kind, entries, reason, "", (attempt,), last_revision))
+        self.receive("n1", Outcome("r", kind, entries, reason, "", (attempt,), last_revision))
 
 
 def test_an_append_returns_all_entries_and_later_reads_include_the_last():
     call = Call()
     call.answer(OutcomeKind.DONE, call.first, ENTRIES)
     assert call.task.take() == ENTRIES
-    assert call.engine.reads.told_revision == 7
+    assert call.engine.reads.seen_revision == 7
 
 
 def test_the_response_to_a_plain_proposal_with_the_same_id_is_not_mistaken_for_the_whole_batch():

@@ -32,7 +32,7 @@ def ask(rig, group, timeout=10.0, request_id="r"):
 
 
 def finish(rig, group, request_id="r"):
-    rig.hear("n2", Outcome(request_id, OutcomeKind.DONE, (ENTRY,), "", "", ()), group)
+    rig.receive("n2", Outcome(request_id, OutcomeKind.DONE, (ENTRY,), "", "", ()), group)
 
 
 def first(rig, group):
@@ -167,7 +167,7 @@ def test_a_transfer_back_does_not_trust_what_the_former_leader_has_just_said():
     rig = Rig()
     for leader, transferee in (("n1", "n2"), ("n2", "n1")):
         task, request = transfer(rig, leader, transferee)
-        rig.hear(leader, transferred(request, OutcomeKind.DONE))
+        rig.receive(leader, transferred(request, OutcomeKind.DONE))
         assert task.take() is None
     rig.wait(0.1)
     assert first(rig, LOG) is None
@@ -186,7 +186,7 @@ def test_a_transfer_is_unknown_while_a_leader_may_act_on_it(kind, error):
     rig = Rig()
     task, request = transfer(rig, "n1", "n2")
     if kind is not None:
-        rig.hear("n1", transferred(request, kind))
+        rig.receive("n1", transferred(request, kind))
     rig.names("n1", "")
     rig.wait(10.0)
     assert type(task.outcomes[0][1]) is error

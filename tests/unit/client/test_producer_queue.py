@@ -38,7 +38,7 @@ class Sender(Rig):
     def commit(self, request, *texts):
         """Answer that the log has these values under the request's id."""
         entries = tuple(Entry(number, 0, Ballot(1, "n1"), "", text) for number, text in enumerate(texts, 1))
-        self.hear("n1", Outcome(request.append.id, OutcomeKind.DONE, entries, "", "", (request.attempt,)))
+        self.receive("n1", Outcome(request.append.id, OutcomeKind.DONE, entries, "", "", (request.attempt,)))
 
     def errors(self):
         return [type(future.outcomes[0][1]) for future in self.futures]

@@ -31,7 +31,7 @@ def test_a_watch_that_a_node_refuses_asks_less_and_less_often():
     for _ in range(7):
         ((_, read),) = rig.sent()
         numbers.add(read.number)
-        rig.hear("n1", Answer(read.number, False, b""))
+        rig.receive("n1", Answer(read.number, False, b""))
         pauses.append(rig.wait_to_send())
     assert pauses == sorted(pauses)
     assert pauses[-1] > 20 * pauses[0] > 0
@@ -44,5 +44,5 @@ def test_a_stale_read_switches_from_a_silent_node_to_the_leader_or_else_to_any_n
     assert asked(rig, ("n3", "n1"), ("n1", "n1"))[0] == "n3"
     assert asked(rig, ("n2", "n1"), ("n1", "n1"))[0] == "n1"
     target, read = asked(rig, ("n2", ""))
-    rig.hear(target, Answer(read.number, True, b"old"))
+    rig.receive(target, Answer(read.number, True, b"old"))
     assert task.take() == b"old"

@@ -44,7 +44,7 @@ class Call(Rig):
         return seconds
 
     def answer(self, node, kind, *attempts, reason=""):
-        self.hear(
+        self.receive(
             node, Outcome("r", kind, (ENTRY,) if kind is OutcomeKind.DONE else (), reason, "", attempts), self.group
         )
 

@@ -80,7 +80,7 @@ def test_an_answer_counts_once():
 
 def test_an_answer_of_another_session_is_ignored():
     rig = opened()
-    rig.hear("p1", Results((Result(9, 1, ResultKind.DONE, (b"r",)), Result(SESSION, 7, ResultKind.DONE, (b"r",)))))
+    rig.receive("p1", Results((Result(9, 1, ResultKind.DONE, (b"r",)), Result(SESSION, 7, ResultKind.DONE, (b"r",)))))
     assert rig.outcomes() == []
 
 
@@ -102,7 +102,7 @@ def test_an_operation_that_another_leader_may_have_accepted_is_not_rejected():
 def test_an_exception_of_the_machine_ends_an_operation_that_was_sent_twice():
     rig = opened()
     rig.lead("p2")
-    rig.hear("p2", Results((Result(SESSION, 1, ResultKind.REJECTED, (Raised("ValueError", "no").reason,)),)))
+    rig.receive("p2", Results((Result(SESSION, 1, ResultKind.REJECTED, (Raised("ValueError", "no").reason,)),)))
     assert rig.outcomes() == [(1, CommandRaisedError)]
 
 
@@ -154,20 +154,20 @@ def test_without_any_answer_everything_is_sent_again_to_the_new_leader():
 
 
 def test_the_resend_time_grows_without_answers_and_shrinks_with_them():
-    rig, patience = located(), []
+    rig, resend_seconds = located(), []
     for _ in range(6):
-        patience.append(rig.seconds_to_search())
+        resend_seconds.append(rig.seconds_to_search())
         rig.lead()
-    assert patience == [0.25, 0.5, 1.0, 2.0, 2.0, 2.0]
+    assert resend_seconds == [0.25, 0.5, 1.0, 2.0, 2.0, 2.0]
     rig.open()
     rig.answer(1)
-    patience = []
+    resend_seconds = []
     for number in range(2, 11):
         rig.after(2.0)
         rig.submit(number)
-        patience.append(round(rig.due - rig.now, 4))
+        resend_seconds.append(round(rig.due - rig.now, 4))
         rig.answer(number)
-    assert patience == [1.5, 1.125, 0.8438, 0.6328, 0.4746, 0.356, 0.267, 0.25, 0.25]
+    assert resend_seconds == [1.5, 1.125, 0.8438, 0.6328, 0.4746, 0.356, 0.267, 0.25, 0.25]
 
 
 def test_only_late_operations_are_sent_again_while_others_are_answered():
@@ -358,7 +358,7 @@ def test_a_result_ends_only_the_operations_that_are_open():
     rig = idle()
     rig.submit(2, 3)
     rig.answer(2)
-    rig.hear("p1", Results((Result(SESSION, 2, ResultKind.DONE, (b"s", b"t")),)))
+    rig.receive("p1", Results((Result(SESSION, 2, ResultKind.DONE, (b"s", b"t")),)))
     assert [rig.operations[ticket].reply.take() for ticket in (2, 3)] == [b"r", b"t"]
 
 
@@ -427,15 +427,15 @@ def test_operations_wait_for_the_confirmation_of_a_session_that_was_silent_for_l
 
 def test_a_session_counts_as_renewed_when_its_latest_answered_operation_was_first_sent():
     rig = opened(first_resend_seconds=100.0)
-    began, heard_at = rig.now, rig.session.heard_at
+    began, renewed_at = rig.now, rig.session.heard_at
     for ticket in (2, 3):
         rig.after(5.0)
         rig.submit(ticket)
-    assert heard_at(SESSION) == -inf
+    assert renewed_at(SESSION) == -inf
     rig.answer(2, kind=ResultKind.ALIVE)
     rig.answer(1)
     rig.answer(3, kind=ResultKind.REJECTED)
-    assert (heard_at(SESSION), heard_at(SESSION + 1)) == (began + 5.0, -inf)
+    assert (renewed_at(SESSION), renewed_at(SESSION + 1)) == (began + 5.0, -inf)
     rig.submit(4)
     rig.answer(4, kind=EXPIRED)
-    assert heard_at(SESSION) == -inf
+    assert renewed_at(SESSION) == -inf

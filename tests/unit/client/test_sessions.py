@@ -34,7 +34,7 @@ class Served(Rig):
                 if not isinstance(message, Call):
                     self.names("n1", "n1")
                 elif results := tuple(filter(None, map(self._execute, message.actions))):
-                    self.hear("n1", Results(results))
+                    self.receive("n1", Results(results))
 
     def _execute(self, action):
         if isinstance(action, CloseSession):
@@ -85,7 +85,7 @@ def test_a_declined_session_pauses_before_it_searches_unless_a_leader_announces_
     rig.submit()
     for leader, other in (("n1", "n2"), ("n2", "n3")):
         ((_, call),) = rig.sent()
-        rig.hear(leader, CallDeclined(call.attempt, "nobody leads", ""))
+        rig.receive(leader, CallDeclined(call.attempt, "nobody leads", ""))
         if leader == "n1":
             assert (rig.wait_to_send(), rig.sent()) == (0.02, [SEARCH])
         rig.names(other, other)
@@ -111,7 +111,7 @@ def test_a_ttl_below_the_resolution_of_the_clock_does_not_stop_time(rig):
     rig.submit(ttl=1e-20, timeout=0.1)
     rig.names("n1", "n1")
     *_, (_, call) = rig.sent()
-    rig.hear("n1", Results((Result(1, call.actions[0].nonce, ResultKind.OPENED, (b"",)),)))
+    rig.receive("n1", Results((Result(1, call.actions[0].nonce, ResultKind.OPENED, (b"",)),)))
     assert rig.due > rig.now
 
 

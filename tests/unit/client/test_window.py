@@ -41,12 +41,12 @@ def serve(rig, body):
         answers = [fitted(Answer(one.number, True, body), one.room_bytes) for one in reads]
         rounds.append(sum(len(answer.body) for answer in answers))
         for answer in answers:
-            rig.hear("p1", answer)
+            rig.receive("p1", answer)
     return rounds
 
 
 def refuse(rig, number):
-    rig.hear("p1", Results((Result(SESSION, number, ResultKind.REFUSED, (TOO_MANY_KEPT_RESULTS,)),)))
+    rig.receive("p1", Results((Result(SESSION, number, ResultKind.REFUSED, (TOO_MANY_KEPT_RESULTS,)),)))
     return rig.calls()
 
 
@@ -88,7 +88,7 @@ def test_a_slow_answer_is_not_asked_for_again():
     (asked,) = sent(rig, Read)
     rig.wait_to_send()
     assert rig.sent() == [SEARCH]
-    rig.hear("p1", Answer(asked.number, True, LARGE))
+    rig.receive("p1", Answer(asked.number, True, LARGE))
     rig.names("p1", "p1")
     assert (task.take(), rig.sent()) == (LARGE, [])
 
@@ -140,7 +140,7 @@ def test_callers_that_follow_the_log_share_one_answer():
     rig.run_pass(partial(rig.engine.loop.cancel, first))
     (question,) = sent(rig, ReadLog)
     page = LogPage(question.number, (), 8)
-    rig.hear("p1", page)
+    rig.receive("p1", page)
     assert [task.take() for task in others] == [page, page]
 
 
@@ -150,7 +150,7 @@ def test_operations_that_return_values_reserve_space_for_their_results():
     rig.run_pass(*(partial(rig.session.submit, pending) for pending in operations))
     while numbers := [number for call in numbers_in(rig.calls()) for number in call]:
         assert len(numbers) * len(LARGE) <= WINDOW_BYTES
-        rig.hear("p1", Results((Result(SESSION, numbers[0], ResultKind.DONE, (LARGE,) * len(numbers)),)))
+        rig.receive("p1", Results((Result(SESSION, numbers[0], ResultKind.DONE, (LARGE,) * len(numbers)),)))
     assert all(pending.reply.take() == LARGE for pending in operations)
 
 
@@ -160,7 +160,7 @@ def test_writes_take_turns_with_the_reads_that_fill_the_window():
     reads = sent(rig, Read)
     assert numbers_in(rig.submit(2, 3, 4)) == [[2]]
     for one in reads[:2]:
-        rig.hear("p1", Answer(one.number, True, LARGE))
+        rig.receive("p1", Answer(one.number, True, LARGE))
     assert numbers_in(rig.calls()) == [[3, 4]]
 
 
