@@ -17,7 +17,7 @@ from redpaxos.transport.memory import MemoryHub, MemoryTransport
 
 MEMBERS = first_members(("n1", "n2", "n3"))
 ALL, OTHERS, NOBODY = "n1 n2 n3", "n2 n3", ""
-FOUNDS, WAITS, TAKES_SEAT = "starts as a first member", "waits", "takes the seat"
+FOUNDS, WAITS, REPLACES_MEMBER = "starts as a first member", "waits", "takes the seat"
 
 
 def answers(running, cluster_id="0123456789abcdef", members=MEMBERS):
@@ -50,7 +50,7 @@ class Spare:
     def run(self, *script):
         found = self.start(*script).find()
         if found is not None:
-            return TAKES_SEAT
+            return REPLACES_MEMBER
         return WAITS if self.has_waited else FOUNDS
 
     def _open(self, name):
@@ -96,7 +96,7 @@ def test_a_late_first_member_starts_whenever_its_cluster_answers(spare):
 
 @pytest.mark.parametrize("before", [(), (ALL,), (ALL, ALL, ALL)])
 def test_a_node_that_lost_its_disk_rejoins_automatically_even_if_its_former_process_was_briefly_seen(spare, before):
-    assert spare.run(*before, OTHERS) == TAKES_SEAT
+    assert spare.run(*before, OTHERS) == REPLACES_MEMBER
 
 
 @pytest.mark.parametrize("before", [[ALL] * 6, [ALL, *[NOBODY] * 6]], ids=["heard for long", "cut off meanwhile"])
@@ -108,7 +108,7 @@ def test_a_duplicate_node_does_not_replace_a_silent_member(spare, caplog, before
 def test_a_duplicate_node_remembers_the_member_after_a_restart_and_replaces_it_on_request(spare):
     assert spare.run(ALL) == WAITS
     assert spare.run(OTHERS, OTHERS) == WAITS
-    assert spare.run(answers(OTHERS, members=MEMBERS.joined("n1", "the spare's", 1, lost="n1"))) == TAKES_SEAT
+    assert spare.run(answers(OTHERS, members=MEMBERS.joined("n1", "the spare's", 1, lost="n1"))) == REPLACES_MEMBER
 
 
 @pytest.mark.parametrize("refusal", [CloneRunsError("n1"), ReplacedMemberError("this is the old one")])

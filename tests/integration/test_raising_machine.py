@@ -30,7 +30,7 @@ class Votes:
     def snapshot(self): return iter([self.query(b"")])
     def restore(self, parts): self.total = int(b"".join(parts))
 """
-TOLD = "the command ran and may have changed state, but the state machine raised ValueError: invalid literal"
+ERROR_TEXT = "the command ran and may have changed state, but the state machine raised ValueError: invalid literal"
 
 
 def await_finalization(client):
@@ -99,7 +99,7 @@ def test_every_kind_of_client_gets_the_error_and_nodes_start_again(cluster, rele
     with cluster.client() as client:
         await_finalization(client)
         votes = client.machine("votes")
-        with pytest.raises(CommandRaisedError, match=TOLD) as raised:
+        with pytest.raises(CommandRaisedError, match=ERROR_TEXT) as raised:
             votes.call(b"five", timeout=DEADLINE_SECONDS)
         error = copy.copy(raised.value)
         assert (error.type_name, error.text) == ("ValueError", "invalid literal for int() with base 10: b'five'")
@@ -110,7 +110,7 @@ def test_every_kind_of_client_gets_the_error_and_nodes_start_again(cluster, rele
         assert {type(result) for result in results[1::2]} == {CommandRaisedError}
         for number in EARLIER:
             with releases[number].client(cluster) as old:
-                expected_text = f"(Rejected|CommandRaised)Error: {TOLD}|^OutcomeUnknownError"
+                expected_text = f"(Rejected|CommandRaised)Error: {ERROR_TEXT}|^OutcomeUnknownError"
                 with pytest.raises(OldClientError, match=expected_text):
                     old("client.machine('votes').call(b'five')")
                 assert old("client.machine('votes').call(b'0', timeout=20)") == b"100"
@@ -143,7 +143,7 @@ def test_a_cluster_that_is_stuck_under_release_3_recovers_as_the_manual_says(clu
             cluster.start(options=patient, release=release)
             assert votes.ask(b"", timeout=DEADLINE_SECONDS) == b"5"
         await_finalization(client)
-        with pytest.raises(CommandRaisedError, match=TOLD):
+        with pytest.raises(CommandRaisedError, match=ERROR_TEXT):
             votes.call(b"five", timeout=DEADLINE_SECONDS)
         cluster.kill(*MEMBERS)
         cluster.start(options=patient)
