@@ -1,15 +1,15 @@
-"""What operators do with a cluster: look at it, change its members, and back it up.
+"""Operator tools that inspect a cluster, change its membership, and back it up.
 
-report      the typed report of a node, read from the answers of its actors
+report      a node's typed status report, parsed from its actors' responses
 status      the fields of `status -o json`
-health      the verdict on the cluster and on each node, and the early warnings
-quota       how much of the cluster's quota is used, and the warning of that
-replicas    the warning that too few nodes have the data of deleted votes
-usage       the keys and bytes under each prefix
-distance    each node's round trip to Redis, and the advice which node should lead
-overview    tables of nodes, leaders and locks, for the page and for `status`
-doctor      tries a Redis server as a node would
-bug_report  versions, settings and status without secrets, for a report of a fault
+health      the health of the cluster and of each node, and early warnings
+quota       the cluster's quota usage, and the related warnings
+replicas    the warning that too few nodes hold the data of deleted votes
+usage       the number of keys and bytes under each prefix
+distance    each node's round-trip time to Redis, and advice on which node should lead
+overview    tables of nodes, leaders and locks, for the status page and for `status`
+doctor      tests a Redis server the way a node would use it
+bug_report  versions, settings and status without secrets, for a bug report
 members/    adds, removes or replaces a member
-backup/     writes a backup, and restores it
+backup/     writes and restores backups
 """

@@ -1,6 +1,6 @@
-"""Show how far each node is from Redis, and advise a leader that is nearer.
+"""Show each node's round-trip time to Redis, and recommend a closer node as the leader.
 
-A write crosses the leader's link to Redis four times, and a follower's only twice. So the nearest node should lead.
+A write crosses the leader's link to Redis four times, and a follower's only twice, so the closest node should lead.
 """
 
 import math
@@ -8,13 +8,13 @@ import math
 from redpaxos.admin.health import Health
 from redpaxos.admin.report import Report, Server
 
-# A follower is much nearer if the leader's round trip is so many times as long, and also longer by so much.
+# A follower counts as much closer if the leader's round trip is longer by both this factor and this margin.
 _NEARER_FACTOR = 2.0
 _NEARER_SECONDS = 0.0003
 
 
 def round_trip_lines(reports: list[Report]) -> list[str]:
-    """Return a line with the round trip of each node that tells it; with several servers, a line for each server."""
+    """Return one line per Redis server, with the round-trip time of each node that reports one."""
     has_several = any(len(report.servers) > 1 for report in reports)
     cells: dict[str, list[str]] = {}
     for report in reports:
@@ -26,7 +26,7 @@ def round_trip_lines(reports: list[Report]) -> list[str]:
 
 
 def priority_advice(health: Health) -> str:
-    """Say which follower should lead because it is much nearer to Redis than the leader; empty if none is."""
+    """Recommend a follower that is much closer to Redis than the leader, or return an empty string."""
     # A cluster that cannot write may have no leader, and has more urgent problems.
     if not health.healthy:
         return ""
@@ -35,7 +35,7 @@ def priority_advice(health: Health) -> str:
     if not candidates:
         return ""
     nearest = min(candidates, key=_at_most_seconds)
-    # The follower's worst figure is set against the leader's best, so that doubt leads to no advice.
+    # Compare the follower's worst time with the leader's best, so that unclear cases produce no advice.
     near = _at_most_seconds(nearest)
     far = _at_least_seconds(leader)
     if far < near * _NEARER_FACTOR or far < near + _NEARER_SECONDS:
@@ -46,17 +46,17 @@ def priority_advice(health: Health) -> str:
 
 
 def _could_replace(follower: Report, leader: Report, health: Health) -> bool:
-    """Return whether a higher priority would let this node lead, from another place than the leader's."""
-    # A node without a priority has no proposer, or was told never to lead.
+    """Return whether a higher priority would make this node the leader, over a different link to Redis."""
+    # A node without a priority has no proposer, or is configured never to lead.
     if not follower.priority or health.why_not_ready(follower.node):
         return False
-    # A follower whose priority is higher already will lead without any advice.
+    # A follower that already has a higher priority will take over anyway.
     takes_over_unasked = follower.priority > (leader.priority or 0)
     return not takes_over_unasked and not _share_a_link(follower, leader)
 
 
 def _share_a_link(one: Report, other: Report) -> bool:
-    """Return whether two nodes reach the same addresses from the same machine. Then only their load can differ."""
+    """Return whether two nodes reach the same addresses from the same host, so that only their load can differ."""
     addresses = {server.address for server in one.servers}
     return one.machine == other.machine and addresses == {server.address for server in other.servers}
 
@@ -64,7 +64,7 @@ def _share_a_link(one: Report, other: Report) -> bool:
 def _at_least_seconds(leader: Report) -> float:
     """Return the leader's round trip, or 0 if it is unknown.
 
-    The best round trip counts, because a leader is busier than a follower.
+    The best round trip is used, because a leader is busier than a follower.
     """
     return min((server.best_round_trip_seconds or 0.0 for server in _carrying(leader)), default=0.0)
 
@@ -75,7 +75,7 @@ def _at_most_seconds(follower: Report) -> float:
 
 
 def _carrying(report: Report) -> list[Server]:
-    """Return the servers that a node's messages pass. To be near one that stands by shortens no write."""
+    """Return the servers that carry a node's messages. Being close to a standby server does not speed up writes."""
     return [server for server in report.servers if server.state == "carries"]
 
 

@@ -1,6 +1,7 @@
-"""Try a Redis server as a node would, and say what works and what to do about the rest.
+"""Test a Redis server the way a node would use it, and report what works and how to fix the rest.
 
-It changes nothing on the server, and a running cluster hears nothing: it publishes only on channels with random names.
+The tests change nothing on the server. They publish only on channels with random names, so a running cluster receives
+nothing.
 """
 
 import re
@@ -23,11 +24,11 @@ from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.finders import make_finder
 from redpaxos.transport.redis.login import ask, close, connect, explain_failure, explain_reply, is_full, lacks_patterns
 
-# The round trip is the median of so many.
+# The reported round trip is the median of this many samples.
 _TRIP_COUNT = 5
 # A longer round trip gets a warning.
 _FAR_SECONDS = 0.1
-_CONNECTION_COUNT = 12  # Of three nodes.
+_CONNECTION_COUNT = 12  # For three nodes.
 # A server that uses more than this share of its memory limit gets a warning.
 _FULL_SHARE = 0.9
 _MIB = 1024 * 1024
@@ -46,7 +47,7 @@ _NOT_TOLD = "not reported by the server"
 
 
 class Finding(NamedTuple):
-    """One line of the result. After a failure a node would not work; after a warning it would."""
+    """The result of one check. "failed" means that a node would not work; with a "warning" it still would."""
 
     check: str
     verdict: Literal["ok", "warning", "failed", "unknown"]
@@ -71,14 +72,14 @@ def examine(address: Address, cluster: str, node: str) -> Iterator[Finding]:
     except TransportDownError as error:
         reason = str(error)
         check = _failed_check(reason)
-        # A reason with a semicolon has advice of its own.
+        # A reason with a semicolon already includes advice.
         yield Finding(check, "failed", reason if "; " in reason else f"{reason}; {_ADVICE[check]}")
     finally:
         finder.move_to_next()  # Closes the connection to a Sentinel.
 
 
 def server_version(address: Address) -> str:
-    """Return the name and the version of a server, as far as it tells them."""
+    """Return a server's name and version, if it reports them."""
     finder = make_finder(address)
     try:
         facts = _facts(finder.find())
@@ -86,7 +87,7 @@ def server_version(address: Address) -> str:
         facts = {}
     finally:
         finder.move_to_next()  # Closes the connection to a Sentinel.
-    # Valkey has a redis_version too, for old clients.
+    # Valkey also reports redis_version, for old clients.
     for name in ("valkey", "redis"):
         if version := facts.get(f"{name}_version"):
             return f"{name} {version}"
@@ -95,7 +96,7 @@ def server_version(address: Address) -> str:
 
 
 def _failed_check(reason: str) -> str:
-    """Return the check to which the reason for a failed connection belongs."""
+    """Return the name of the check that a connection error belongs to."""
     if _ABOUT_TLS.search(reason):
         return "TLS"
     if _ABOUT_LOGIN.search(reason):
@@ -104,7 +105,7 @@ def _failed_check(reason: str) -> str:
 
 
 def _ask_once(server: Address, *command: str | bytes) -> Any:
-    """Return the reply on a new connection, since a subscription or a refusal may leave one useless."""
+    """Run a command on a new connection, since a subscription or an error may leave a connection unusable."""
     connection = connect(server)
     reply = ask(connection, *command)
     close(connection)
@@ -112,7 +113,7 @@ def _ask_once(server: Address, *command: str | bytes) -> Any:
 
 
 def _refusal(server: Address, *command: str | bytes) -> str:
-    """Return why the server refuses a command, or an empty string."""
+    """Return why the server rejects a command, or an empty string."""
     reply = _ask_once(server, *command)
     return explain_reply(str(reply)) if isinstance(reply, redis.ResponseError) else ""
 
@@ -125,9 +126,9 @@ def _private_channel() -> str:
 
 
 def _access(server: Address) -> list[Finding]:
-    """Return how the connection is protected, and how it logs in."""
+    """Check the connection's encryption and authentication."""
     connection = connect(server)
-    # A server asks for a missing password only at the first command.
+    # A server reports a missing password only on the first command.
     ask(connection, "PUBLISH", _private_channel(), b"")
     tls = _tls(connection._sock, server.settings)  # noqa: SLF001 - redis-py has no public way to it.
     close(connection)
@@ -135,7 +136,7 @@ def _access(server: Address) -> list[Finding]:
 
 
 def _login(server: Address) -> Finding:
-    """Say where the login comes from that the server has accepted."""
+    """Report the source of the credentials that the server accepted."""
     if server.login is not None:
         return Finding("login", "ok", f"accepted, from {server.login.name}")
     if server.settings.get("password"):
@@ -146,7 +147,7 @@ def _login(server: Address) -> Finding:
 
 
 def _tls(socket: Any, settings: dict[str, Any]) -> Finding:
-    """Say whether TLS protects a connection, and whether that matters."""
+    """Check whether a connection uses TLS, and whether it needs to."""
     if not isinstance(socket, ssl.SSLSocket):
         # A path means a Unix socket. A connection from a loopback address does not leave this host either.
         if "path" in settings or socket.getsockname()[0] in ("127.0.0.1", "::1"):
@@ -170,7 +171,7 @@ def _commands(server: Address) -> tuple[Finding, bool]:
     if lacks_patterns(_refusal(server, "PSUBSCRIBE", channel + "*")):
         text = "no PSUBSCRIBE, so channel ACLs cannot authenticate senders; give all nodes and clients a --secret-file"
         return Finding("commands", "warning", text), False
-    # A node works without CLIENT REPLY, so its lack is only mentioned.
+    # A node works without CLIENT REPLY, so its absence does not cause a warning.
     optional = (
         "; no CLIENT REPLY, which only saves replies" if _refusal(server, "CLIENT", "REPLY", "ON") else ", CLIENT REPLY"
     )
@@ -178,7 +179,7 @@ def _commands(server: Address) -> tuple[Finding, bool]:
 
 
 def _round_trip(server: Address) -> Finding:
-    """Return how long a payload takes from one connection to another."""
+    """Measure how long a message takes from one connection to another."""
     channel = _private_channel()
     times = []
     with ExitStack() as opened:
@@ -206,7 +207,7 @@ def _round_trip(server: Address) -> Finding:
 
 
 def _channels(server: Address, cluster: str, node: str, has_patterns: bool) -> Finding:
-    """Return whether the cluster's channels are allowed: a node's, or without `node` a client's."""
+    """Check access to the cluster's channels: those of `node`, or those of a client if `node` is empty."""
     if not cluster:
         return Finding("channels", "unknown", "pass --cluster, and --name for a node")
     for command, channel, *payload in _channel_commands(Channels(cluster), node, has_patterns):
@@ -226,14 +227,13 @@ def _channels(server: Address, cluster: str, node: str, has_patterns: bool) -> F
 
 
 def _channel_commands(channels: Channels, node: str, has_patterns: bool) -> Iterator[tuple[str | bytes, ...]]:
-    """Yield the subscriptions and publications of a client and, if one is named, of a node.
+    """Yield the subscribe and publish commands of a client and, if `node` is set, of that node.
 
-    The publications go to a client with a random name, so that no node hears them.
-
-    `has_patterns` says whether the server allows PSUBSCRIBE.
+    Messages are published to a client with a random name, so that no node receives them. `has_patterns` indicates
+    whether the server allows PSUBSCRIBE.
     """
     client = CLIENT_PREFIX + secrets.token_hex(6)
-    # A node listens as a part of each audience, under its name, and on a channel for its learner or proposer alone.
+    # A node subscribes to each broadcast target, to its own name, and to a channel for only its learner or proposer.
     targets = (*sorted(BROADCAST_TARGETS), node, node + LEARNER_SUFFIX, client) if node else (client,)
     for pattern in map(channels.incoming, targets):
         if has_patterns:
@@ -242,17 +242,17 @@ def _channel_commands(channels: Channels, node: str, has_patterns: bool) -> Iter
             yield "SUBSCRIBE", pattern.removesuffix("*")
     if node:
         yield "SUBSCRIBE", channels.json_channel(PROPOSE)
-    # Without PSUBSCRIBE, a channel's name has no sender.
+    # Without PSUBSCRIBE, channel names do not include the sender.
     senders = filter(None, (node, client)) if has_patterns else ("",)
     for sender in senders:
         yield "PUBLISH", channels.outgoing(client, sender), ""
 
 
-# ---- what the server tells of itself ---------------------------------------------------------------------------------
+# ---- what the server reports about itself ----------------------------------------------------------------------------
 
 
 def _facts(server: Address) -> dict[str, str]:
-    """Return the fields of HELLO, INFO and CONFIG GET, as far as the server allows these commands."""
+    """Return the fields of HELLO, INFO and CONFIG GET, skipping commands that the server denies."""
     facts: dict[str, str] = {}
     settings = ("maxclients", "client-output-buffer-limit", _UNCOUNTED_SIZE)
     for command in ("INFO", *(f"CONFIG GET {name}" for name in settings), "HELLO 2"):
@@ -268,7 +268,7 @@ def _fields(reply: Any) -> dict[str, str]:
         return {_text(name): _text(value) for name, _, value in lines}
     if isinstance(reply, list):
         return {_text(name): _text(value) for name, value in zip(reply[::2], reply[1::2], strict=False)}
-    return {}  # The server has refused the command.
+    return {}  # The server rejected the command.
 
 
 def _text(word: object) -> str:
@@ -280,8 +280,8 @@ def _number(facts: dict[str, str], name: str) -> int | None:
 
 
 def _role(facts: dict[str, str]) -> Finding:
-    """Say whether the server is a primary, as it has to be."""
-    # In a Redis Cluster a replica will do too, because every node passes on what is published.
+    """Check that the server is a primary."""
+    # In a Redis Cluster a replica works too, because every node forwards published messages.
     if "cluster" in (facts.get("mode"), facts.get("redis_mode")):
         return Finding("role", "ok", "a node of a Redis Cluster; name two or three of its nodes")
     if "role" not in facts:
@@ -293,20 +293,20 @@ def _role(facts: dict[str, str]) -> Finding:
 
 
 def _connections(facts: dict[str, str]) -> Finding:
-    """Say whether the server allows enough further connections for three nodes and a client."""
+    """Check that the server has enough free connections for three nodes and a client."""
     limit = _number(facts, "maxclients")
     used = _number(facts, "connected_clients")
     need = f"three nodes need {_CONNECTION_COUNT}, and each client 2"
     if limit is None or used is None:
         return Finding("connections", "unknown", f"{_NOT_TOLD}; {need}")
-    free = limit - used + 1  # One is this examination's.
+    free = limit - used + 1  # This check uses one connection itself.
     if free < _CONNECTION_COUNT + 2:  # Three nodes and one client.
         return Finding("connections", "warning", f"{free} of {limit} are free, but {need}; raise maxclients")
     return Finding("connections", "ok", f"{free} of {limit} are free; {need}")
 
 
 def _memory(facts: dict[str, str]) -> Finding:
-    """Say whether the server is nearly at its memory limit."""
+    """Check whether the server is close to its memory limit."""
     limit = _number(facts, "maxmemory")
     used = _number(facts, "used_memory")
     if limit is None or used is None:
@@ -320,7 +320,7 @@ def _memory(facts: dict[str, str]) -> Finding:
 
 
 def _buffer(facts: dict[str, str]) -> Finding:
-    """Say whether a subscriber may fall far enough behind before the server cuts it off."""
+    """Check that a subscriber can fall far enough behind before the server disconnects it."""
     found = re.search(r"pubsub (\d+)", facts.get("client-output-buffer-limit", ""))
     need = f"client-output-buffer-limit for pubsub should be {_BUFFER_BYTES // _MIB} MiB or more"
     if found is None:
@@ -332,7 +332,7 @@ def _buffer(facts: dict[str, str]) -> Finding:
         return Finding(
             "buffer", "warning", f"a subscriber is disconnected when it is {limit / _MIB:g} MiB behind; {need}"
         )
-    # Only a server that has this setting, above 0, leaves large messages out of the count.
+    # Large messages are exempt from the limit only if the server has this setting and it is above 0.
     if uncounted_bytes := _number(facts, _UNCOUNTED_SIZE):
         danger = (
             f"the limit may miss messages of {uncounted_bytes} bytes or more, "

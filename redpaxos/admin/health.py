@@ -1,9 +1,9 @@
-"""Judge a cluster and each of its nodes by their reports.
+"""Assess the health of a cluster and of each node from the nodes' status reports.
 
-The commands, `/ready`, the metrics and the page all show this verdict.
+The commands, `/ready`, the metrics and the status page all show this assessment.
 
-A new acceptor's *acquaintances* are the members that have recorded its store. At bootstrap all acceptors wait for
-admission, and then found the cluster. The first members have the membership number 0, and each change raises it.
+A new acceptor's *acquaintances* are the members that have recorded its store. At bootstrap, all acceptors wait for
+admission and then create the cluster. The initial membership has number 0, and each change increments it.
 """
 
 from collections import Counter
@@ -40,17 +40,17 @@ HALF_RESTORED = (
 
 # A node that lacks more chosen slots than this is not ready.
 _BEHIND_SLOTS = 1000
-# A node that has listened for so long has heard the leader, or refused it, if there is one.
+# After this long, a node has received or rejected a message from the leader, if there is one.
 _LISTEN_SECONDS = 2.0
-# A disk is low if less than this share of it, or less than these bytes, is free.
+# Disk space is low if less than this fraction, or less than this many bytes, is free.
 _FREE_SHARE = 0.1
 _FREE_BYTES = 256 * 1024 * 1024
-# A disk with this much is not about to run full, whatever its share.
+# A disk with this much free space is never reported as low, regardless of the fraction.
 _PLENTY_BYTES = 20 * 1024**3
 # A disk is slow if its median sync, or its longest, takes longer than this.
 _USUAL_SYNC_SECONDS = 0.05
 _LONGEST_SYNC_SECONDS = 1.0
-# A clock is wrong if it is this far from the others. Reports come one after the other, which explains less.
+# Clock skew above this limit gets a warning. The delay between the nodes' reports is smaller than this.
 _APART_SECONDS = 5.0
 # A warning names at most this many denied channels.
 _CHANNEL_COUNT = 3
@@ -65,10 +65,10 @@ class Trouble(NamedTuple):
 
 
 class Health:
-    """The verdict on the reports that one question to the nodes brought.
+    """The health of a cluster, derived from the responses to one status request.
 
-    `healthy` says whether a write that fits the quota would succeed now, and `line` says why. A full cluster is still
-    healthy and its nodes are ready, because it must stay reachable for deletions.
+    `healthy` indicates whether a write that fits the quota would succeed now, and `line` explains why. A full cluster
+    is still healthy and its nodes are ready, because it must stay reachable for deletions.
     """
 
     def __init__(self, answers: Iterable[RawReport]) -> None:
@@ -76,21 +76,21 @@ class Health:
         self.reports = reports
         self.nodes = {report.node: report for report in reports}
         self.members = sorted({member for report in reports for member in report.members})
-        # A node may not have learned of the last turn or of the cluster's id yet, so the highest value counts.
+        # A node may not have learned the latest cluster version or the cluster id yet, so use the highest value.
         self.release = max((report.cluster_release for report in reports), default=1)
         self.cluster_id = max((report.cluster_id for report in reports), default="")
         # A deposed leader may not know yet that it is deposed, so the highest ballot counts.
         self.ballot = max(((report.round, report.node) for report in reports if report.leads), default=None)
         self.leader = self.ballot[1] if self.ballot else ""
-        # The node that has learned the most speaks for the cluster, because one that is behind may be amid a restore of
-        # a backup that has long finished.
+        # Use the node with the most learned slots, because a lagging node may still be replaying a restore that
+        # finished long ago.
         foremost = max(reports, key=lambda report: report.slots or 0, default=Report(""))
         self.end_slot = foremost.slots or 0
         self.is_half_restored = bool(foremost.is_half_restored)
         self._acceptors = [report for report in reports if "acceptor" in report.answers and report.node in self.members]
         self._needed_count = len(self.members) // 2 + 1
         voters = [report for report in self._acceptors if not report.awaits_admission]
-        # How many more acceptors vote than a quorum needs.
+        # The number of voting acceptors in excess of a quorum.
         self._spare_count = len(voters) - self._needed_count
         self._has_majority = self._spare_count >= 0
         self.quorum = self._has_majority and not self._different_members()
@@ -106,7 +106,7 @@ class Health:
 
     @property
     def line(self) -> str:
-        """The verdict with its reasons."""
+        """A one-line health summary, with reasons."""
         if not self.reports:
             advice = f"check that one is running, look for ACL denials in its log, and {CHECK_NAME_AND_SECRET}"
             return f"no node responds: {advice}"
@@ -121,11 +121,11 @@ class Health:
         return conflict or "; ".join(filter(None, notes))
 
     def _summary(self) -> str:
-        """Say whether there is a quorum and a leader."""
+        """Describe whether there is a quorum and a leader."""
         answers = f"{len(self._acceptors)} of {len(self.members)} acceptors respond"
         if not self.quorum:
             if len(self._acceptors) >= self._needed_count:
-                # Enough acceptors answer, but not all of them may vote yet.
+                # Enough acceptors respond, but not all of them may vote yet.
                 return f"no quorum: {answers}"
             return f"no quorum: only {answers}, {self._needed_count} are needed"
         if self.ballot is None:
@@ -142,7 +142,7 @@ class Health:
         return f"{self.leader} is the leader with ballot {self.ballot[0]}.{self.leader}; {answers}, which is a quorum"
 
     def last_reserve(self) -> str:
-        """Say that one more loss would stop a cluster of several members; empty if that is not so."""
+        """Return a warning if one more failure would stop a multi-member cluster, or an empty string."""
         if not self.healthy or len(self.members) == 1:
             return ""
         if self._spare_count == 0:
@@ -152,11 +152,11 @@ class Health:
         return f"the loss of {self.leader} would stop the cluster, since no other proposer responds" if is_alone else ""
 
     def _other_clusters(self) -> str:
-        """Name the nodes of another cluster that has this cluster's name; empty if none is heard.
+        """Describe the nodes of any foreign cluster that has this cluster's name, or return an empty string.
 
-        A new client might get either cluster.
+        A new client might connect to either cluster.
         """
-        # A node without an id belongs to no cluster yet, so a cluster that it hears is no second one.
+        # A node without an id belongs to no cluster yet, so a cluster that it detects is not a second one.
         heard = {
             node: other for report in self.reports if report.cluster_id for node, other in report.other_clusters.items()
         }
@@ -169,7 +169,7 @@ class Health:
         )
 
     def _different_members(self) -> str:
-        """Say which nodes have which members, if they differ. Then two majorities may have no node in common."""
+        """Describe any disagreement about the member list, which could allow two disjoint majorities."""
         lists = {
             report.members: _names(other.node for other in self.reports if other.members == report.members)
             for report in self.reports
@@ -177,7 +177,7 @@ class Health:
         if len(lists) < 2:
             return ""
         latest = max(self.reports, key=lambda report: report.membership.number)
-        # After a change of members, the difference is only that some nodes have not heard of it.
+        # After a membership change, a difference only means that some nodes have not learned of it yet.
         if latest.membership.number:
             behind = _names(report.node for report in self.reports if report.members != latest.members)
             return f"the members are now {','.join(latest.members)}, but some nodes do not know it yet: {behind}"
@@ -185,11 +185,11 @@ class Health:
         return f"nodes were started with different --members and ignore each other: {shown}"
 
     def awaiting_admission(self, reports: list[Report]) -> str:
-        """Name those of these nodes that are not admitted yet, and the nodes that they wait for; empty if none."""
+        """Describe which of these nodes await admission and which nodes they need, or return an empty string."""
         unadmitted = [report for report in reports if report.awaits_admission]
         for report in unadmitted:
             if report.membership.number:
-                continue  # A member that came later founds no cluster.
+                continue  # A member that joined later never bootstraps a cluster.
             if reason := _why_not_founding(report):
                 return f"bootstrap: {report.node} will not create a cluster, because {reason}"
         waiting: dict[str, list[str]] = {}
@@ -204,7 +204,7 @@ class Health:
         return f"{label}: {', and '.join(clauses)}; {advice}" if clauses else ""
 
     def without_acceptor(self) -> str:
-        """Name the members that run without an acceptor; empty if there are none."""
+        """Return a warning about members that run without an acceptor, or an empty string."""
         names = _names(
             report.node for report in self.reports if report.node in self.members and "acceptor" not in report.actors
         )
@@ -214,37 +214,37 @@ class Health:
 
     @property
     def has_begun(self) -> bool:
-        """Whether any node shows that the cluster has run. Until then, all report the cluster's release as 1."""
+        """Whether any node shows that the cluster has run. Until then, all nodes report cluster version 1."""
         has_promised = any(report.promised and report.promised[0] for report in self.reports)
         has_first_release = any(report.release == FIRST_RELEASE for report in self.reports)
         return self.release > FIRST_RELEASE or bool(self.end_slot or self.leader) or has_promised or has_first_release
 
     def release_line(self) -> str:
-        """Say as which release the cluster runs, and why not as a later one that some node has."""
+        """Describe the cluster version, and what delays finalization if some node runs a later release."""
         if not self.has_begun:
             return "the cluster has not been bootstrapped, according to the nodes that respond"
         line = f"the cluster runs as 0.{self.release}"
         if old := _names(report.node for report in self.reports if report.release < self.release):
             return f"{line}, and older nodes cannot participate: upgrade {old}"
         later = min((report.release for report in self.reports if report.release > self.release), default=0)
-        # While nodes disagree on the members, it is open which of them a turn has to wait for.
+        # While nodes disagree on the members, it is unclear which of them finalization must wait for.
         if not later or self._different_members():
             return line
         if conditions := self._conditions_of_turn():
             return f"{line}, and will finalize the upgrade to 0.{later} when {conditions}"
         if not (self.leader and self.quorum):
             return f"{line}, and will finalize the upgrade to 0.{later} when it has a leader and a quorum"
-        # A cluster with an empty log turns without a write only to get its id.
+        # A cluster with an empty log finalizes without a write only to obtain its id.
         gets_its_id = self.release < ID_RELEASE <= later
         soon = "in a moment" if self.end_slot or gets_its_id else "after its first write"
         return f"{line}, and will finalize the upgrade to 0.{later} {soon}"
 
     def _conditions_of_turn(self) -> str:
-        """Say what has to happen to which nodes before the cluster turns to a later release; empty if nothing."""
-        # What each node still has to do. A member without a report has to come up, and the lines below replace that for
-        # the nodes of which more is known.
+        """Describe what each node must do before the upgrade can be finalized, or return an empty string."""
+        # What each node still has to do. By default a member must come up; the lines below override this for nodes
+        # about which more is known.
         needs = dict.fromkeys(self.members, "is up")
-        # The leader also knows of nodes that are no members, whose reports may have come too late.
+        # The leader also tracks non-members, whose reports may have arrived too late.
         offers = self.nodes[self.leader].offers if self.leader else {}
         needs |= {node: "is upgraded" for node, offer in offers.items() if offer <= self.release}
         # A node's own report is the best source. `max_cluster_version` is the setting that limits what the node offers.
@@ -260,11 +260,11 @@ class Health:
     # ---- its nodes ---------------------------------------------------------------------------------------------------
 
     def why_not_ready(self, name: str) -> str:
-        """Say why a node that has answered does not take part as it should; empty if it does.
+        """Return why a responding node is not ready, or an empty string if it is.
 
-        The node's own report suffices, and those of the others can only add reasons. A node needs neither a leader nor
-        other members to be ready, because these may be started only when it is. It is not ready if a cluster works
-        without it.
+        The node's own report suffices, and other reports can only add reasons. A node needs neither a leader nor other
+        members to be ready, because they may not be started until it is ready. It is not ready if the cluster is
+        working without it.
         """
         own = self.nodes[name]
         refusing = [report for report in self.reports if report is not own and name in report.refused_members]
@@ -280,7 +280,7 @@ class Health:
             return f"{names} reject its messages: {refusing[0].refused_members[name]}"
         if own.is_mute:
             return "it receives messages, but its own do not arrive: check ACL LOG for denied publishes"
-        # Without a leader, the nodes from which it could catch up may be those that wait to be started.
+        # Without a leader, the nodes that it could catch up from may still be waiting to be started.
         nobody_leads = own.leader == "" and not self.leader
         is_leaderless = nobody_leads and own.up_seconds >= _LISTEN_SECONDS
         reason = "" if is_leaderless else self._why_behind(own)
@@ -289,8 +289,8 @@ class Health:
         return "" if own.leader else self._why_leaderless(own)
 
     def _why_behind(self, own: Report) -> str:
-        """Say what a node has yet to get from the others; empty if nothing."""
-        # At the first start (number 0) all acceptors await admission, and none is behind the others.
+        """Describe what a node still has to fetch from the others, or return an empty string."""
+        # At bootstrap (number 0) all acceptors await admission, and none is behind the others.
         if own.awaits_admission and own.membership.number:
             return "it is a new member, and is fetching the other members' votes"
         if own.lacks_state:
@@ -299,36 +299,37 @@ class Health:
         return f"it is {behind} slots behind" if behind > _BEHIND_SLOTS else ""
 
     def _why_leaderless(self, own: Report) -> str:
-        """Say why a node that knows no leader is not ready; empty if there may be no leader to know."""
+        """Return why a node without a known leader is not ready, or an empty string if there may be no leader."""
         if own.refused_leader:
             return f"it rejects messages from the leader {own.refused_leader}"
-        # The leader is empty if the node's proposer knows none, and None if the node has no proposer.
+        # The leader is empty if the node's proposer knows of no leader, and None if the node has no proposer.
         if own.leader == "":
             heard = {*own.members} - own.refused_members.keys()
             if own.refused_members and len(heard) < self._needed_count:
-                reason = max(own.refused_members.values())  # Any one reason will do, and max() always picks the same.
+                reason = max(own.refused_members.values())  # Any reason will do, and max() is deterministic.
                 return f"it has no quorum, because it rejects messages from {_names(own.refused_members)}: {reason}"
             if self.leader:
                 return f"it receives nothing from the leader {self.leader}: check that they share a Redis server"
         return "it has just started, and is waiting for a leader" if own.up_seconds < _LISTEN_SECONDS else ""
 
     def why_unhealthy(self, name: str) -> str:
-        """Say why a node fails `status --check`; empty if it passes.
+        """Return why a node fails `status --check`, or an empty string if it passes.
 
-        A node fails if it does not answer, cannot read the leader's messages, waits for a first start, or is not ready.
+        A node fails if it does not respond, cannot decode the leader's messages, is waiting for bootstrap, or is not
+        ready.
         """
         own = self.nodes.get(name)
         if own is None:
             return self._why_stopped(name) or f"no response; {CHECK_NAME_AND_SECRET}"
-        # A node without a proposer has None as its leader. Then the node of its last promised ballot stands in.
+        # A node without a proposer reports None as its leader, so use the owner of its last promised ballot.
         followed = own.promised[1] if own.leader is None and own.promised else own.leader
-        # Another wire version matters only if it is that of the node's leader, or if the node knows no leader.
+        # A different wire version matters only if it is the leader's, or if the node has no known leader.
         unreadable = _other_versions([own]) if followed in ("", *own.other_versions) else ""
-        # A node that is behind counts as ready while nobody leads, but still fails this check.
+        # A node that is behind counts as ready while there is no leader, but still fails this check.
         return unreadable or self.awaiting_admission([own]) or self.why_not_ready(name) or self._why_behind(own)
 
     def _why_stopped(self, name: str) -> str:
-        """Say that a node has stopped on an old copy of its store, if it has told another node so; empty if not."""
+        """Return advice if a node notified a peer that it stopped because of a stale store, or an empty string."""
         store = next((report.old_copies[name] for report in self.reports if name in report.old_copies), "")
         if not store:
             return ""
@@ -336,7 +337,7 @@ class Health:
         return f"its {store} store is stale, so it has stopped; {advice}"
 
     def _if_disk_lost(self, name: str) -> str:
-        """Say what to do about a member whose data is lost. Only a majority can replace it."""
+        """Return advice for a member whose data is lost. Replacing it requires a majority."""
         if self._has_majority:
             return f"if that is lost, run member replace {name}"
         return "if too few data directories remain for a quorum, restore a backup into a new cluster"
@@ -346,12 +347,12 @@ class Health:
         return None if report.slots is None else max(self.end_slot, report.known_end) - report.slots
 
     def missing(self, waiting: Collection[str] = ()) -> dict[str, str]:
-        """Return the reason for each member that takes no part, or that a first start waits for.
+        """Return the reason for each member that is not participating, or that is delaying bootstrap.
 
-        `waiting` names the nodes that run on an empty directory and wait to become members.
+        `waiting` names the nodes that run on an empty directory and are waiting to join.
         """
-        # The latest membership counts. If nodes were started with different first members, those of most nodes count.
-        # Other nodes have a say only if no member's acceptor answers.
+        # Use the latest membership. If nodes were started with different initial members, use the most common list.
+        # Other nodes count only if no member's acceptor responds.
         counts = Counter((report.membership.number, report.members) for report in self._acceptors or self.reports)
         _, members = max(counts, key=lambda key: (key[0], counts[key]), default=(0, ()))
         reasons = {name: self._why_missing(name, members) for name in members}
@@ -363,7 +364,7 @@ class Health:
         return {name: reasons[name] for name in members if reasons[name]}
 
     def _why_missing(self, name: str, members: tuple[str, ...]) -> str:
-        """Say why one of these members takes no part; empty if it does."""
+        """Return why one of these members is not participating, or an empty string if it is."""
         others = [report for report in self.reports if report.members == members]
         own = self.nodes.get(name)
         if own is None:
@@ -379,7 +380,7 @@ class Health:
             for report in others
             if report.awaits_admission and name not in (report.node, *report.acquainted)
         )
-        # Only a first start waits for the answer of each member.
+        # Only bootstrap waits for a response from every member.
         if still_waiting and not own.membership.number:
             advice = "if this persists, check their Redis servers and ACL LOG"
             return f"it responds to this client, but not to {still_waiting}; {advice}"
@@ -395,7 +396,7 @@ class Health:
         return [lines[name] for name in sorted(lines)]
 
     def load_notes(self) -> Iterator[str]:
-        """Yield a line for each node's queue of published proposals, overload, cut subscriptions and repairs."""
+        """Yield a line for each node's queued published proposals, overload, closed subscriptions and repairs."""
         for report in self.reports:
             if report.queued_proposals:
                 yield f"{report.node} has published proposals queued: {report.queued_proposals:,}"
@@ -415,7 +416,7 @@ class Health:
         return of_nodes + self._quota_troubles()
 
     def _quota_troubles(self) -> list[Trouble]:
-        """Return the quota warnings. All nodes have the same state, so one speaks for them."""
+        """Return the quota warnings. All nodes have the same state, so one report is enough."""
         usage = self._usage
         if usage is None:
             return []
@@ -426,13 +427,13 @@ class Health:
 
 
 def without_superseded(troubles: list[Trouble]) -> list[Trouble]:
-    """Return the warnings to show to a person, who need not read that a full cluster is also nearly full."""
+    """Return the warnings to display, omitting "nearly full" if the cluster is already full."""
     is_full = any(trouble.kind == "quota_full" for trouble in troubles)
     return [trouble for trouble in troubles if not (is_full and trouble.kind == "quota_near")]
 
 
 def _log_conflict(reports: list[Report]) -> str:
-    """Name two nodes whose revisions cannot be those of one log; empty if there are none.
+    """Describe two nodes whose revisions cannot come from the same log, or return an empty string.
 
     Revisions never decrease from slot to slot, so nodes at different slots can conflict too.
     """
@@ -447,11 +448,11 @@ def _log_conflict(reports: list[Report]) -> str:
 
 
 def _why_silent(name: str, others: list[Report], if_disk_lost: str) -> str:
-    """Say what the other members' reports tell of a member that does not answer."""
+    """Explain a member's lack of response, using the other members' reports."""
     if refusals := [report.refused_members[name] for report in others if name in report.refused_members]:
         return f"it does not respond, and its last message was rejected: {refusals[0]}"
     acceptors = [report for report in others if "acceptor" in report.answers]
-    # A report without `stores` is of an older release, which does not tell whose stores it knows.
+    # A report without `stores` comes from an older release, which does not list the stores it has recorded.
     may_have_run = any(report.stores is None or name in report.stores for report in acceptors)
     if may_have_run:
         return f"it does not respond; start it on its data directory, or {if_disk_lost}"
@@ -459,7 +460,7 @@ def _why_silent(name: str, others: list[Report], if_disk_lost: str) -> str:
 
 
 def _awaited_by(report: Report) -> str:
-    """Name the members that still have to answer before a node is admitted, such as `n2, n3` or `1 of n2, n3`."""
+    """List the members that must still respond before a node is admitted, such as `n2, n3` or `1 of n2, n3`."""
     silent = {*report.members} - {report.node, *report.acquainted}
     needed = report.acquaintances_needed - len(report.acquainted)
     return _names(silent) if needed >= len(silent) else f"{needed} of {_names(silent)}"
@@ -505,7 +506,7 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
 
 
 def why_disconnected(report: Report) -> str:
-    """Say why a node cannot use any of its Redis servers."""
+    """Explain why a node cannot use any of its Redis servers."""
     if report.denied_channels:
         return _denial_warning(report.denied_channels)
     problems = "; ".join(f"{each.address}: {printable(each.problem)}" for each in report.servers if each.problem)
@@ -513,14 +514,14 @@ def why_disconnected(report: Report) -> str:
 
 
 def _denial_warning(channels: tuple[str, ...]) -> str:
-    """Name the first few channels on which a node may not publish."""
+    """Return a warning that lists the first few channels on which a node may not publish."""
     shown = ", ".join(channels[:_CHANNEL_COUNT])
     more = f" and {len(channels) - _CHANNEL_COUNT} more" if len(channels) > _CHANNEL_COUNT else ""
     return f"Redis denies its messages on {shown}{more}: check its user's ACL, and the cluster and node names in it"
 
 
 def _memory_warning(used_bytes: int, limit_bytes: int) -> str:
-    """Say how near a node is to the memory that its cgroup allows."""
+    """Return a warning that a node is close to its cgroup's memory limit."""
     return (
         f"its cgroup uses {used_bytes / 1e6:,.0f} of {limit_bytes / 1e6:,.0f} MB of memory, "
         "and the node is killed or stalled at that limit: raise the limit, or remove keys"
@@ -528,10 +529,10 @@ def _memory_warning(used_bytes: int, limit_bytes: int) -> str:
 
 
 def _why_not_founding(report: Report) -> str:
-    """Say why a node on a new disk founds no cluster even if the members answer; empty if it only waits for them."""
+    """Return why a node on a new disk will not bootstrap even if the members respond, or an empty string."""
     if report.given_cluster_id and not report.cluster_id:
         return f"no cluster with its id {report.given_cluster_id} responds: start that cluster, or omit --cluster-id"
-    # Enough members have answered, so only the id that the node has heard keeps it from founding a cluster.
+    # Enough members have responded, so only the cluster id that the node has seen prevents bootstrap.
     if report.cluster_id and len(report.acquainted) >= report.acquaintances_needed:
         return (
             f"it has detected cluster {report.cluster_id}, which has not admitted it: "
@@ -548,14 +549,14 @@ def _why_not_founding(report: Report) -> str:
 
 
 def _other_versions(reports: list[Report]) -> str:
-    """Name the members whose messages these nodes cannot read, with their wire versions; empty if there are none."""
+    """List the members whose messages these nodes cannot decode, with their wire versions, or return ""."""
     found = {node: version for report in reports for node, version in report.other_versions.items()}
     versions = ", ".join(f"{node} has another wire version, {version}" for node, version in sorted(found.items()))
     return f"{versions}: upgrade the older side" if versions else ""
 
 
 def _missing_state(reports: list[Report]) -> str:
-    """Name the nodes that are fetching the state of their machines from others; empty if there are none."""
+    """List the nodes that are fetching their state from other nodes, or return an empty string."""
     names = [report.node for report in reports if report.lacks_state]
     if not names:
         return ""

@@ -1,8 +1,7 @@
-"""Lay out the state of a whole cluster for the page and for `status`.
+"""Build the tables that show a whole cluster's state, for the status page and for `status`.
 
-Every cell of a table is text, which the page and `status` show as it is.
-
-The *page* is the web page that a node serves with `--http`.
+Every table cell is a string, which both display unchanged. The status page is the web page that a node serves with
+`--http`.
 """
 
 import math
@@ -26,9 +25,9 @@ _READ_SECONDS = 2.0
 _WAITING_SECONDS = 0.1
 # A lock's age is known if it was acquired between two reads that are at most this far apart.
 _WATCHED_SECONDS = 5.0
-# Otherwise there is only a lower bound, and a shorter one than this would make an old lock look new.
+# Otherwise only a lower bound is known. Shorter bounds are hidden, since they would make an old lock look new.
 _USEFUL_BOUND_SECONDS = 60.0
-# The tables show at most so many changes of leader, locks, and waiters of each lock.
+# The maximum number of leader changes, locks, and waiters per lock that the tables show.
 _CHANGE_COUNT = 8
 _LOCK_COUNT = 2000
 _WAITER_COUNT = 5
@@ -61,7 +60,7 @@ class _Sighting(NamedTuple):
     is_acquisition: bool
 
     def age_text(self, now: float) -> str:
-        """Return how long the lock has been held; empty if too little is known."""
+        """Return how long the lock has been held, or an empty string if too little is known."""
         seconds = now - self.at
         if self.is_acquisition:
             return _duration(seconds)
@@ -69,18 +68,18 @@ class _Sighting(NamedTuple):
 
 
 class Observer:
-    """Looks at one cluster again and again. One thread at a time uses it."""
+    """Builds overviews of one cluster over time. Not thread-safe."""
 
     def __init__(self, cluster: str) -> None:
         self._cluster = cluster
-        # The cluster does not record when a lock was acquired, so this notes when each holder was first seen.
+        # The cluster does not record when a lock was acquired, so track when each holder was first seen.
         self._first_seen: dict[tuple[str, int], _Sighting] = {}
         self._locks_read_at = -math.inf
 
     def overview(self, client: Client, timeout: float = 0.5) -> dict[str, Any]:
-        """Return a verdict, warnings, figures, and tables of nodes, leaders, the log and locks.
+        """Return the cluster's health, warnings and statistics, and tables of nodes, leaders, the log and locks.
 
-        Raises NotDoneError without Redis.
+        Raises NotDoneError if Redis is unreachable.
         """
         # `client.status()` would wait only briefly for nodes that neither vote nor lead.
         health = Health(client.reports(timeout=timeout))
@@ -123,7 +122,7 @@ class Observer:
         }
 
     def _read(self, client: Client, timeout: float) -> tuple[dict[str, float], Table]:
-        """Return the figures that take a read, and the table of locks."""
+        """Return the statistics that require a read, and the table of locks."""
         try:
             seconds = read_seconds(client, timeout)
             locks = list(locks_of(client.kv, timeout=timeout))
@@ -133,11 +132,11 @@ class Observer:
         return {"read_seconds": seconds, "locks": len(locks), "waiters": waiter_count}, self.lock_table(locks)
 
     def lock_table(self, locks: Iterable[tuple[str, list[Claim]]]) -> Table:
-        """Return the table of locks. Those with the most waiters come first, and then the oldest."""
+        """Return the table of locks, ordered by most waiters and then by age."""
         now = time.monotonic()
         ordered = sorted(locks, key=_lock_order)
         holders = [(name, claims[0].token) for name, claims in ordered]
-        # A holder keeps the time at which it was first seen, and holders that are gone are forgotten.
+        # Keep the first-seen time of current holders, and forget holders that are gone.
         sighting = _Sighting(now, is_acquisition=now - self._locks_read_at <= _WATCHED_SECONDS)
         self._locks_read_at = now
         self._first_seen = {holder: self._first_seen.get(holder, sighting) for holder in holders}
@@ -161,7 +160,7 @@ def read_seconds(client: Client, timeout: float) -> float:
 
 
 def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str = "", grouping: str = "") -> list[str]:
-    """Return the row of a node. `blank` stands for what the node does not tell, and `grouping` separates thousands."""
+    """Return a node's row. `blank` replaces unreported values, and `grouping` is the thousands separator."""
     report = health.nodes.get(name)
     if report is None:
         return [name, "no answer", *[""] * (len(columns) - 2)]
@@ -188,12 +187,12 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
         "Redis": ", ".join(f"{server.address} {server.state}" for server in report.servers),
     }
     values = [cells[column] for column in columns]
-    # A number is formatted, also 0. A cell that is None or empty becomes `blank`.
+    # Numbers are formatted, including 0. A cell that is None or empty becomes `blank`.
     return [format(value, grouping) if isinstance(value, int) else value or blank for value in values]
 
 
 def _hindrance(report: Report) -> str:
-    """Say in one word what keeps a node from taking part; empty if nothing does."""
+    """Return one word for what prevents a node from participating, or an empty string."""
     if report.stalled_actors:
         return "stalled"
     if report.silent_actors:
@@ -206,7 +205,7 @@ def _hindrance(report: Report) -> str:
 
 
 def _standing(health: Health, report: Report) -> str:
-    """Say whether a node leads or follows."""
+    """Return a node's leadership state."""
     if report.node == health.leader:
         return "leads"
     if report.leader == "" or not health.leader:
@@ -215,7 +214,7 @@ def _standing(health: Health, report: Report) -> str:
 
 
 def _sync_times(syncs: Syncs) -> str:
-    """Return the median and the longest sync of the last minute; empty if there was none."""
+    """Return the median and maximum sync time of the last minute, or an empty string if there was no sync."""
     if not syncs.longest_seconds:
         return ""
     return f"{syncs.median_seconds * 1000:.1f} / {syncs.longest_seconds * 1000:.0f} ms"
@@ -231,12 +230,12 @@ def _node_table(health: Health, names: list[str]) -> Table:
 
 
 def log_table(reports: list[Report]) -> Table:
-    """Return the table of each node's part of the log, and of its background checks."""
+    """Return the table of each node's log range and background checks."""
     return _table("Log", _LOG_NOTE, _LOG_COLUMNS, [_log_row(report) for report in reports])
 
 
 def _log_row(report: Report) -> list[str]:
-    """Return what a node has of the log. One without a learner, or without entries, has no revisions."""
+    """Return a node's row of the log table. A node without a learner or without entries shows no revisions."""
     first = report.first_revision
     last = report.revision
     has_entries = first is not None and last is not None and first <= last
@@ -248,7 +247,7 @@ def _log_row(report: Report) -> list[str]:
 
 
 def _leader_table(reports: list[Report]) -> Table:
-    """Return the last changes of leader, as the node that has seen the most remembers them."""
+    """Return the recent leader changes, as reported by the node that has seen the most."""
     witness = max(reports, key=lambda report: report.leader_change_count or 0, default=Report(""))
     latest = witness.leader_changes[::-1][:_CHANGE_COUNT]
     rows = [[f"{_duration(change.seconds_ago)} ago", change.leader, change.cause] for change in latest]
@@ -257,7 +256,7 @@ def _leader_table(reports: list[Report]) -> Table:
 
 
 def _lock_order(lock: tuple[str, list[Claim]]) -> tuple[int, int]:
-    """Sort the locks with the most waiters first, and then those whose holders have the oldest tokens."""
+    """Return the sort key for locks: most waiters first, then oldest holder token."""
     _, claims = lock
     return -len(claims), claims[0].token
 
@@ -271,14 +270,14 @@ def _lock_row(name: str, claims: list[Claim], age: str) -> list[str]:
 
 
 def _unreachable(reports: list[Report]) -> Iterator[str]:
-    """Name each Redis server that some node does not reach."""
+    """Yield a warning for each Redis server that some node cannot reach."""
     missed = [(server.address, report.node) for report in reports for server in report.servers if server.problem]
     for address in sorted({address for address, _ in missed}):
         yield f"Redis {address} is unreachable for {', '.join(name for other, name in missed if other == address)}"
 
 
 def _duration(seconds: float) -> str:
-    """Return a time in the largest unit that it has two of, rounded down."""
+    """Format a duration, rounded down, in the largest unit that fits at least twice."""
     for unit, length in (("days", 86400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * length:
             return f"{seconds // length:.0f} {unit}"

@@ -1,4 +1,4 @@
-"""Read from the nodes' reports how much of the cluster's quota is used, and warn before it is reached."""
+"""Read the cluster's quota usage from the nodes' reports, and warn before the quota is reached."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -14,7 +14,7 @@ _ADVICE = "delete what you no longer need (see `redpaxos kv usage`), or raise th
 
 
 class Usage(NamedTuple):
-    """The size of the state and its quota, as one node has them. A quota of 0 is none."""
+    """The state size and the quota, as reported by one node. A quota of 0 means no quota."""
 
     node: str
     state_bytes: int
@@ -29,7 +29,7 @@ class Usage(NamedTuple):
 
     @property
     def full_warning(self) -> str:
-        """What a full cluster means and what to do about it; empty if it is not full."""
+        """The warning and advice for a full cluster, or an empty string if it is not full."""
         if not self.is_full:
             return ""
         free = size_text(max(0, self.quota_bytes - self.state_bytes))
@@ -45,7 +45,7 @@ class Usage(NamedTuple):
 
     @property
     def line(self) -> str:
-        """Both figures in words."""
+        """A sentence with the state size and the quota."""
         state = f"the state has {size_text(self.state_bytes)}"
         if not self.quota_bytes:
             return f"{state}, and no quota"
@@ -53,14 +53,14 @@ class Usage(NamedTuple):
 
     @property
     def warning(self) -> str:
-        """What an operator should do; empty while there is room enough."""
+        """Advice for the operator, or an empty string while there is enough space."""
         if self.percent < _WARNING_PERCENT:
             return ""
         return f"{self.line}, beyond which writes are rejected: {_ADVICE}"
 
 
 def usage_in(reports: Iterable[Report]) -> Usage | None:
-    """Return the figures of the node that has learned the most, or None if no node tells them."""
+    """Return the usage of the node with the most learned slots, or None if no node reports its usage."""
     for report in sorted(reports, key=lambda report: (report.slots or 0, report.leads), reverse=True):
         if report.state_bytes is not None:
             return Usage(report.node, report.state_bytes, report.quota_bytes or 0, report.quota_rejecting)
@@ -68,7 +68,7 @@ def usage_in(reports: Iterable[Report]) -> Usage | None:
 
 
 def size_text(size_bytes: int) -> str:
-    """Return a size in the largest unit that it reaches, such as `1.5 GiB`."""
+    """Format a size in the largest unit that fits, such as `1.5 GiB`."""
     for unit, unit_bytes in UNITS.items():
         if size_bytes >= unit_bytes:
             return f"{round(size_bytes / unit_bytes, 1):g} {unit}"

@@ -4,10 +4,10 @@ from redpaxos.admin.health import Health, Trouble
 
 
 def replica_warnings(health: Health) -> list[Trouble]:
-    """Return at most one warning. `health` needs the reports of all nodes, also of those that are no members."""
+    """Return at most one warning. `health` needs the reports of all nodes, including non-members."""
     relying = [report.node for report in health.reports if report.relies_on_replicas]
     member_count = len(health.members)
-    # As many as paxos/replica/truncation.py has waited for.
+    # The same number that paxos/replica/truncation.py waits for.
     needed_count = 1 if member_count == 1 else max(1, (member_count - 1) // 2) + 1
     replicas = [report.node for report in health.reports if report.has_state]
     if not relying or len(replicas) >= needed_count:

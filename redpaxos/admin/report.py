@@ -1,7 +1,7 @@
-"""Read what the actors of a node say about themselves into one typed report of that node.
+"""Parse the status responses of a node's actors into one typed report for that node.
 
-Only this file knows the keys of the actors' JSON. A key that a later release adds is ignored, and one that an earlier
-release lacks has its default here. None means that the node has no such role, or does not tell.
+Only this module knows the keys of the actors' JSON. A key added by a later release is ignored, and a key missing in an
+earlier release gets its default here. None means that the node does not have that role, or does not report the value.
 """
 
 import math
@@ -16,13 +16,14 @@ from redpaxos.paxos.members import Membership
 from redpaxos.support.text import printable
 
 RawReport = dict[str, Any]
-"""The answer of one actor, as `Client.status()` and `Node.reports()` return it."""
+"""One actor's status response, as returned by `Client.status()` and `Node.reports()`."""
 
-# A server with less than this share of what the busiest one gets is on standby: heartbeats and probes go everywhere.
+# A server with less than this fraction of the busiest server's traffic is on standby. Even standby servers receive
+# heartbeats and probes.
 _CARRYING_SHARE = 0.5
 # On a node that started this recently, a silent actor may have subscribed just after the request was published.
 _STARTING_SECONDS = 1.0
-# The keys of an answer that as_json() shows once for the node, and not for each actor.
+# The response keys that as_json() shows once per node instead of once per actor.
 _OF_NODE = ("node", "kind", "actors", "members")
 
 
@@ -57,7 +58,7 @@ class NodeStatus(TypedDict):
 
 
 class Syncs(Struct, frozen=True):
-    """The synced writes of one actor: a histogram of all, and the times of the last minute."""
+    """One actor's disk sync latency: a histogram of all syncs, and statistics for the last minute."""
 
     counts: tuple[int, ...] = ()
     sum_seconds: float = 0.0
@@ -242,12 +243,12 @@ class Report(Struct, frozen=True):
 
     @property
     def leads(self) -> bool:
-        """Whether the node takes itself for the leader."""
+        """Whether the node considers itself the leader."""
         return self.phase == "leading"
 
     @property
     def has_acceptor(self) -> bool:
-        """Whether the node runs an acceptor, even one that has not answered."""
+        """Whether the node runs an acceptor, even one that has not responded."""
         return "acceptor" in self.answers or "acceptor" in self.actors
 
     @property
@@ -262,18 +263,18 @@ class Report(Struct, frozen=True):
 
     @property
     def silent_actors(self) -> list[str]:
-        """The node's actors that have not answered."""
+        """The node's actors that have not responded."""
         return [kind for kind in self.actors if kind not in self.answers]
 
     @property
     def stalled_actors(self) -> list[str]:
-        """The node's actors that have started, but have not answered."""
+        """The node's actors that have started, but have not responded."""
         if self.up_seconds < _STARTING_SECONDS:
             return []
         return [kind for kind in self.silent_actors if kind not in self.starting_actors]
 
     def as_json(self) -> NodeStatus:
-        """Return the node as `status -o json` shows it. An actor that did not answer is None."""
+        """Return the node as `status -o json` shows it. An actor that did not respond is None."""
         actors = {
             kind: {key: value for key, value in raw.items() if key not in _OF_NODE}
             for kind, raw in self.answers.items()
@@ -288,17 +289,17 @@ class Report(Struct, frozen=True):
 
 
 def read_reports(answers: Iterable[RawReport]) -> list[Report]:
-    """Return a report for each node, in the order of their names. The last answer of each actor counts."""
+    """Return a report for each node, sorted by name. Each actor's latest response is used."""
     nodes: dict[str, dict[str, RawReport]] = {}
     for raw in answers:
-        # An answer that names no kind of actor belongs in no report.
+        # Ignore responses that do not name an actor kind.
         if "kind" in raw:
             nodes.setdefault(raw["node"], {})[raw["kind"]] = raw
     return [_report(dict(sorted(nodes[name].items()))) for name in sorted(nodes)]
 
 
 def until_complete(node: str, answers: Iterable[RawReport]) -> list[RawReport]:
-    """Return the answers of one node, as soon as all its actors have answered."""
+    """Return one node's responses as soon as all its actors have responded."""
     found = []
     for raw in answers:
         if raw["node"] == node:
@@ -309,12 +310,12 @@ def until_complete(node: str, answers: Iterable[RawReport]) -> list[RawReport]:
 
 
 def _report(answers: dict[str, RawReport]) -> Report:
-    """Merge the answers of one node's actors, given by kind of actor, into the node's report."""
-    # The answers are sorted by kind, so the last one, of the proposer or learner, wins over the acceptor's.
+    """Merge the responses of one node's actors, keyed by actor kind, into the node's report."""
+    # The responses are sorted by kind, so the proposer's or learner's values override the acceptor's.
     fields = {key: value for raw in answers.values() for key, value in raw.items()}
     for key in fields.keys() & _COMBINED:
         fields[key] = _COMBINED[key]([raw[key] for raw in answers.values() if key in raw])
-    # The node's check is complete only when that of each actor is.
+    # The node's scrub is complete only when every actor's scrub is.
     if any("scrub_age_seconds" not in raw for raw in answers.values()):
         fields.pop("scrub_age_seconds", None)
     syncs = {kind: raw["syncs"] for kind, raw in answers.items() if "syncs" in raw}
@@ -322,14 +323,14 @@ def _report(answers: dict[str, RawReport]) -> Report:
 
 
 def _servers(of_actors: list[list[dict[str, Any]]]) -> list[Server]:
-    """Merge what each actor of a node says of the Redis servers into one Server for each address."""
+    """Merge the actors' views of the Redis servers into one Server per address."""
     sent: Counter[str] = Counter()
     problems: dict[str, str] = {}
     views = [server for servers in of_actors for server in servers]
     for server in views:
         sent[server["address"]] += server.get("sent", 0)
         problems[server["address"]] = problems.get(server["address"]) or server.get("problem", "")
-    # A server carries the node's messages if it gets a large share of what the busiest one gets.
+    # A server carries the node's messages if it gets a large fraction of the busiest server's traffic.
     states = {
         address: "carries" if count >= _CARRYING_SHARE * max(sent.values()) else "standby"
         for address, count in sent.items()
@@ -347,16 +348,16 @@ def _servers(of_actors: list[list[dict[str, Any]]]) -> list[Server]:
 
 
 def _shortest(views: list[dict[str, Any]], address: str, key: str) -> float | None:
-    """Return the shortest time that an actor has measured to a server, since the other actors were only busier."""
+    """Return the shortest round trip that any actor measured to a server. Longer ones only reflect load."""
     times = [view.get(key) for view in views if view["address"] == address]
     return min((seconds for seconds in times if seconds is not None), default=None)
 
 
-# How the values that a node's actors give for a key are combined. For other keys they agree, or the proposer's counts.
+# How to combine the actors' values for a key. For other keys the actors agree, or the proposer's value is used.
 _COMBINED: dict[str, Callable[..., Any]] = {
     "servers": _servers,
     "refused": lambda counts: dict(sum(map(Counter, counts), Counter[str]())),
-    # The reason for a refusal may quote the refused message.
+    # The reason for a rejection may quote the rejected message.
     "refused_members": lambda reasons: {name: printable(reason) for name, reason in ChainMap(*reasons).items()},
     "classes": lambda troubles: {name: printable(text) for name, text in ChainMap(*troubles).items()},
     "class_warnings": lambda texts: {name: printable(text) for name, text in ChainMap(*texts).items()},

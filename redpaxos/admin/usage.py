@@ -1,4 +1,4 @@
-"""Find what fills the key-value store. The leader counts, so no value is transferred."""
+"""Report key-value store usage by prefix. The leader does the counting, so no values are transferred."""
 
 from collections import Counter
 
@@ -9,7 +9,7 @@ from redpaxos.rpc.kv_messages import checked_key, expect
 
 
 def usage_by_prefix(client: Client, prefix: str, depth: int, timeout: float) -> list[PrefixUsage]:
-    """Return the groups of keys under a prefix, largest first. Each page has its own timeout and point in time."""
+    """Return the key groups under a prefix, largest first. Each page is a separate read with its own timeout."""
     query = GetUsage(checked_key(prefix), depth)
     thread_of(client).require_release(USAGE_RELEASE, "counting keys by prefix", timeout)
     counts: Counter[str] = Counter()

@@ -1,29 +1,29 @@
 """The command line: `redpaxos COMMAND`.
 
-The exit code tells scripts what became of a request. A failure prints one line to standard error.
-Commands import slow modules where they use them, so that `--help` and usage errors are quick.
+The exit code reports a request's outcome to scripts. A failure prints one line to standard error.
+Commands import slow modules lazily, so that `--help` and usage errors are fast.
 
     commands/          the commands
-    options            options that several commands share, and other words for commands, such as `kv set`
+    options            options shared by several commands, and command synonyms such as `kv set`
     repeated           joins repeated lists, and warns when a repeated option drops a value
     aliases            accepts the former names of options, which the help does not show
-    variables          lists the environment variables of single commands
+    variables          lists the environment variables of individual commands
     completion         completes `--option=value` in bash
-    input              values from an argument or from standard input
-    json_lines         values from a JSON Lines file
-    line_import        appends them to the log, for `propose --lines`
-    output             results as text or as JSON; escapes what would control the terminal
-    exit_codes         from an exception to an exit code and a one-line message
+    input              reads values from an argument or from standard input
+    json_lines         reads values from a JSON Lines file
+    line_import        appends those values to the log, for `propose --lines`
+    output             prints results as text or JSON, and escapes terminal control characters
+    exit_codes         maps an exception to an exit code and a one-line message
     demo/              shows how three nodes survive the loss of their leader
     terminal           the screen of `status --watch`
-    logs               log lines as text or JSON, with bursts folded into one
+    logs               formats log lines as text or JSON, and collapses bursts into one line
     slot_printer       the output of `log slots`
     trace_printer      the output of `trace`
-    output_thread      writes the output of `node run` and `lock run`, so that nothing waits for its reader
+    output_thread      writes the output of `node run` and `lock run`, so that a slow reader cannot block them
     child_process      runs the command of `lock run`, forwards signals to it, and stops it
-    child_environment  tells that command how to reach the cluster
-    watchdog           notices when that command hangs
-    signals            looks up the signals that this system has
+    child_environment  passes the cluster's connection options to that command
+    watchdog           detects when that command hangs
+    signals            looks up the signals that this system supports
 """
 
 import click
@@ -123,7 +123,7 @@ def cli() -> None:
 
 
 def main() -> None:
-    """Run the program `redpaxos`."""
+    """Run the `redpaxos` program."""
     open_closed_streams()
     add_completion_class(BashCompletion)
     cli(prog_name="redpaxos")

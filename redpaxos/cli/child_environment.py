@@ -1,4 +1,4 @@
-"""Tell the command of `lock run` how to reach the cluster, through environment variables."""
+"""Pass the cluster's connection options to the command of `lock run`, through environment variables."""
 
 import ctypes
 import os
@@ -11,17 +11,17 @@ from redpaxos.cli.options import Cluster
 from redpaxos.paxos.aliases import ALIASES, with_aliases
 from redpaxos.transport.credentials import WithLogin
 
-# The options of a URL that name a file, if its path is relative. In a URL a slash may be written as %2F.
+# Matches URL options that name a file by a relative path. In a URL, a slash may be written as %2F.
 _RELATIVE_FILES = re.compile(r"(?<=[?&])(ssl_(?:ca_certs|ca_path|certfile|keyfile)=)(?!/|%2F|&| |$)", re.IGNORECASE)
-# What these files contain may be read only once, or only by this process.
+# Files under these paths may be readable only once, or only by this process.
 _OPEN_FILES = ("/dev/", "/proc/")
 _MFD_CLOEXEC = 1
 
 
 def environment_of(cluster: Cluster) -> dict[str, str]:
-    """Return the environment variables by which a command reaches the same cluster as this process.
+    """Return the environment variables that connect a command to the same cluster as this process.
 
-    They cover options from any source, and their paths are absolute, because the command may change its directory.
+    They cover options from every source. Paths are absolute, because the command may change its directory.
     """
     from redpaxos.config import variable_of
 
@@ -39,8 +39,8 @@ def environment_of(cluster: Cluster) -> dict[str, str]:
         for name, value in with_aliases(sources).items():
             if name in ALIASES or variable_of(name) in os.environ:
                 variables[variable_of(name)] = value
-    # The command inherits this variable. It has to name the file that this process has read, from any directory.
-    # Without the variable the command reads no configuration file, and is given none.
+    # The command inherits this variable, so it must name the file that this process read, from any directory. If the
+    # variable is not set, the command gets no configuration file.
     if os.environ.get("REDPAXOS_CONFIG") and os.path.isfile(cluster.config_file):
         variables["REDPAXOS_CONFIG"] = os.path.abspath(cluster.config_file)
     return variables
@@ -49,11 +49,11 @@ def environment_of(cluster: Cluster) -> dict[str, str]:
 def _lasting_file(given: str, secret: bytes) -> str:
     """Return the path of a file from which the command can read the secret.
 
-    A pipe can be read only once. So a secret that came from one is copied to a file in the memory of this process.
+    A pipe can be read only once, so a secret from a pipe is copied to an in-memory file.
     """
     path = os.path.abspath(given)
     can_be_read_again = os.path.isfile(path) and not path.startswith(_OPEN_FILES)
-    # Only Linux has such files in memory. Elsewhere the command gets the path as it is.
+    # Only Linux has in-memory files. Elsewhere the command gets the original path.
     if can_be_read_again or sys.platform != "linux":
         return path
     # Some builds of Python, such as those of conda-forge, have no os.memfd_create().

@@ -1,8 +1,8 @@
-"""Run a command as a child process: forward signals to it, and stop all that it started.
+"""Run a command as a child process, forward signals to it, and stop everything that it started.
 
-A command may leave processes running when it ends: a shell script that is killed leaves the program that it was waiting
-for. On Linux this process adopts such orphans (it is a *subreaper*). It waits for them, and stops them if the command
-has to stop.
+A command may leave processes running when it exits. For example, a killed shell script leaves the program that it was
+waiting for. On Linux this process adopts such orphans (it is a *subreaper*). It waits for them, and stops them if the
+command has to stop.
 """
 
 import ctypes
@@ -22,15 +22,15 @@ from redpaxos.cli.exit_codes import say
 from redpaxos.cli.signals import available_signals
 from redpaxos.transport.credentials import SERVER_VARIABLE
 
-# A shell reports a command that a signal ended as this plus the signal's number.
+# A shell reports termination by a signal as this value plus the signal number.
 _SIGNAL_CODE = 128
 _POLL_SECONDS = 0.05
 _LONGEST_POLL_SECONDS = 0.5
-# A terminal sends these to every process in its foreground, so the command gets them without our help.
+# A terminal sends these to its whole foreground process group, so they need not be forwarded.
 _TYPED_SIGNALS = available_signals("SIGINT", "SIGQUIT", "SIGBREAK")
 _STOP_SIGNALS = available_signals("SIGTERM", "SIGHUP") + _TYPED_SIGNALS
 _USER_SIGNALS = available_signals("SIGUSR1", "SIGUSR2")
-# On Windows, SIGTERM already ends a process unconditionally.
+# On Windows, SIGTERM already terminates a process unconditionally.
 _KILL_SIGNAL = getattr(signal, "SIGKILL", signal.SIGTERM)
 # Operations of Linux's prctl(2).
 _PR_SET_PDEATHSIG = 1
@@ -38,9 +38,9 @@ _PR_SET_CHILD_SUBREAPER = 36
 
 
 class Supervised:
-    """Runs a command and forwards signals to it, inside a `with` statement.
+    """A context manager that runs a command and forwards signals to it.
 
-    Before the command is started, a stop signal ends this process instead.
+    Before the command has started, a stop signal terminates this process instead.
     """
 
     def __init__(self, command: tuple[str, ...]) -> None:
@@ -49,15 +49,15 @@ class Supervised:
         self._is_starting = False
         # Signals that arrived while the command was being started.
         self._delayed_signals: list[int] = []
-        # The signal for every process that is left, or 0 while none has to stop.
+        # The signal to send to all remaining processes, or 0 if they need not stop.
         self._stop_signal = 0
-        # Pairs of a process and a signal that it has got, so that no process gets a signal at every poll.
+        # The (process, signal) pairs already sent, so that a signal is not repeated at every poll.
         self._sent: set[tuple[int, int]] = set()
         # Processes that this process has no permission to signal.
         self._forbidden: set[int] = set()
         # The lines that _say_once() has printed.
         self._printed: set[str] = set()
-        # By signal: the handlers that the end of the `with` restores.
+        # The previous handlers by signal, which are restored on exit.
         self._former_handlers: dict[int, Any] = {}
         # Children that this process had before it started the command.
         self._other_children: set[int] = set()
@@ -84,7 +84,7 @@ class Supervised:
         try:
             self._child = subprocess.Popen(
                 self._command,
-                # With that variable, _is_of_login() would take the command's processes for a login command.
+                # If that variable were set, _is_of_login() would mistake these processes for a credentials command.
                 env={name: value for name, value in (os.environ | environment).items() if name != SERVER_VARIABLE},
                 preexec_fn=die_with(os.getpid()),  # noqa: PLW1509 - two system calls, which take no lock.
             )
@@ -97,13 +97,13 @@ class Supervised:
     def wait(self, seconds: float) -> int | None:
         """Return the command's exit code, as a shell reports it.
 
-        Return None if the command, or a process that it left, still runs after `seconds`.
+        Return None if the command or one of its orphans is still running after `seconds`.
         """
         assert self._child is not None
         deadline = time.monotonic() + seconds
         pause = _POLL_SECONDS
         while running := self._running():
-            # Stop what the command has left only once it has ended: while it shuts down, it may need those processes.
+            # Stop orphans only after the command has exited, because it may need them while it shuts down.
             self._stop_all([] if self._child.returncode is None else running)
             left = deadline - time.monotonic()
             if left <= 0:
@@ -113,7 +113,7 @@ class Supervised:
                     )
                 return None
             if self._child.returncode is None:
-                # The next turn of the loop notices that the time is over.
+                # The next loop iteration detects the timeout.
                 with suppress(subprocess.TimeoutExpired):
                     self._child.wait(left)
             else:
@@ -123,10 +123,10 @@ class Supervised:
         return status if status >= 0 else _SIGNAL_CODE - status  # Popen reports a signal as its negative number.
 
     def end(self, patience_seconds: float) -> None:
-        """Stop the command and all that it left running; kill what still runs after `patience_seconds`."""
+        """Stop the command and its orphans, and kill whatever is still running after `patience_seconds`."""
         deadline = time.monotonic() + patience_seconds
-        self._sent.clear()  # A process that has had SIGTERM gets it once more.
-        # A process that may not be signalled could run for ever, so it is not waited for.
+        self._sent.clear()  # Send SIGTERM again even to processes that already received it.
+        # Do not wait for processes that cannot be signalled, because they could run forever.
         while running := set(self._running()) - self._forbidden:
             self._stop_signal = signal.SIGTERM if time.monotonic() < deadline else _KILL_SIGNAL
             self._stop_all(running)
@@ -140,7 +140,7 @@ class Supervised:
         while orphans := self._orphans(self._child.pid):
             if alive := list(filter(_is_running, orphans)):
                 return running + alive
-            # All of these have ended. This process has adopted the children that they left, so look again.
+            # All of these have exited, and this process has adopted their children, so check again.
         return running
 
     def _orphans(self, command_pid: int) -> set[int]:
@@ -149,7 +149,7 @@ class Supervised:
         return children - self._other_children - {command_pid}
 
     def _stop_all(self, running: Iterable[int]) -> None:
-        """Send the stop signal, if there is one yet, to these processes. Warn of those that may not be signalled."""
+        """Send the stop signal, if one is set, to these processes. Warn about any that cannot be signalled."""
         if self._stop_signal:
             for process in running:
                 self._send(process, self._stop_signal)
@@ -160,7 +160,7 @@ class Supervised:
             )
 
     def _send(self, process: int, number: int) -> None:
-        """Send a signal to a process, unless the process has got that signal before."""
+        """Send a signal to a process, unless that signal was already sent to it."""
         if (process, number) not in self._sent:
             self._sent.add((process, number))
             try:
@@ -168,11 +168,11 @@ class Supervised:
             except PermissionError:
                 self._forbidden.add(process)
             except ProcessLookupError:
-                # It has just ended.
+                # The process has just exited.
                 return
 
     def _handle(self, number: int, frame: FrameType | None = None) -> None:
-        """Handle a signal that this process has got: forward it, unless the command has got it too."""
+        """Forward a received signal, unless the command has received it too."""
         if self._is_starting:
             self._delayed_signals.append(number)
         elif not self._terminal_has_delivered(number):
@@ -187,19 +187,19 @@ class Supervised:
         return number in _TYPED_SIGNALS and foreground_group() == os.getpgrp()
 
     def _forward(self, number: int) -> None:
-        """Send a signal to the command. If there is no command yet, a stop signal ends this process."""
+        """Send a signal to the command. Before the command starts, a stop signal terminates this process."""
         if self._child is None:
             if number in _STOP_SIGNALS:
                 sys.exit(_SIGNAL_CODE + number)
             return
         if self._child.poll() is None:
-            self._sent.discard((self._child.pid, number))  # A signal that comes again is forwarded again.
+            self._sent.discard((self._child.pid, number))  # A repeated signal is forwarded again.
             self._send(self._child.pid, number)
         if number in _STOP_SIGNALS:
-            # When the command has ended, wait() stops what it left with SIGTERM: background jobs of a shell ignore
+            # After the command exits, wait() stops its orphans with SIGTERM, because a shell's background jobs ignore
             # Ctrl-C.
             self._stop_signal = signal.SIGTERM
-            self._sent.add((self._child.pid, signal.SIGTERM))  # So the command gets no SIGTERM on top of it.
+            self._sent.add((self._child.pid, signal.SIGTERM))  # Do not also send the command SIGTERM.
 
     def _say_once(self, line: str) -> None:
         if line not in self._printed:
@@ -208,26 +208,26 @@ class Supervised:
 
 
 def _adopt_orphans(*, adopt: bool) -> None:
-    """Choose whether this process becomes the parent of orphans among its descendants."""
+    """Set whether this process becomes the parent of its orphaned descendants."""
     if sys.platform == "linux":
-        # This operation uses no further argument.
+        # This operation ignores the remaining arguments.
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, int(adopt), 0, 0, 0)
 
 
 def _children() -> Iterator[int]:
-    """Yield the children of this process; none on a system without /proc."""
+    """Yield the children of this process. Yields nothing on a system without /proc."""
     for path in Path("/proc").glob("[0-9]*/stat"):
         with suppress(OSError):
-            # The parent is the second field behind the name, which is in brackets and may itself contain any character.
+            # The parent is the second field after the name, which is in parentheses and may contain any character.
             fields = path.read_bytes().rpartition(b")")[2].split()
             if int(fields[1]) == os.getpid():
                 yield int(path.parent.name)
 
 
 def _is_of_login(process: int) -> bool:
-    """Return whether a child is this process's --credentials-command, or an agent that the login command left running.
+    """Return whether a child is this process's --credentials-command, or an agent that it left running.
 
-    Neither has to do with the lock. Only these children have SERVER_VARIABLE in their environment.
+    Neither is related to the lock. Only these children have SERVER_VARIABLE in their environment.
     """
     with suppress(OSError):
         return f"\0{SERVER_VARIABLE}=".encode() in b"\0" + Path(f"/proc/{process}/environ").read_bytes()
@@ -235,28 +235,28 @@ def _is_of_login(process: int) -> bool:
 
 
 def _is_running(child: int) -> bool:
-    """Return whether a child runs, and reap it if not."""
-    with suppress(ChildProcessError):  # Another thread has reaped a login command.
-        return os.waitpid(child, os.WNOHANG)[0] == 0  # waitpid() gives the pid 0 while the child runs.
+    """Return whether a child is running, and reap it if not."""
+    with suppress(ChildProcessError):  # Another thread has reaped a credentials command.
+        return os.waitpid(child, os.WNOHANG)[0] == 0  # waitpid() returns pid 0 while the child is running.
     return False
 
 
 def foreground_group() -> int | None:
-    """Return the process group that gets the terminal's signals, such as Ctrl-C; None without a terminal."""
+    """Return the terminal's foreground process group, which receives Ctrl-C, or None without a terminal."""
     with suppress(OSError), open(os.open(os.ctermid(), os.O_RDONLY | os.O_NOCTTY), "rb", buffering=0) as terminal:
         return os.tcgetpgrp(terminal.fileno())
     return None
 
 
 def die_with(parent: int) -> Callable[[], None] | None:
-    """Return a function that makes the kernel kill the calling child when its parent dies; None if not on Linux."""
+    """Return a function that has the kernel kill the calling child when its parent dies, or None if not on Linux."""
     if sys.platform != "linux":
         return None
     libc = ctypes.CDLL(None)
 
     def ask_kernel() -> None:
         libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() != parent:  # The parent died before the kernel was asked.
+        if os.getppid() != parent:  # The parent died before the prctl() call.
             os._exit(1)
 
     return ask_kernel

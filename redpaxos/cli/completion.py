@@ -4,7 +4,10 @@ from click.shell_completion import BashComplete
 
 
 class BashCompletion(BashComplete):
-    """Bash splits `--option=value` into three words, and click would take the `=` for the value."""
+    """Bash completion that handles `--option=value`, which bash splits into three words.
+
+    By default, click would treat the `=` as the value.
+    """
 
     def get_completion_args(self) -> tuple[list[str], str]:
         """Return the complete arguments without each `=`, and the word to complete."""

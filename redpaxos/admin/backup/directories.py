@@ -1,9 +1,9 @@
-"""Take a backup from the directories of stopped nodes, without Redis.
+"""Take a backup from the data directories of stopped nodes, without Redis.
 
-Opening a store writes to it, so this reads copies. It takes no part in the cluster, so it does not ask whether a store
-may still vote.
+Opening a store writes to it, so this module reads copies. It never joins the cluster, so it does not check whether a
+store may still vote.
 
-The log that has learned the most gives the state, and the votes of all acceptors continue it
+The state comes from the log with the most learned slots, and is rolled forward with the votes of all acceptors
 (paxos/replica/recovery.py).
 """
 
@@ -55,7 +55,7 @@ _PAGE_BYTES = 1024 * 1024
 
 
 class _Copy(NamedTuple):
-    """The open copies of a directory's stores. A store that the directory lacks is empty."""
+    """Open copies of a directory's stores. A missing store is represented by an empty one."""
 
     directory: Path
     node: str
@@ -69,9 +69,9 @@ class _Copy(NamedTuple):
 
     @property
     def cluster_ids(self) -> set[str]:
-        """The ids that the stores have recorded.
+        """The cluster ids recorded in the stores.
 
-        There is none before the cluster runs as release 4, and there are two only if files were mixed up.
+        The set is empty before cluster version 4, and has two elements only if files were mixed up.
         """
         return {recorded_cluster_id(store.peer_stores()) for store in (self.acceptor, self.log)} - {""}
 
@@ -93,15 +93,15 @@ def back_up_directories(
     allow_missing_machines: bool = False,
     progress: Progress | None = None,
 ) -> tuple[Header, Summary]:
-    """Write a backup of all that the directories of stopped nodes have together, and return what the backup has.
+    """Write a backup of the combined data in the directories of stopped nodes, and return its header and summary.
 
-    The directories are not changed. Of the users' state machines the backup has those in `machines`, because only
-    their classes can execute the log. If the nodes had others, this raises RejectedError, unless
+    The directories are not modified. The backup includes only the user state machines in `machines`, because their
+    classes are needed to execute the log. If the nodes had others, this raises RejectedError, unless
     `allow_missing_machines` is set.
 
-    Raises RejectedError if a directory is in use, damaged, or has another name or id than `cluster` and `cluster_id`;
-    and if the file is of another history or later, unless `force` is set. Copies of the directories need room beside
-    the file. For a stream, or a file system that cannot hold a store, they need room in TMPDIR.
+    Raises RejectedError if a directory is in use, is damaged, or does not match `cluster` and `cluster_id`. Also raises
+    it if the existing file is newer or from another history, unless `force` is set. Copies of the directories need disk
+    space next to the file, or in TMPDIR if the target is a stream or a file system that cannot hold a store.
     """
     if not directories:
         raise RejectedError("name at least one directory")
@@ -134,8 +134,8 @@ def back_up_directories(
 def _open_copies(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -> list[_Copy]:
     """Open copies of a directory's stores.
 
-    A node moves stores that it finds to be old copies into a directory `set-aside-N`. If it has learned nothing since,
-    its data is in those stores, so open them too.
+    A node moves stale stores into a `set-aside-N` directory. If it has learned nothing since then, its data is in those
+    stores, so they are opened too.
     """
     copies = [_open_copy(directory, scratch, cluster, stack)]
     if copies[0] is None or not copies[0].end_slot:
@@ -146,7 +146,7 @@ def _open_copies(directory: Path, scratch: Path, cluster: str, stack: ExitStack)
 
 
 def _open_copy(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -> _Copy | None:
-    """Copy a directory's stores, and open the copies until `stack` ends. Return None if it has none."""
+    """Copy a directory's stores and keep the copies open until `stack` exits. Return None if it has no stores."""
     place = _copy_stores(directory, scratch)
     found = [name for name in _STORES if (place / name).exists()]
     if not found:
@@ -164,7 +164,7 @@ def _open_copy(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -
                 f"{text.partition('; ')[0]}; leave out this directory, or name a copy without that store's files"
             ) from error
         raise NotDoneError(f"cannot open a copy of {directory}: {text}") from error
-    # A store that was just created empty has no true owner, so only the copied ones count.
+    # A newly created empty store has no real owner, so only the copied stores count.
     owners = [store.identity for store in (acceptor, log) if store.path.name in found]
     if others := [owner.cluster for owner in owners if owner.cluster != cluster]:
         raise RejectedError(f"{directory} belongs to cluster {others[0]!r}, not to {cluster!r}")
@@ -172,15 +172,15 @@ def _open_copy(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -
 
 
 def _copy_stores(directory: Path, scratch: Path) -> Path:
-    """Copy the files of the stores to a new directory, and return that directory.
+    """Copy the store files to a new directory, and return that directory.
 
-    Hold the file locks of the stores meanwhile, so that no node starts on them.
+    The stores' file locks are held during the copy, so that no node can start on them.
     """
     require_disk_stores()
     try:
         with ExitStack() as locks:
             for file in directory.iterdir():
-                # A running node locks these files. Then flock() raises BlockingIOError.
+                # A running node locks these files, in which case flock() raises BlockingIOError.
                 if file.name.startswith(_STORES) and file.name.endswith(("-lock", "-guard")):
                     lock_file(locks.enter_context(file.open("rb")), shared=True)
             place = Path(tempfile.mkdtemp(dir=scratch))
@@ -201,7 +201,7 @@ def _copy_stores(directory: Path, scratch: Path) -> Path:
 def _common_id(copies: Sequence[_Copy], given: str) -> str:
     """Return the cluster's id, or an empty string if no store has one.
 
-    Raises RejectedError if the stores have several ids, or not the given one.
+    Raises RejectedError if the stores have different ids, or if their id is not the given one.
     """
     found = {cluster_id: copy.directory for copy in copies for cluster_id in copy.cluster_ids}
     listed = ", ".join(f"{directory} has the cluster id {cluster_id}" for cluster_id, directory in found.items())
@@ -230,14 +230,14 @@ def _check_one_history(copies: Sequence[_Copy]) -> None:
 
 
 def _untrimmed_part(learned: Learned) -> Batch:
-    """Return a slot's value without its commands and trims, which only some nodes may have rewritten in a purge."""
+    """Return a slot's value without its commands and trims, which a purge may have rewritten on some nodes only."""
     batch = decode_batch(learned.value)
     kept = tuple(action for action in batch.actions if not isinstance(action, LogCommand | Trim))
     return replace(batch, actions=kept)
 
 
 class _RecoveredState(State):
-    """The state of a recovered replica, whose backup handler answers as on a running node."""
+    """The state of a recovered replica, read through a backup handler as on a running node."""
 
     def __init__(self, node: str, cluster_id: str, handler: BackupHandler, copies: Sequence[_Copy]) -> None:
         self._handler = handler
@@ -246,7 +246,7 @@ class _RecoveredState(State):
         super().__init__(node, cluster_id, has_quorum=False)
 
     def _ask(self, request: ReadBackup) -> BackupPage:
-        """Return the backup handler's answer, which is the one message that it sends for a request."""
+        """Return the backup handler's response, which is the only message it sends for a request."""
         page = self._handler.handle("", request).send[0].message
         assert isinstance(page, BackupPage)
         return page
@@ -256,11 +256,11 @@ class _RecoveredState(State):
 
 
 def _recover(copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, machines: Machines) -> State:
-    """Return the state of the newest log, with all that the other stores add to it.
+    """Return the state of the newest log, rolled forward with the data in the other stores.
 
-    The store `empty` stands in for the newest log if no log has a state.
+    If no log can provide a state, recovery starts from the store `empty`.
     """
-    # Begin with the log that has learned the most, among those from which a state can be built.
+    # Among the logs from which a state can be built, start with the one that has the most learned slots.
     snapshots = {copy: _check_snapshot(copy.log) for copy in copies}
     usable = [copy for copy in copies if _has_state(copy.log, snapshots[copy])]
     newest = max(usable or copies, key=lambda copy: copy.end_slot)
@@ -274,11 +274,11 @@ def _recover(copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, mac
     _check_nothing_dropped(replica.next_slot, snapshots)
     lacking = recovery.users_machines - dict(machines).keys()
     if lacking and replica.executor.release >= QUOTA_RELEASE:
-        # Only now are the names known. Their machines may have filled the quota, so execute the log again.
+        # The names are known only now. These machines may have filled the quota, so replay the log again.
         replica.executor = recovery.replay(log, snapshot, stand_ins=lacking)
     free_leftovers(replica)
 
-    no_voters = Quorum(frozenset(), prepare_count=0, accept_count=0)  # The handler asks no other node.
+    no_voters = Quorum(frozenset(), prepare_count=0, accept_count=0)  # The handler contacts no other node.
     handler = BackupHandler(NodeContext(newest.node, no_voters, machines=machines), log, replica)
     state = _RecoveredState(newest.node, cluster_id, handler, copies)
     state.unconfirmed_slot_count = recovery.unconfirmed_slot_count
@@ -287,23 +287,23 @@ def _recover(copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, mac
 
 
 class _Recovery:
-    """Executes the slots of the copies, and notes which machines they use."""
+    """Executes the slots in the copied stores, and records which state machines they use."""
 
     def __init__(self, copies: Sequence[_Copy], machines: Machines) -> None:
         self._copies = copies
         self._makers = dict(machines)
         self._machines = set(self._makers)
-        # How many executed slots had only a vote.
+        # The number of executed slots that were voted for but not learned.
         self.unconfirmed_slot_count = 0
 
     @property
     def users_machines(self) -> set[str]:
-        """The names of the users' machines so far, also of those that this process does not have."""
-        # The loader restores machines, and is none of the users'. The empty name is that of keep-alives.
+        """The names of the user state machines seen so far, including those not available in this process."""
+        # The loader is a built-in machine that restores the others. Keep-alives use the empty name.
         return self._machines - {KEY_VALUE, LOADER, ""}
 
     def replay(self, log: SqliteStorage, snapshot: Verdict, *, stand_ins: Collection[str] = ()) -> Executor:
-        """Return an executor with the machines as of the log's end."""
+        """Return an executor whose state machines reflect the whole log."""
         given = {name: checked(name, make()) for name, make in self._makers.items()}
         executor = Executor({name: StandIn() for name in stand_ins} | given | {KEY_VALUE: KeyValue()})
         slot = snapshot.slot
@@ -321,26 +321,26 @@ class _Recovery:
         return executor
 
     def roll_forward(self, replica: Replica, log: SqliteStorage) -> None:
-        """Execute each further slot that another log has learned, or else that an acceptor has voted in."""
+        """Execute the following slots, using another log's learned value or, failing that, an acceptor's vote."""
         while found := self._value_of(replica.next_slot):
             if isinstance(found, Voted):
                 self.unconfirmed_slot_count += 1
             self._note_machines(decode_batch(found.value))
             # The records go into the copy of the log, from which the backup reads the entries.
             log.write(execute_as_chosen(replica, found).persist, sync=False)
-            replica.flush()  # Tells the replica that the store has its records.
+            replica.flush()  # Notifies the replica that its records are stored.
 
     def _value_of(self, slot: int) -> Learned | Voted | None:
-        """Return the slot as any log has learned it, or else its vote with the highest ballot, or else None."""
+        """Return the slot's learned value from any log, else its highest-ballot vote, else None."""
         for copy in self._copies:
             if learned := copy.learned(slot):
                 return learned
-        # The range is this one slot, and a page has at least one vote, whatever its limit.
+        # The range covers only this slot, and a page has at least one vote regardless of its limit.
         votes = (vote for copy in self._copies for vote in copy.acceptor.votes(LOG, slot, slot, limit_bytes=0))
         return next(iter(highest_votes(votes, slot)), None)
 
     def _note_machines(self, batch: Batch) -> None:
-        """Note the machines that a batch uses."""
+        """Record the state machines that a batch uses."""
         runs = [action for action in batch.actions if isinstance(action, Operations)]
         runs += [action.call for action in batch.actions if isinstance(action, ClassChange)]
         self._machines.update(run.machine for run in runs)
@@ -351,9 +351,9 @@ class _Recovery:
 
 
 def _check_nothing_dropped(next_slot: int, snapshots: dict[_Copy, Verdict]) -> None:
-    """Raise RejectedError if a store shows that slots from `next_slot` on were chosen, which the state lacks."""
+    """Raise RejectedError if a store shows that the state is missing chosen slots from `next_slot` on."""
     for copy, snapshot in snapshots.items():
-        # An acceptor truncates only slots that were chosen, so its truncation shows them as a log's end does.
+        # An acceptor truncates only chosen slots, so every slot below its truncation point was chosen.
         if next_slot < max(copy.end_slot, copy.acceptor.truncated(LOG)):
             why = snapshot.problem or "it has no snapshot that covers them"
             advice = "add the directory of another node, or leave this one out to save an earlier state"
@@ -361,28 +361,28 @@ def _check_nothing_dropped(next_slot: int, snapshots: dict[_Copy, Verdict]) -> N
 
 
 def _check_snapshot(log: SqliteStorage) -> Verdict:
-    """Check a log's snapshot, whatever machines it has."""
+    """Validate a log's snapshot, regardless of which state machines it contains."""
     parts = log.snapshot_file.saved()
     end_slot = log.learned_end(LOG)[0]
     verdict = check_snapshot(parts, end_slot, origin_of(log.identity.store_id, [KEY_VALUE]))
     if verdict.lacks_machines:
-        # The snapshot has other machines than the key-value store. Its last part names them.
+        # The snapshot contains machines besides the key-value store. Its last part lists them.
         last_part = deque(parts, maxlen=1)[0]
         return check_snapshot(parts, end_slot, msgspec.msgpack.decode(last_part.content, type=Origin))
     return verdict
 
 
 def _has_state(log: SqliteStorage, snapshot: Verdict) -> bool:
-    """Return whether the snapshot and the slots after it give the state, by the rule of a replica that starts.
+    """Return whether the state can be rebuilt from the snapshot and later slots, as a replica checks at startup.
 
-    The snapshot has to cover all truncated slots, and the log has to reach the slot of its last recorded trim.
+    The snapshot must cover all truncated slots, and the log must reach the slot of its last recorded trim.
     """
     return snapshot.slot >= log.truncated(LOG) and log.learned_end(LOG)[0] >= log.horizon(LOG).end_slot
 
 
 def _decrees_in(store: SqliteStorage) -> Iterator[tuple[DecreeRecord, Ballot]]:
-    """Yield the decrees that a store has forgotten, learned or voted in, by name, each with its ballot."""
-    # The groups of decrees sort together, right after that of the empty name. Any other group has no name.
+    """Yield a store's forgotten, learned and voted decrees with their ballots, sorted by name."""
+    # Decree groups sort together, right after the group of the empty name. Other groups have no decree name.
     group = decree_group("")
     while True:
         group = store.next_group(group)
@@ -390,9 +390,9 @@ def _decrees_in(store: SqliteStorage) -> Iterator[tuple[DecreeRecord, Ballot]]:
         if not name:
             return
         if store.truncated(group):
-            yield DecreeRecord(name, id="", json=None), ZERO  # A truncated decree is a forgotten one.
+            yield DecreeRecord(name, id="", json=None), ZERO  # A truncated decree has been forgotten.
             continue
-        # A decree has only slot 0, and a page has at least one slot, whatever its limit.
+        # A decree has only slot 0, and a page has at least one slotregardless of its limit.
         learned = store.learned(group, first_slot=0, limit_bytes=1)
         for found in learned or store.votes(group, first_slot=0, last_slot=0, limit_bytes=1):
             for command in decode_batch(found.value).actions:

@@ -15,7 +15,7 @@ from redpaxos.actors.storage.files import sync_descriptor, sync_entries
 from redpaxos.actors.storage.system import lock_file
 
 _UNSUPPORTED = {errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS, errno.ENOTTY, errno.EINVAL}
-# Some systems sync only what is open for writing, which a directory never is. A drop box cannot be opened at all.
+# Some systems sync only files open for writing, which excludes directories. A write-only directory cannot be opened.
 _UNSUPPORTED_FOR_DIRECTORIES = {*_UNSUPPORTED, errno.EBADF, errno.EACCES}
 
 
@@ -25,18 +25,18 @@ def create_private(path: Path) -> BinaryIO:
 
 
 def sync_file(file: BinaryIO) -> None:
-    """Sync a flushed file as far as its file system can. On macOS, a share supports fsync() but not F_FULLFSYNC."""
+    """Sync a flushed file with the strongest supported call. macOS shares support fsync() but not F_FULLFSYNC."""
     if not _try_sync(lambda: sync_descriptor(file.fileno()), _UNSUPPORTED):
         _try_sync(lambda: os.fsync(file.fileno()), _UNSUPPORTED)
 
 
 def sync_directory(directory: Path) -> None:
-    """Sync the names in a directory, if its file system can."""
+    """Sync a directory's entries, if its file system supports that."""
     _try_sync(lambda: sync_entries(directory), _UNSUPPORTED_FOR_DIRECTORIES)
 
 
 def _try_sync(sync: Callable[[], None], unsupported: set[int]) -> bool:
-    """Sync, and return whether that is supported."""
+    """Call `sync`, and return whether the file system supports it."""
     try:
         sync()
     except OSError as error:
@@ -47,7 +47,7 @@ def _try_sync(sync: Callable[[], None], unsupported: set[int]) -> bool:
 
 
 def can_hold_stores(directory: Path) -> bool:
-    """Return whether a file in this private directory can be reopened, locked, changed and synced, as a store is."""
+    """Return whether files in this private directory can be reopened, locked, changed and synced, as stores require."""
     probe = directory / "probe"
     try:
         probe.write_bytes(b"0")

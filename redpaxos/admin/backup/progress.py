@@ -6,7 +6,7 @@ from typing import TypeVar
 T = TypeVar("T")
 
 Progress = Callable[[str, int, int], None]
-"""Receives the name of the current stage, the number of items reached, and their total (0 if unknown)."""
+"""Receives the name of the current stage, the number of items so far, and their total (0 if unknown)."""
 
 
 def tracked(items: Iterable[T], progress: Progress | None, stage: str, total: int = 0) -> Iterator[T]:

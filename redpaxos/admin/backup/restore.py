@@ -1,10 +1,10 @@
 """Load a backup into a new cluster.
 
-The key-value store records which backup is being restored and how many steps are done, and the log shows its own
-progress. So a restore keeps nothing outside the cluster, and continues from any host that has the file.
+The key-value store records which backup is being restored and how many steps are done, and the log's length shows its
+own progress. A restore therefore keeps no state outside the cluster, and can resume from any host that has the file.
 
-A *step* is one command that loads a portion of the keys. A *piece* is a part of a large value, or of the saved state of
-a user's machine.
+A *step* is one command that loads a portion of the keys. A *piece* is a chunk of a large value, or of the saved state
+of a user state machine.
 """
 
 import time
@@ -31,13 +31,13 @@ from redpaxos.paxos.releases import APPEND_RELEASE, LOADING_RELEASE, QUOTA_RELEA
 from redpaxos.paxos.values import Append, Command, LogCommand
 from redpaxos.rpc.leaders import leads
 
-# These three divide the keys into steps. A restore that continues counts steps, so they belong to the file's format.
+# These three divide the keys into steps. A resumed restore counts steps, so they are part of the file format.
 _STEP_BYTES = 60_000
 _PIECE_BYTES = 48_000
 _KEY_BYTES = 48
-# So many decrees are decided at a time.
+# The number of decrees that are decided concurrently.
 _DECREE_THREAD_COUNT = 32
-# The pause between two questions for the end of the log.
+# The polling interval for the end of the log.
 _POLL_SECONDS = 0.003
 # How many revisions a restore skips if it cannot trust the clock.
 _REVISION_GAP = 10**9
@@ -46,14 +46,14 @@ _REVISION_GAP = 10**9
 def restore_backup(
     client: Client, backup: BackupFile, *, timeout: float = 10.0, progress: Progress | None = None
 ) -> bool:
-    """Restore and verify a backup, or resume doing so. Return False if the cluster had finished it before.
+    """Restore and verify a backup, or resume doing so. Return False if the restore was already complete.
 
-    Raises RejectedError if the cluster has other data or lacks a machine, NotDoneError if this call wrote nothing, and
-    OutcomeUnknownError if the cluster may have a part of the backup: then call it again.
+    Raises RejectedError if the cluster has other data or lacks a state machine, and NotDoneError if this call wrote
+    nothing. Raises OutcomeUnknownError if the backup may be partly restored; call this function again in that case.
     """
     if backup.has_batches:
         thread_of(client).require_release(APPEND_RELEASE, "a restore of batches", timeout)
-    # Keys are restored with their times to live, and users' machines need a still later release.
+    # Keys are restored with their TTLs, and user state machines need an even later release.
     thread_of(client).require_release(LOADING_RELEASE if backup.header.machines else TTL_RELEASE, "a restore", timeout)
     restoration = _restoration(Source(client, timeout), backup)
     if restoration.is_done:
@@ -68,12 +68,12 @@ def restore_backup(
 
 
 def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> list[str]:
-    """Return the nodes of the backup's own cluster that still answer.
+    """Return the nodes of the backup's original cluster that still respond.
 
-    `former` is a client with the header's name and id. Beside a restored cluster those nodes are a second history:
-    each lock can have a holder in both.
+    `former` is a client with the cluster name and id from the header. If those nodes run alongside the restored
+    cluster, the two histories diverge, and each lock can have a holder in both.
     """
-    # A backup from before release 4 has no cluster id, so every node that answers counts.
+    # A backup from before release 4 has no cluster id, so every node that responds counts.
     return [
         report.node
         for report in read_reports(former.status(timeout=timeout))
@@ -82,11 +82,11 @@ def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> lis
 
 
 def revision_after(header: Header, now_seconds: float) -> int:
-    """Return a revision above all that the former cluster, or an earlier restore, can have given out since the backup.
+    """Return a revision above any that the original cluster or an earlier restore can have issued since the backup.
 
-    The time in microseconds is such a revision, because no cluster gives out a revision every microsecond. If the
-    clock is visibly behind, the revision leaves a large gap after the backup's instead. That is only the fallback,
-    because the gap may put this restore ahead of later ones.
+    The current time in microseconds qualifies, because no cluster issues a revision every microsecond. If the clock is
+    clearly behind, the result is the backup's revision plus a large gap. That is only a fallback, because the gap may
+    put this restore ahead of later ones.
     """
     now = int(now_seconds * 1e6)
     taken_at = int(header.taken_at.timestamp() * 1e6)
@@ -97,21 +97,21 @@ def revision_after(header: Header, now_seconds: float) -> int:
 
 
 def _restoration(cluster: Source, backup: BackupFile) -> Restoration:
-    """Return how far this backup is restored. Raises RejectedError if the cluster has other data."""
+    """Return the progress of this backup's restore. Raises RejectedError if the cluster has other data."""
     moment = cluster.moment
     if lacking := [name for name in backup.header.machines if name not in moment.machines]:
         raise RejectedError(
             f"the backup has state machines that the nodes lack ({', '.join(lacking)}): "
             "start every node with --machines"
         )
-    # An earlier run has begun with this very backup, so the cluster's data is its own.
+    # An earlier run started to restore this same backup, so the cluster's data comes from it.
     if moment.restoration is not None and moment.restoration.backup == backup.checksum:
         return moment.restoration
     found = {
         "another backup": moment.restoration,
         "keys": moment.key_count,
         "log entries": moment.end_revision - 1,  # Revisions are counted from 1.
-        # Only a backup with machines could overwrite what the cluster's machines have.
+        # Only a backup that contains state machines could overwrite those of the cluster.
         "state machines": backup.header.machines and any(image.is_used for image in cluster.images().values()),
         "decrees": next(cluster.decrees(), None),
     }
@@ -125,7 +125,7 @@ def _restoration(cluster: Source, backup: BackupFile) -> Restoration:
 
 
 class _Loader:
-    """Writes one backup to one cluster. Each of its writes may be repeated."""
+    """Writes one backup to one cluster. All of its writes are idempotent."""
 
     def __init__(self, client: Client, backup: BackupFile, timeout: float, progress: Progress | None) -> None:
         self._progress = progress
@@ -137,8 +137,8 @@ class _Loader:
     def load(self, done_count: int) -> None:
         """Load all but the first `done_count` steps of keys, verify everything, and open the store to clients."""
         checksum = self._backup.checksum
-        step = 0  # This step has no keys. It begins the restore, and sets the revision at which the store continues.
-        # The store ignores a step that is done, so a restore that continues may send this one again.
+        step = 0  # Step 0 has no keys. It starts the restore, and sets the revision at which the store continues.
+        # The store ignores completed steps, so a resumed restore can safely send this one again.
         self._execute(Restore(checksum, step, revision=revision_after(self._backup.header, time.time())))
         pieces = (piece for key in self._records(KeyRecord, "restoring keys") for piece in _pieces(key))
         for step, keys in enumerate(in_pages(pieces, _size_in_step, _STEP_BYTES), 1):
@@ -158,13 +158,13 @@ class _Loader:
         self._client.kv.submit(step, timeout=self._timeout).result()
 
     def _load_quota(self) -> None:
-        """Give the cluster the backup's quota or none, since the data may not fit the quota of a new cluster."""
-        # A cluster that runs as an earlier release has no quota, and cannot get one.
+        """Apply the backup's quota, or remove the quota if it had none: the data may not fit a new cluster's quota."""
+        # Earlier cluster versions do not support quotas.
         if self._client.kv.release >= QUOTA_RELEASE:
             self._client.kv.call(SetQuota(self._backup.header.quota_bytes), self._timeout)
 
     def _load_machines(self) -> None:
-        """Send every piece. Each replica skips those that it has, and compares the digest of the restored machine."""
+        """Send every piece. Each replica skips those it already has, and verifies the restored machine's digest."""
         for piece in self._records(MachineRecord, "restoring state machine chunks"):
             try:
                 self._client.machine(LOADER).call(encode(LoadPiece(*astuple(piece))), timeout=self._timeout)
@@ -177,23 +177,23 @@ class _Loader:
         summary = self._backup.summary
         is_new_log = self._log_end() == 1  # Revisions are counted from 1.
         if is_new_log:
-            # The backup's entries begin at the first one whose id still counts, and have to keep their revisions.
+            # The backup starts at the first entry whose id is retained, and entries must keep their revisions.
             self._client.begin_log_at(summary.first_id_revision, timeout=self._timeout)
         begin = self._log_end()
         entries = (entry for entry in self._records(EntryRecord, "restoring log entries") if entry.revision >= begin)
         end = begin  # The first revision that the log lacks.
         for page in in_pages(_commands(entries), lambda numbered: action_size(numbered[1]), _STEP_BYTES):
-            # The leader may take only a part of a page, so the rest is offered until the log has all of it.
+            # The leader may accept only part of a page, so resend the rest until the log has all of it.
             while lacking := tuple(command for revision, command in page if revision >= end):
                 end = self._append(end, lacking)
         self._client.trim(summary.first_revision, timeout=self._timeout)
 
     def _log_end(self) -> int:
         """Return the first revision that the leader's log lacks."""
-        return self._append(first=0, commands=())  # Every log ends beyond revision 0, so the first answer counts.
+        return self._append(first=0, commands=())  # Every log ends after revision 0, so one response suffices.
 
     def _append(self, first: int, commands: tuple[LogCommand, ...]) -> int:
-        """Offer the leader the entries from revision `first` on. Return the log's end once it is beyond `first`."""
+        """Send the leader the entries from revision `first` on. Return the log's end once it is past `first`."""
         thread = thread_of(self._client)
         deadline = time.monotonic() + self._timeout
         offer_at = 0.0
@@ -202,26 +202,26 @@ class _Loader:
                 found = thread.run(thread.engine.leaders.find, leads, deadline)
                 self._leader = found.node if found else ""
                 continue
-            # The commands go out once for each attempt. The requests in between only ask where the log ends.
+            # The commands are sent once per attempt. The requests in between only poll for the log's end.
             offered: tuple[LogCommand, ...] = ()
             if now >= offer_at:
                 offered = commands
                 offer_at = now + ATTEMPT_SECONDS
             try:
-                request = LoadLog(number=0, first_revision=first, commands=offered)  # ask() draws the number.
+                request = LoadLog(number=0, first_revision=first, commands=offered)  # ask() sets the number.
                 page = ask(self._client, self._leader, request, ATTEMPT_SECONDS)
             except NotDoneError:
-                self._leader = ""  # The node is silent, so look for the leader again.
+                self._leader = ""  # The node did not respond, so look for the leader again.
                 continue
             if page.problem:
                 raise RejectedError(f"the cluster refuses the entries from revision {first} on: {page.problem}")
-            if page.position > first:  # The answer's position is the first revision that the log lacks.
+            if page.position > first:  # The position is the first revision that the log lacks.
                 return page.position
             thread.pause(_POLL_SECONDS)
         raise NotDoneError(f"no leader appended to the log within {self._timeout} s ({thread.where})")
 
     def _load_decrees(self) -> None:
-        """Decide the backup's decrees, many at a time, and then forget those that were forgotten."""
+        """Decide the backup's decrees, concurrently, and then forget those that were forgotten."""
         decided = (decree for decree in self._records(DecreeRecord, "restoring decrees") if decree.json is not None)
         with ThreadPoolExecutor(_DECREE_THREAD_COUNT, "redpaxos-restore") as threads:
             for decrees in in_pages(decided, lambda decree: len(decree.json or "") + _KEY_BYTES, _STEP_BYTES):
@@ -238,7 +238,7 @@ class _Loader:
 
 
 def _commands(entries: Iterator[EntryRecord]) -> Iterator[tuple[int, LogCommand]]:
-    """Yield the commands that give these entries, each with its first revision."""
+    """Yield the commands that produce these entries, each with its first revision."""
     for first in entries:
         if first.count:
             values = tuple(entry.json.encode() for entry in (first, *islice(entries, first.count - 1)))
@@ -253,7 +253,7 @@ def _size_in_step(key: SavedKey) -> int:
 
 def _pieces(key: KeyRecord) -> Iterator[SavedKey]:
     """Split a key's value, because the largest value would not fit into a command together with its revisions."""
-    # An empty value is one piece too.
+    # An empty value still needs one piece.
     for begin in range(0, len(key.value) or 1, _PIECE_BYTES):
         yield SavedKey(
             key.key,
@@ -272,7 +272,7 @@ def _verify(cluster: Source, backup: BackupFile, progress: Progress | None) -> N
         if found_key != key:
             raise _differs(f"key {(key or found_key).key!r}")
     _verify_log(cluster, backup, progress)
-    # A decree of which the backup has only votes is decided in the restored cluster.
+    # A decree that is unconfirmed in the backup is decided in the restored cluster.
     decrees = (replace(decree, is_unconfirmed=False) for decree in backup.records(DecreeRecord))
     found_decrees = tracked(cluster.decrees(), progress, "verifying decrees", backup.count(DecreeRecord))
     for found, decree in zip_longest(found_decrees, decrees):
@@ -290,7 +290,7 @@ def _verify_log(cluster: Source, backup: BackupFile, progress: Progress | None) 
             # The new cluster has trimmed this entry, and keeps only a digest of its value.
             entry = replace(entry, json=trimmed_value(entry.json.encode()).decode())
             if not entry.id:
-                # Without an id it may keep nothing but its revision.
+                # For an entry without an id, the cluster may keep only the revision.
                 entry = replace(entry, json=found.json, count=found.count)
         if found != entry:
             raise _differs(f"revision {found.revision} of the log")

@@ -1,4 +1,4 @@
-"""Keep a directory of dated backups: name a new one, verify it, and delete the oldest."""
+"""Manage a directory of timestamped backups: name a new backup, verify it, and delete the oldest."""
 
 import re
 from contextlib import suppress
@@ -17,10 +17,10 @@ def dated_path(directory: Path, cluster: str) -> Path:
 
 
 def verify_and_prune(new: Path, keep_count: int, progress: Progress | None = None) -> list[str]:
-    """Verify a new backup, then delete the oldest that it supersedes until `keep_count` remain. Return warnings.
+    """Verify a new backup, delete the oldest superseded backups until `keep_count` remain, and return warnings.
 
-    A backup with another cluster ID, or with data that the new one lacks, is neither counted nor deleted. So a cluster
-    that has lost its disks and bootstrapped again cannot push out the backups of its predecessor.
+    A backup with another cluster ID, or with data that the new one lacks, is neither counted nor deleted. A cluster
+    that lost its disks and bootstrapped again therefore cannot evict the backups of its predecessor.
     """
     try:
         header = _verified(new, progress)

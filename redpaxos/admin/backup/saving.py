@@ -1,4 +1,4 @@
-"""Save what a cluster or its directories have, never over a file that has more, and say what the backup lacks."""
+"""Save a replica's state as a backup, protect existing backups that hold more data, and report omissions."""
 
 import heapq
 import secrets
@@ -37,17 +37,17 @@ KEEP_ADVICE = "name a new file, or replace this one with --force"
 
 # Each piece of a machine becomes one command, which has to fit into 64 KiB.
 _PIECE_BYTES = 48_000
-# A backup without users' machines keeps the older format, so that releases that know only that format can read it.
+# A backup without user state machines uses the older format, so that older releases can read it.
 _FORMAT_WITHOUT_MACHINES = 1
 
 
 class State(ABC):
-    """One replica's state at one moment, read page by page (paxos/requests/backups.py).
+    """A point-in-time view of one replica's state, read page by page (paxos/requests/backups.py).
 
-    Read its keys and the images of its machines before its entries.
+    Read its keys and state machine images before its entries.
     """
 
-    # As in the header.
+    # See the Header fields of the same names.
     stopped_nodes: tuple[str, ...] = ()
     unconfirmed_slot_count = 0
     voters: tuple[str, ...] = ()
@@ -58,8 +58,8 @@ class State(ABC):
         self.cluster_id = cluster_id
         self.has_quorum = has_quorum
         self.summary = Summary()
-        # The first read makes the replica freeze its state under this number, and later reads name it again.
-        # It is random, so that backups that run at the same time do not share one.
+        # The first read makes the replica freeze its state under this number, and later reads refer to it. The number
+        # is random, so that concurrent backups do not collide.
         self._backup_number = secrets.randbits(60)
         self._has_votes = not has_quorum and self._execute_votes()
         moment = self._read(Section.MOMENT, 0).moment
@@ -74,11 +74,11 @@ class State(ABC):
             position = page.position
             self.summary.keys += len(page.keys)
             yield from (KeyRecord(*astuple(key)) for key in page.keys)
-        # The position counts all keys, also the ephemeral ones that the pages skip.
+        # The position counts all keys, including the ephemeral ones that the pages skip.
         self.summary.ephemeral_keys_left_out = position - self.summary.keys
 
     def images(self) -> dict[str, Image]:
-        """Return the users' machines by name. A cluster without an id has not turned to release 4, and gives none."""
+        """Return the user state machines by name, or none if the cluster has no id (cluster version below 4)."""
         if not (self.moment.machines and self.cluster_id):
             return {}
         encoded = bytearray()
@@ -87,7 +87,7 @@ class State(ABC):
         return msgspec.msgpack.decode(encoded, type=dict[str, Image])
 
     def entries(self) -> Iterator[EntryRecord]:
-        """Yield the entries whose ids still count. The log may be trimmed meanwhile, and the summary says how far."""
+        """Yield the entries whose ids are retained. The summary records how far the log was trimmed meanwhile."""
         summary = self.summary
         end = self.moment.end_revision
         revision = 0
@@ -127,12 +127,12 @@ class State(ABC):
         return page
 
     def _execute_votes(self) -> bool:
-        """Have a copy of the replica execute the votes that it lacks, and return whether there is such a copy."""
+        """Execute missing votes on a copy of the replica, and return whether such a copy was made."""
         return False
 
     @abstractmethod
     def _ask(self, request: ReadBackup) -> BackupPage:
-        """Return the replica's answer."""
+        """Send a request to the replica, and return its response."""
 
     @abstractmethod
     def _decrees(self) -> Iterator[DecreeRecord]:
@@ -142,7 +142,7 @@ class State(ABC):
 def merged_decrees(stores: Iterable[Iterable[tuple[DecreeRecord, Ballot]]]) -> Iterator[DecreeRecord]:
     """Merge the sorted decrees of several stores.
 
-    Yield for each name that it is forgotten, or else a learned value, or else the vote of the highest ballot.
+    For each name, a forgotten decree takes precedence, then a learned value, then the vote with the highest ballot.
     """
     for _, found in groupby(heapq.merge(*stores, key=_name_of), _name_of):
         decree, _ = max(found, key=_precedence)
@@ -169,7 +169,7 @@ def save(
     allow_missing_machines: bool = False,
     progress: Progress | None = None,
 ) -> tuple[Header, Summary]:
-    """Write a state to a file or a stream, and return what the backup has.
+    """Write a state to a file or a stream, and return the backup's header and summary.
 
     Raises RejectedError before it writes anything if a machine would be left out, unless the caller allows that.
     """
@@ -222,7 +222,7 @@ def save(
 
 
 def _why_left_out(state: State) -> str:
-    """Return why a state has no image of a machine, and what to do."""
+    """Explain why a state machine's image is missing, and how to fix that."""
     if not state.cluster_id:
         return "Backups have them once the cluster runs 0.4 or later: upgrade its nodes"
     if state.stopped_nodes:
@@ -231,7 +231,7 @@ def _why_left_out(state: State) -> str:
 
 
 def _pieces(images: dict[str, Image]) -> Iterator[MachineRecord]:
-    """Yield the image of each machine, cut into records that a restore can send as one command each."""
+    """Yield the image of each machine, split into records that a restore can send as one command each."""
     for name, image in images.items():
         encoded = msgspec.msgpack.encode(image)
         for number, begin in enumerate(range(0, len(encoded), _PIECE_BYTES)):
@@ -263,9 +263,9 @@ def check_replaceable(path: Path, header: Header, summary: Summary) -> None:
 
 
 def why_kept(former: Header, header: Header) -> str:
-    """Return why the former backup is of another history or later than the new one; empty if it is neither.
+    """Return why the existing backup must be kept (it is newer or from another history), or an empty string.
 
-    If the former backup has no cluster id, only the cluster's name and the revisions can tell.
+    If the existing backup has no cluster id, only the cluster name, the state machines and the revisions are compared.
     """
     if former.cluster != header.cluster:
         return f"it is a backup of cluster {former.cluster!r}"
@@ -280,7 +280,7 @@ def why_kept(former: Header, header: Header) -> str:
         ("key revision", former.key_revision, header.key_revision),
         ("log revision", former.log_revision, header.log_revision),
     ]
-    # Slots can be compared only within one history, and only the id shows that both backups are of one.
+    # Slots are comparable only within one history, and only the id proves that both backups share one.
     if former.cluster_id:
         reached.append(("slot", former.slot, header.slot))
     for what, then, now in reached:
@@ -290,23 +290,23 @@ def why_kept(former: Header, header: Header) -> str:
 
 
 def _more_decrees(file: BinaryIO, summary: Summary) -> str:
-    """Say that the former backup in `file` is later if it has more decrees than the new one; empty if it has not.
+    """Return a reason to keep the backup in `file` if it has more decrees than the new one, or an empty string.
 
-    Decrees have no revisions, but their number tells: a history never loses one, since a forgotten name stays.
+    Decrees have no revisions, but their count never decreases within a history, because forgotten names are kept.
     """
     try:
         former = BackupFile(file).summary
     except RejectedError:
-        # A damaged file cannot be restored, and its header has allowed to replace it.
+        # A damaged file cannot be restored, and its header check already allowed replacing it.
         return ""
-    # An unconfirmed decree was only voted for, and may never have been chosen. So the new backup need not have it.
+    # An unconfirmed decree was only voted for and may never have been chosen, so the new backup may lack it.
     then = former.decrees + former.forgotten_decrees - former.unconfirmed_decrees
     now = summary.decrees + summary.forgotten_decrees
     return f"it is newer: it has {then} decrees, and the new backup only {now}" if then > now else ""
 
 
 def shortcomings(header: Header, summary: Summary) -> Iterator[str]:
-    """Yield a sentence for each thing that a backup lacks, or may lack."""
+    """Yield a warning for everything that a backup lacks or may lack."""
     nodes = ", ".join(header.stopped_nodes or sorted({header.node, *header.voters}))
     if not header.has_quorum:
         if header.stopped_nodes:

@@ -1,6 +1,6 @@
 """Keep a backup's unfinished files in a private directory.
 
-The backup removes the directory at its end; after a kill, the next backup does.
+A backup removes the directory when it finishes. If it is killed, the next backup does so.
 """
 
 import secrets
@@ -23,12 +23,12 @@ def scratch_in(parent: Path) -> Iterator[Path]:
     """
     for other in parent.glob(_NAME.format("*")):
         _remove_if_abandoned(other)
-    # The name is known before the directory exists, so that a signal at any moment finds the clean-up ready.
+    # Choose the name before creating the directory, so that cleanup works whenever a signal arrives.
     scratch = parent / _NAME.format(secrets.token_hex(8))
     try:
         scratch.mkdir(0o700)
         with (scratch / _LOCK).open("wb", buffering=0) as lock:
-            # A file system without locks leaves the file empty, and no other backup then removes the directory.
+            # Without file locks the file stays empty, so other backups never remove the directory.
             with suppress(OSError):
                 lock_file(lock, wait=True)
                 lock.write(b"locked while a backup uses this directory\n")
@@ -38,9 +38,9 @@ def scratch_in(parent: Path) -> Iterator[Path]:
 
 
 def _remove_if_abandoned(scratch: Path) -> None:
-    """Remove a directory whose lock was taken once, and is free now."""
+    """Remove a directory whose lock was once held and is now free."""
     with suppress(OSError):
-        # A mounted object store cannot reopen the file for writing, without which NFS grants only a shared lock.
+        # Mounted object stores cannot reopen a file for writing, and NFS grants readers only a shared lock.
         with (scratch / _LOCK).open("rb") as lock:
             lock_file(lock, shared=True)
             was_locked = bool(lock.read(1))

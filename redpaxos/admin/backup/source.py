@@ -1,4 +1,4 @@
-"""Take a backup of a running cluster, or of its survivors. A restore verifies itself in the same way."""
+"""Take a backup of a running cluster or its surviving nodes. A restore uses the same reads for verification."""
 
 import secrets
 import time
@@ -38,17 +38,17 @@ _Request = ReadBackup | ReadDecrees | ReadVotes | ExecuteVotes | LoadLog
 
 
 def ask(client: Client, node: str, request: _Request, timeout: float, target: str = "") -> BackupPage:
-    """Send a request to a node, or to `target`, until the node answers. A random number replaces the request's own.
+    """Send a request to a node, or to `target`, until the node responds. The request gets a random number.
 
-    Raises NotDoneError if the node does not answer within `timeout` seconds.
+    Raises NotDoneError if the node does not respond within `timeout` seconds.
     """
     thread = thread_of(client)
-    # The answer repeats the number, so a random one tells it from the answers to other questions.
+    # The response echoes the number, which distinguishes it from responses to other requests.
     numbered = replace(request, number=secrets.randbits(60))
     ask_node = partial(
         thread.engine.connection.ask, accept=lambda source, _: source == node, repeat_seconds=ATTEMPT_SECONDS
     )
-    # The question runs on the client's thread. Its result is the sender with the answer, if one came in time.
+    # The request runs on the client's thread. It returns the sender and the response, unless it times out.
     match thread.run(lambda: ask_node(target or node, numbered, thread.engine.loop.now + timeout)):
         case _, BackupPage() as page:
             return page
@@ -56,7 +56,7 @@ def ask(client: Client, node: str, request: _Request, timeout: float, target: st
 
 
 class Source(State):
-    """The state of the running node that has executed the most. Without a quorum, all survivors add their votes."""
+    """The state of the most up-to-date running node. Without a quorum, the votes of all survivors are added."""
 
     def __init__(self, client: Client, timeout: float, *, needs_quorum: bool = True) -> None:
         self._client = client
@@ -81,7 +81,7 @@ class Source(State):
         return ask(self._client, self.node, request, self._timeout)
 
     def _decrees(self) -> Iterator[DecreeRecord]:
-        """Yield all decrees that a quorum knows of, or else those that the survivors have learned or voted for."""
+        """Yield all decrees listed by a quorum or, without one, those that the survivors learned or voted for."""
         if self.has_quorum:
             return self._decided()
         learned = [self._stored(node) for node in self._replicas]
@@ -99,7 +99,7 @@ class Source(State):
             page = ask(self._client, self.node, ExecuteVotes(0, self._backup_number, tuple(votes)), self._timeout)
             if page.problem:
                 return False
-            # If the node has learned slots meanwhile or has lost the copy, it names another slot to continue at.
+            # If the node has learned more slots or lost its copy meanwhile, it returns a different position.
             votes = self._votes_from(page.position, able)
             if not votes:
                 break
@@ -109,22 +109,22 @@ class Source(State):
         return self.unconfirmed_slot_count > 0
 
     def _votes_from(self, slot: int, acceptors: set[str]) -> list[SavedVote]:
-        """Return a page of the highest votes in consecutive slots from this one on."""
+        """Return a page of the highest votes in consecutive slots, starting at `slot`."""
         pages = [ask(self._client, node, ReadVotes(0, slot), self._timeout, ACCEPTORS).votes for node in acceptors]
-        # Behind the end of its page, an acceptor may have a higher vote than the others.
+        # Beyond the end of its page, an acceptor may have a higher vote than the others.
         end_slot = min((page[-1].slot + 1 for page in pages if page), default=slot)
         return highest_votes((vote for page in pages for vote in page if vote.slot < end_slot), slot)
 
     def _choose_node(self) -> tuple[Report, list[Report]]:
-        """Return the report of the node that has executed the most, and all reports.
+        """Return the report of the most up-to-date node, and all reports.
 
-        Nodes with the cluster's id come first.
+        Nodes that have the cluster's id are preferred.
         """
         deadline = time.monotonic() + self._timeout
         while True:
             reports = read_reports(self._client.status(timeout=min(self._timeout, _STATUS_SECONDS)))
             replicas = [report for report in reports if report.has_state]
-            # Release 1 cannot answer a request for a backup.
+            # Release 1 does not support backup requests.
             if able := [report for report in replicas if report.release >= BACKUP_RELEASE]:
                 cluster_id = self._client.cluster_id
                 return max(able, key=lambda one: (one.cluster_id == cluster_id, one.slots, one.leads)), reports
@@ -136,7 +136,7 @@ class Source(State):
                 raise NotDoneError(f"no node that has the data answered within {self._timeout} s: {why}")
 
     def _confirmed_end(self, node: str) -> int | None:
-        """Return the node's next slot once a quorum confirms that it has every write that is done; else None."""
+        """Return the node's next slot once a quorum confirms that the node has every committed write, or None."""
         thread = thread_of(self._client)
         page = thread.run(thread.engine.reads.confirmed_page, ReadSlots(0, END_SLOT), node, self._timeout)
         return page.end_slot if isinstance(page, SlotsPage) else None
@@ -144,12 +144,12 @@ class Source(State):
     def _decided(self) -> Iterator[DecreeRecord]:
         """Yield the decrees that a quorum lists.
 
-        The node has learned nearly all of them. So its sorted list is read alongside, which saves asking for each.
+        The node has learned nearly all of them, so its sorted list is read in parallel to avoid one query per decree.
         """
         find = partial(self._client.decision, timeout=self._timeout)
         learned = (decree for decree, _ in self._stored(self.node))
         known = next(learned, None)
-        # Release 1 is asked for, so that a backup does not have to wait for the cluster's turn to a later one.
+        # Require only release 1, so that a backup does not have to wait for an upgrade to be finalized.
         listed = list_decrees(thread_of(self._client), prefix="", find=find, timeout=self._timeout, release=1)
         for name, is_forgotten in listed:
             while known is not None and known.name < name:
@@ -162,7 +162,7 @@ class Source(State):
                 yield self._asked_for(name)
 
     def _asked_for(self, name: str) -> DecreeRecord:
-        """Ask the cluster for a decree that the node has not learned. A forgotten one has no JSON."""
+        """Query the cluster for a decree that the node has not learned. A forgotten decree has no JSON."""
         try:
             decision = self._client.decision(name, timeout=self._timeout)
         except ForgottenError:
@@ -174,7 +174,7 @@ class Source(State):
         after: str | None = ""
         while after is not None:
             page = ask(self._client, node, ReadDecrees(number=0, after=after), self._timeout, target)
-            # A page names the decree after which the next one begins, and the last page names none.
+            # Each page except the last names the decree after which the next page begins.
             after = page.after or None
             for decree in page.decrees:
                 if decree.command is None:
@@ -196,14 +196,14 @@ def take_backup(
     timeout: float = 10.0,
     progress: Progress | None = None,
 ) -> tuple[Header, Summary]:
-    """Write a backup of a running cluster to a file or a stream, and return what it has.
+    """Write a backup of a running cluster to a file or a stream, and return its header and summary.
 
-    Raises NotDoneError if a step takes over `timeout` seconds, and RejectedError if the file is of another history or
-    later, unless `force` is set. Also raises RejectedError if a state machine cannot be saved, unless
-    `allow_missing_machines` is set. After any of these, the file is as before.
+    Raises NotDoneError if a step takes more than `timeout` seconds. Raises RejectedError if the existing file is newer
+    or from another history, unless `force` is set, or if a state machine cannot be saved, unless
+    `allow_missing_machines` is set. In all these cases the file is unchanged.
     """
     source = Source(client, timeout, needs_quorum=needs_quorum)
-    # Without a quorum this node may lack acknowledged writes, so its state replaces no existing file unasked.
+    # Without a quorum this node may lack acknowledged writes, so overwriting a file requires `force`.
     if not source.has_quorum and not force and isinstance(path, Path) and has_content(path):
         raise NotDoneError(f"no quorum answered, and {path} may have more than node {source.node}: {KEEP_ADVICE}")
     return save(source, cluster, path, force=force, allow_missing_machines=allow_missing_machines, progress=progress)

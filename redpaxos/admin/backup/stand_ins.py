@@ -1,7 +1,8 @@
-"""Stand in for the users' machines that a backup of directories lacks, so that its keys are those of the cluster.
+"""Placeholders for user state machines that are unavailable during a backup of data directories.
 
-The fields of replicated classes count against the quota. So which writes of keys were rejected depends on them, and
-a program that executes the log has to follow them. That takes no code of the class (paxos/machines/classes/stored.py).
+The fields of replicated classes count against the quota, so they determine which key writes were rejected. A replay of
+the log must track them to arrive at the cluster's keys. This does not need the class's code
+(paxos/machines/classes/stored.py).
 """
 
 from collections.abc import Iterable
@@ -19,7 +20,7 @@ class _Missing(MissingClass):
 
 
 class StandIn(StoredClass):
-    """Follows the stored fields if the machine is a replicated class, and otherwise does nothing."""
+    """Tracks the stored fields if the machine is a replicated class, and otherwise does nothing."""
 
     def __init__(self) -> None:
         super().__init__(_Missing())
@@ -33,6 +34,6 @@ class StandIn(StoredClass):
         rest = iter(parts)
         first = next(rest, b"")
         if first.startswith(OF_TABLES):
-            # The snapshot of a machine on bytes may begin like stored fields by chance.
+            # The snapshot of a byte-level state machine may start with the same prefix by chance.
             with suppress(msgspec.MsgspecError, ValueError):
                 super().restore(chain([first], rest))

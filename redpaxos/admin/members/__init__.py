@@ -1,6 +1,6 @@
-"""Change the members of a cluster: `redpaxos member`, and the options with which a node becomes a member.
+"""Change a cluster's membership: `redpaxos member`, and the options with which a node joins.
 
-changes  has the members decide one change
-steps    carries out an operator's command, one change after the other
-waiting  how an operator's command finds the nodes that wait
+changes  commits a single membership change
+steps    executes an operator's command, one change at a time
+waiting  lets an operator's command discover the nodes that are waiting to join
 """

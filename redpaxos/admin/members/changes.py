@@ -1,9 +1,9 @@
-"""Have the members decide one change: a node joins, replaces a member, or is removed.
+"""Commit a single membership change: a node joins, replaces a member, or is removed.
 
-Each change is a decree of its own (paxos/members.py). The checks here keep the cluster available, also after the
-loss of a disk. That no two values are chosen does not depend on them (paxos/membership/).
+Each change is a separate decree (paxos/members.py). The checks here keep the cluster available, even after a disk loss.
+Safety, meaning that no two values are chosen, does not depend on them (paxos/membership/).
 
-Each membership has a *number*: 0 for the first members, and one more with each decree.
+Each membership has a *number*, which is 0 for the initial members and increases by one with each decree.
 """
 
 import secrets
@@ -26,7 +26,7 @@ from redpaxos.paxos.values import Command
 
 Reports = list[Report]
 
-# How long announce() collects the answers of proposers.
+# How long announce() collects responses from proposers.
 _ANSWER_SECONDS = 0.2
 
 
@@ -38,7 +38,7 @@ def join(client: Client, name: str, store_id: str, *, lost: str = "", timeout: f
     """
 
     def propose(members: Membership, reports: Reports) -> Membership:
-        """Return the members after the change, or raise if the cluster could not go on with them."""
+        """Return the membership after the change, or raise if it would make the cluster unavailable."""
         wanted = members.joined(name, store_id, members.number + 1, lost=lost)
         if any(report.node == lost and "acceptor" in report.answers for report in reports):
             raise RejectedError(f"{lost} is running: only a permanently lost node can be replaced")
@@ -64,7 +64,7 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
     """
 
     def propose(members: Membership, reports: Reports) -> Membership:
-        """Return the members after the removal, or raise if the cluster could not go on with them."""
+        """Return the membership after the removal, or raise if it would make the cluster unavailable."""
         wanted = members.without(name, members.number + 1)
         voting = voters(reports) & {*wanted.members}
         if not wanted.quorum.accepted(voting):
@@ -80,25 +80,25 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
         return wanted
 
     def is_done(members: Membership) -> bool:
-        return name in members.former and name not in members.members  # A former member's name may have returned.
+        return name in members.former and name not in members.members  # A former member's name may have been reused.
 
     return _change(client, is_done, propose, timeout)
 
 
 def require_replicas(members: Membership, leaving: set[str], reports: Reports) -> None:
-    """Raise RejectedError if too few of the members that stay could keep the truncated part of the log.
+    """Raise RejectedError if too few of the remaining members could keep the truncated part of the log.
 
     After a removal the members copy each other's votes, and each then truncates as far as any other has. From then on
-    only the snapshots of replicas have the truncated slots, and a member that is only an acceptor has no snapshot.
+    the truncated slots exist only in replicas' snapshots, and an acceptor-only member has no snapshot.
     """
     replicas = {report.node for report in reports if report.has_state} & {*members.members}
     staying = {*members.members} - leaving
     only_acceptors = {report.node for report in reports if report.actors == ("acceptor",)} & staying
-    # Nothing is at risk if all that stay have replicas, or if no member has one: then no log is truncated.
+    # There is no risk if all remaining members have replicas, or if no member has one, since then no log is truncated.
     if not only_acceptors or not replicas:
         return
-    # The cluster has to survive the loss of any minority of its disks. So it needs one replica more than the largest
-    # minority has members, which is half of the members, rounded up.
+    # The cluster must survive the loss of any minority of its disks, so it needs one more replica than the size of the
+    # largest minority. That is half of the members, rounded up.
     needed_count = (len(staying) + 1) // 2
     if len(replicas & staying) < needed_count:
         names = ", ".join(sorted(only_acceptors))
@@ -113,7 +113,7 @@ def reported_members(reports: Reports, where: str = "") -> Membership:
     if not reports:
         problem = f"no node responds: check that a quorum is running, and {CHECK_NAME_AND_SECRET}"
         raise NotDoneError(f"{problem} ({where})" if where else problem)
-    # Nodes may have been started with different first members. Those of an acceptor that votes count.
+    # Nodes may have been started with different initial members. Prefer the list of a voting acceptor.
     return max(reports, key=lambda report: (report.membership.number, bool(report.admitted))).membership
 
 
@@ -123,14 +123,14 @@ def voters(reports: Reports) -> set[str]:
 
 
 def member_states(members: Membership, reports: Reports) -> dict[str, str]:
-    """Say what each member does."""
+    """Return a short description of each member's state."""
     nodes = {report.node: report for report in reports}
     return {name: _state(nodes.get(name, Report(name)), members) for name in members.members}
 
 
 def _state(report: Report, members: Membership) -> str:
-    """Say in a few words what one member does."""
-    if report.admitted is None:  # No acceptor has answered.
+    """Return a short description of one member's state."""
+    if report.admitted is None:  # No acceptor responded.
         return "has no acceptor" if report.answers and "acceptor" not in report.actors else "does not answer"
     if (report.membership.number, report.members) != (members.number, members.members):
         return "counts other members"
@@ -142,37 +142,37 @@ def _state(report: Report, members: Membership) -> str:
 
 
 def decided_members(client: Client, reports: Reports, deadline: float) -> Membership:
-    """Return the latest membership that was decided, even if no node has heard of it.
+    """Return the latest decided membership, even if no node has learned it.
 
-    Raises NotDoneError if no quorum can tell.
+    Raises NotDoneError if no quorum is available.
     """
     members = reported_members(reports)
     voting = {report.node for report in reports if report.admitted} & {*members.members}
     if not members.quorum.accepted(voting):
         count = f"{len(voting)} of the members {members.shown} vote, but {members.quorum.accept_count} are needed"
         raise NotDoneError(f"{count}: start the others; {NEW_CLUSTER_ADVICE}")
-    # After a removal each member refreshes: it copies the votes of a quorum. Until then it decides no change.
+    # After a removal each member refreshes, by copying the votes of a quorum. Until then it cannot decide a change.
     refreshing = {report.node for report in reports if report.refreshing}
     if not members.quorum.accepted(voting - refreshing):
         raise NotDoneError(
             f"after the last removal, {', '.join(sorted(refreshing))} must first fetch the other members' votes"
         )
-    # Without a command this only asks for the next decree. So it follows the decided changes to the last one.
+    # Without a command this only reads the next decree, so the loop follows the decided changes to the latest.
     while (later := _decided(client, members, command=None, deadline=deadline)) is not None:
         members = later
     return members
 
 
 def announce(client: Client, members: Membership) -> None:
-    """Ask every proposer for the decree of these members.
+    """Query every proposer for the decree of this membership.
 
-    A proposer that has missed the decision learns it in this way, and restarts with these members.
+    A proposer that missed the decision learns it this way, and restarts with these members.
     """
     thread = thread_of(client)
     with suppress(NotDoneError):
         for source, answer in thread.answers(PROPOSERS, FindLeader(), _ANSWER_SECONDS):
             if isinstance(answer, LeaderInfo):
-                # Only the proposer's own search matters, so nothing waits for the answer to this query.
+                # The query only has to trigger the proposer's own lookup, so its result is ignored.
                 query = Query(secrets.token_hex(16), attempt=0, incarnation=answer.incarnation)
                 thread.post(partial(thread.engine.connection.send, source, members_group(members.number), query))
 
@@ -183,7 +183,7 @@ def _change(
     propose: Callable[[Membership, Reports], Membership],
     timeout: float,
 ) -> Membership:
-    """Propose members until the change is done. Other changes may take numbers meanwhile."""
+    """Propose memberships until the change is done. Concurrent changes may use up numbers meanwhile."""
     deadline = time.monotonic() + timeout
     reports = read_reports(client.status(timeout=min(1.0, timeout)))
     members = reported_members(reports)
@@ -197,15 +197,15 @@ def _change(
         except ConfigurationError as error:
             raise RejectedError(str(error)) from error
         command = Command(f"members-{secrets.token_hex(16)}", encode_members(wanted))
-        # Another change may win this number. Then the loop proposes again, from the members that it has made.
+        # Another change may win this number, in which case the loop retries from the resulting membership.
         members = _decided(client, members, command, deadline) or members
     return members
 
 
 def _require_release(client: Client, wanted: Membership, what: str, leaving: set[str], timeout: float) -> None:
-    """Return once the cluster runs as a release that understands these members.
+    """Wait until the cluster version supports this membership.
 
-    The cluster may turn to that release without the nodes in `leaving`.
+    The cluster may finalize the upgrade without the nodes in `leaving`.
     """
     thread_of(client).require_release(wanted.needed_release, what, timeout, tuple(sorted(leaving)))
 
@@ -215,9 +215,9 @@ def _decided(client: Client, before: Membership, command: Command | None, deadli
     number = before.number + 1
     request_id = command.id if command is not None else secrets.token_hex(16)
     try:
-        # Even after the deadline, the request gets a moment.
+        # Allow the request a short timeout even after the deadline.
         decision = client.carry_out(members_group(number), request_id, command, max(0.1, deadline - time.monotonic()))
     except UndecidedError:
         return None
-    # A decree that is no valid change of `before` uses up its number, and the members stay.
+    # A decree that is not a valid change of `before` uses up its number and leaves the members unchanged.
     return successor(before, number, decision.json) or replace(before, number=number)

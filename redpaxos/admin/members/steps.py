@@ -1,6 +1,6 @@
-"""Carry out `redpaxos member add`, `remove` and `replace`: check the whole command, then make each change.
+"""Execute `redpaxos member add`, `remove` and `replace`: validate the whole command, then make each change.
 
-A node *waits* if it was started on an empty directory with `--waits`, and is no member yet. Its *store* is its
+A node is *waiting* if it was started on an empty directory with `--waits` and is not yet a member. Its *store* is its
 acceptor's database, whose id the new membership records.
 """
 
@@ -22,12 +22,12 @@ Found = TypeVar("Found")
 
 _PAUSE_SECONDS = 0.1
 _STATUS_SECONDS = 0.5
-# The operator hears why the command waits only after so long.
+# How long the command waits before it reports the reason to the operator.
 _TELL_SECONDS = 1.0
 
 
 class MemberCommand:
-    """One command of an operator. Repeating it does what is left."""
+    """An operator's membership command. Repeating it completes the remaining changes."""
 
     def __init__(
         self,
@@ -37,10 +37,10 @@ class MemberCommand:
         insists: bool = False,
         tell: Callable[[str], None] = lambda reason: None,
     ) -> None:
-        """Make a command that has `timeout` seconds for all its changes.
+        """Create a command that has `timeout` seconds for all its changes.
 
-        With `insists`, it allows an even number of members. `tell` gets each reason for which the command waits for
-        more than a moment, once; the default ignores them.
+        With `insists`, an even number of members is allowed. `tell` is called once with each reason that delays the
+        command noticeably; the default ignores them.
         """
         self._tell = tell
         self._client = client
@@ -48,13 +48,13 @@ class MemberCommand:
         self._insists = insists
         # Whether a change was decided, or may have been.
         self._has_begun = False
-        # The last reports of the nodes.
+        # The nodes' latest reports.
         self.reports: Reports = []
 
     def add(self, names: Sequence[str]) -> Membership:
         """Make these waiting nodes members."""
         members = self._members()
-        # A member is skipped below, as an earlier run may have added it. That would hide a member's new disk.
+        # Existing members are skipped below, as an earlier run may have added them. That must not hide a new disk.
         for name, stores in waiting_stores(self._client).items():
             is_member_to_add = name in names and name in members.members
             if is_member_to_add and members.store_of(name) not in stores:
@@ -68,7 +68,7 @@ class MemberCommand:
         return members
 
     def replace(self, lost: str, name: str) -> Membership:
-        """Let a waiting node take the place of a member that is gone."""
+        """Replace a lost member with a waiting node."""
         members = self._members()
         if self._is_replaced(members, lost, name):
             return members
@@ -80,11 +80,11 @@ class MemberCommand:
         return self._step(partial(join, self._client, name, store_id, lost=lost))
 
     def remove(self, names: Sequence[str]) -> Membership:
-        """Remove these members. The silent ones go first, so that a quorum of the rest votes after each step."""
+        """Remove these members, unresponsive ones first, so that the rest has a voting quorum after each step."""
         members = self._members()
-        # Work out all removals first, so that an impossible one is refused before any is made.
+        # Validate all removals first, so that an impossible one is rejected before any is made.
         left = members
-        # An earlier run has removed the former members. A name that never was a member stays, and is refused below.
+        # Skip members that an earlier run removed. A name that was never a member is kept, and rejected below.
         leaving = [name for name in dict.fromkeys(names) if name in members.members or name not in members.former]
         for name in leaving:
             left = _refuse_impossible(partial(left.without, name, number=0))
@@ -99,27 +99,27 @@ class MemberCommand:
         if name != lost:
             has_left = lost in members.former and lost not in members.members
             return has_left and name in members.members
-        # The name is the same before and after, so it shows nothing. The replacement counts as done if the member has
-        # once returned on a new disk, runs now, and no further node waits under its name.
+        # The name is the same before and after, so it proves nothing. The replacement counts as done if the member has
+        # rejoined on a new disk before, is running now, and no other node is waiting under its name.
         is_running = any(report.node == name for report in self.reports)
         has_returned = is_running and name in members.returned
         return has_returned and name not in waiting_stores(self._client)
 
     def _members(self) -> Membership:
-        """Ask the nodes for new reports, and return the latest membership in them."""
-        # If no node answers quickly, as during a restart, ask again with the usual timeout.
+        """Fetch new status reports, and return the latest membership in them."""
+        # If no node responds quickly, as during a restart, retry with the default timeout.
         self.reports = read_reports(self._client.status(timeout=_STATUS_SECONDS) or self._client.status())
         return reported_members(self.reports, thread_of(self._client).where)
 
     def _check_count(self, members: Membership, count: int, advice: str) -> None:
-        """Raise RejectedError if the command changes the number of members to an even `count`, unless it insists."""
+        """Raise RejectedError if the number of members would change to an even `count`, unless that is forced."""
         becomes_even = count % 2 == 0 and count != len(members.members)
         if becomes_even and not self._insists:
             reason = f"{count} members are no safer than {count - 1}, since both survive the loss of {count // 2 - 1}"
             raise RejectedError(f"this would leave {count} members, and {reason}: {advice}, or override with --force")
 
     def _store_of(self, name: str) -> str:
-        """Return the id of the store with which the node `name` waits to become a member."""
+        """Return the store id of the waiting node `name`."""
         stores = waiting_stores(self._client).get(name, ())
         if not stores:
             raise NotDoneError(f"no node {name} is waiting to join: start it on an empty directory, with --waits")
@@ -128,13 +128,13 @@ class MemberCommand:
         return next(iter(stores))
 
     def _step(self, change: Callable[..., Membership]) -> Membership:
-        """Have one change decided, and give the nodes time to take it in."""
+        """Commit one change, and give the nodes time to apply it."""
         members = self._retry(lambda: change(timeout=max(_STATUS_SECONDS, self._deadline - time.monotonic())))
         self._has_begun = True
-        # Unless the change was a removal, the last newcomer is the node that it has brought in.
+        # Unless the change was a removal, the last newcomer is the node that it added.
         newcomers = set() if members.has_shrunk else {name for name, _ in members.newcomers[-1:]}
         expected = (voters(self.reports) & {*members.members}) | newcomers
-        # The change is decided, so it is no failure if the nodes need longer than the command waits.
+        # The change is committed, so a timeout while the nodes apply it is not a failure.
         with suppress(OutcomeUnknownError):
             self._retry(partial(self._require_settled, members, expected), tells=False)
         return members
@@ -142,13 +142,14 @@ class MemberCommand:
     def _require_settled(self, members: Membership, expected: set[str]) -> None:
         """Raise NotDoneError unless the change has taken effect.
 
-        Then all members that answer know these members, the `expected` nodes vote, and a node leads.
+        That requires that all responding members have this membership, the `expected` nodes vote, and there is a
+        leader.
         """
-        # A proposer that has missed the decision learns it through this.
+        # This lets a proposer that missed the decision learn it.
         announce(self._client, members)
-        # The result is not needed: being asked makes a waiting node look whether it has become a member.
+        # The result is unused: the request prompts a waiting node to check whether it has become a member.
         waiting_stores(self._client, _PAUSE_SECONDS)
-        self._members()  # Renews `self.reports`.
+        self._members()  # Refreshes `self.reports`.
         present = [report for report in self.reports if report.node in members.members]
         is_counted = all(report.membership.number >= members.number for report in present)
         is_busy = any(report.refreshing or report.awaits_admission for report in present)
@@ -159,10 +160,11 @@ class MemberCommand:
             raise NotDoneError("there is no leader yet")
 
     def _retry(self, attempt: Callable[[], Found], *, tells: bool = True) -> Found:
-        """Repeat an attempt until it succeeds or the command's time is over.
+        """Retry `attempt` until it succeeds or the command's deadline passes.
 
         Attempts fail for a while, because nodes restart after each change, and a new node may still be starting. Once a
-        change may have been made, every failure becomes OutcomeUnknownError. With `tells`, the operator hears why.
+        change may have been made, every failure becomes OutcomeUnknownError. With `tells`, the reason for each delay is
+        reported to the operator.
         """
         tell_at = time.monotonic() + _TELL_SECONDS
         told: set[str] = set()
@@ -191,7 +193,7 @@ class MemberCommand:
 
 
 def _refuse_impossible(change: Callable[[], Membership]) -> Membership:
-    """Work out a change without proposing it, and return the new members. Raises RejectedError if it is impossible."""
+    """Compute a change without proposing it, and return the result. Raises RejectedError if it is impossible."""
     try:
         return change()
     except ConfigurationError as error:

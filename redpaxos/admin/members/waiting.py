@@ -1,7 +1,7 @@
-"""Let an operator's command find the nodes that wait to become members.
+"""Let an operator's command discover the nodes that are waiting to join.
 
-A node that waits has no actors yet. It hears requests on a channel of its own, and answers with its store instead of a
-report. So no client takes it for a node that runs.
+A waiting node has no actors yet. It receives requests on a separate channel, and responds with its store id instead of
+a status report, so clients never mistake it for a running node.
 """
 
 import itertools
@@ -21,16 +21,16 @@ from redpaxos.paxos.messages.membership import RegisterStore
 from redpaxos.paxos.messages.wire import AskReport
 from redpaxos.transport.base import Transport, TransportError
 
-# The target of the requests, and the group of the answers. No node can have this name.
+# The target of the requests, and the group of the responses. No node can have this name.
 _WAITING = "waiting/nodes"
 _ANSWER_SECONDS = 0.3
 
 
 class WaitingNode:
-    """Tells every client that asks this node's name and the id of its acceptor's store, until the transport closes."""
+    """Answers clients with this node's name and its acceptor's store id, until the transport closes."""
 
     def __init__(self, transport: Transport, store: StoreIdentity, secret: Secret) -> None:
-        # Set when a client has asked. That client may have made this node a member, so the node looks again.
+        # Set after a client's request. That client may have made this node a member, so the node checks again.
         self.is_asked = threading.Event()
         self._transport = transport
         self._store = store
@@ -40,16 +40,16 @@ class WaitingNode:
         transport.subscribe(self._channels.incoming(_WAITING), self._answer)
 
     def _answer(self, channel: str, payload: bytes) -> None:
-        """Answer a client's request for reports with this node's store."""
-        # Anyone may publish here, and a client that gets no answer asks again.
+        """Respond to a client's status request with this node's store id."""
+        # Anyone may publish here, and a client that gets no response retries.
         with suppress(MalformedError, TransportError):
             # A waiting node has no roles, so it ignores every other message.
             if GroupMessage(LOG, AskReport()) not in self._codec.decode(payload, channel).messages:
                 return
             store = self._store
-            # The message RegisterStore serves here only to carry the store's id.
+            # RegisterStore is used here only to carry the store id.
             answer = GroupMessage(_WAITING, RegisterStore(store.store_id))
-            # The fields by which an envelope names its sender, in the envelope's order.
+            # The envelope's sender fields, in order.
             sender = (store.cluster, store.node, ACCEPTOR_STORE, store.store_id, store.incarnation)
             target = self._channels.outgoing(Channels.sender(channel), store.node)
             envelope = Envelope(*sender, next(self._numbers), (answer,))
@@ -58,7 +58,7 @@ class WaitingNode:
 
 
 def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str, Collection[str]]:
-    """Return the acceptor stores of the nodes that wait, by name. Two nodes may have been started under one name."""
+    """Return the acceptor store ids of the waiting nodes, by name. Two nodes may have been started with one name."""
     found: dict[str, set[str]] = {}
     for source, answer in thread_of(client).answers(_WAITING, AskReport(), timeout):
         if isinstance(answer, RegisterStore):
@@ -67,7 +67,7 @@ def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str
 
 
 def waiting_warnings(health: Health, waiting: Collection[str]) -> list[Trouble]:
-    """Warn of each waiting node that has a running member's name, or that waits while no founded cluster answers."""
+    """Warn about waiting nodes that have a running member's name, or for which no bootstrapped cluster responds."""
     running = [report.node for report in health.reports if report.has_acceptor]
     namesake = (
         "another node is waiting under its name, and takes its place only after member replace: stop that node, or "

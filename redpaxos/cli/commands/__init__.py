@@ -1,4 +1,4 @@
-"""The commands, one file for each group of them, and the options of those that ask a cluster.
+"""The commands, one module per command group, and the options shared by client commands.
 
 node      runs a node
 gateway/  runs a gateway for Redis clients, and hashes their passwords
@@ -7,14 +7,14 @@ decree    lists and forgets decrees
 log       prints, follows and trims the log
 kv        the key-value store
 lock      runs a command under a lock, and lists locks
-elect     holds a lock as a leader, or prints who does
+elect     campaigns in a leader election, or prints the leader
 member    lists and changes the members; `lead` transfers leadership
-quota     shows and changes how large the state may grow
+quota     shows and changes the size limit of the state
 once      prunes the stored results of jobs
-status    prints the reports of the nodes
-health    says in one line whether the cluster works; `doctor` tries its Redis; `report` is for bug reports
+status    prints the nodes' status reports
+health    checks the cluster's health; `doctor` tests its Redis; `report` is for bug reports
 backup    `backup` and `restore`
-show      `demo` shows three nodes that lose their leader; `trace` prints the messages of Paxos
+show      `demo` shows three nodes that lose their leader; `trace` prints Paxos messages
 sim       runs simulated clusters
 """
 

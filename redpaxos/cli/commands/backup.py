@@ -143,7 +143,7 @@ def backup(
                 timeout=timeout,
             )
         warnings = verify_and_prune(path, keep, progress) if keep else []
-    # If the backup itself has gone to standard output, the report must not follow it there.
+    # If the backup went to standard output, the report must go elsewhere.
     with redirect_stdout(sys.stderr if file == "-" else sys.stdout):
         _report("saved and verified" if keep else "saved", header, summary, *warnings, as_json=as_json)
 
@@ -248,12 +248,12 @@ def _progress_line() -> Iterator["Progress | None"]:
 
 
 def _of_former_cluster(cluster: Cluster, header: "Header") -> Iterator[str]:
-    """Yield a warning if the backup's own cluster answers on the same servers, or cannot be asked."""
+    """Yield a warning if the backup's original cluster responds on the same servers, or cannot be checked."""
     from redpaxos.admin.backup.restore import former_nodes
     from redpaxos.errors import RedpaxosError
 
     if header.cluster == cluster.name and not header.cluster_id:
-        # Without an id, the restored cluster would be taken for the former one.
+        # Without an id, the restored cluster would be mistaken for the original.
         return
     try:
         with cluster._replace(name=header.cluster, id=header.cluster_id).connect() as former:
@@ -271,9 +271,9 @@ def _of_former_cluster(cluster: Cluster, header: "Header") -> Iterator[str]:
 
 @contextmanager
 def _standard_output() -> Iterator[BinaryIO]:
-    """Yield standard output as a stream that writes all that it gets.
+    """Yield standard output as a stream that never makes partial writes.
 
-    With PYTHONUNBUFFERED, Python's own stream may write only a part, so it gets a buffer here.
+    With PYTHONUNBUFFERED, Python's own stream may write only part of the data, so it is wrapped in a buffer.
     """
     if sys.stdout.isatty():
         raise click.BadParameter("backups cannot be written to a terminal: use a file or a pipe", param_hint="FILE")
@@ -286,19 +286,19 @@ def _standard_output() -> Iterator[BinaryIO]:
 
 @contextmanager
 def _cleaning_up_at_signals() -> Iterator[None]:
-    """Let a stop signal leave the block as Ctrl-C does, and only then end the process.
+    """Unwind the block on a stop signal, as on Ctrl-C, and only then terminate the process.
 
-    An ignored signal stays ignored, as for nohup.
+    An ignored signal stays ignored, as under nohup.
     """
     received: list[int] = []
 
     def leave(number: int, frame: object) -> None:
         received.append(number)
-        # A second signal must not interrupt the clean-up.
+        # A second signal must not interrupt the cleanup.
         if len(received) == 1:
             sys.exit(128 + number)  # The shell's exit code for this signal.
 
-    # Python lets only the main thread set the handlers of signals.
+    # Only the main thread can set signal handlers.
     is_main = threading.current_thread() is threading.main_thread()
     handled = [number for number in _STOP_SIGNALS if is_main and signal.getsignal(number) == signal.SIG_DFL]
     try:
@@ -309,12 +309,12 @@ def _cleaning_up_at_signals() -> Iterator[None]:
         for number in handled:
             signal.signal(number, signal.SIG_DFL)
         if received:
-            # The clean-up is over, so the signal may now end the process in its usual way.
+            # Cleanup is done, so let the signal's default action terminate the process.
             signal.raise_signal(received[0])
 
 
 def _report(outcome: str, header: "Header", summary: "Summary", *more_warnings: str, as_json: bool) -> None:
-    """Print what a backup has, and warn of what it lacks."""
+    """Print a backup's summary, and warnings about its omissions."""
     from msgspec.structs import asdict
 
     from redpaxos.admin.backup.saving import shortcomings

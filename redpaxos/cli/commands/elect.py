@@ -1,4 +1,4 @@
-"""`redpaxos elect`: become the one leader among several processes, or print who leads."""
+"""`redpaxos elect`: become the leader among several processes, or print the current leader."""
 
 import signal
 import sys
@@ -56,16 +56,16 @@ def elect(
             for claim in client.observe(name, timeout=timeout):
                 _print_leader(name, claim, as_json=as_json)
             return
-        # Closing the client gives the lock back.
+        # Closing the client releases the lock.
         lock = client.lock(name, holder=holder, ttl=ttl)
-        lock.acquire(float("inf"), timeout=timeout)  # Waits for ever; `timeout` is for each answer.
+        lock.acquire(float("inf"), timeout=timeout)  # Waits forever; `timeout` applies to each request.
         _print_leader(name, Claim(holder, lock.token), as_json=as_json)
         lock.lost.wait()
         raise LockLostError(f"{holder!r} has lost the leadership of {name!r}")
 
 
 def _print_leader(name: str, claim: "Claim | None", *, as_json: bool) -> None:
-    """Print who leads the election `name`. `claim` is the leader's hold on the lock, or None if nobody leads."""
+    """Print the leader of the election `name`. `claim` is the leader's claim, or None if there is no leader."""
     if claim is None:
         print_result({"lock": name, "holder": None, "token": None}, f"{name} has no leader", as_json=as_json)
         return
@@ -75,7 +75,7 @@ def _print_leader(name: str, claim: "Claim | None", *, as_json: bool) -> None:
 
 @contextmanager
 def _ended_by_sigterm() -> Iterator[None]:
-    """Let SIGTERM leave the `with` block, so that its clean-up runs, and exit with 0."""
+    """On SIGTERM, unwind the `with` block so that cleanup runs, and exit with 0."""
     former = signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(0))
     try:
         yield

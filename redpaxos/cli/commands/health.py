@@ -1,7 +1,7 @@
-"""Examine a cluster and its Redis.
+"""Check a cluster and its Redis.
 
-`redpaxos health` says in one line whether the cluster works, and `redpaxos doctor` whether its Redis would do.
-`redpaxos report` gathers what a report of a fault needs.
+`redpaxos health` reports in one line whether the cluster works, and `redpaxos doctor` whether its Redis is suitable.
+`redpaxos report` collects the data for a bug report.
 """
 
 from typing import Any
@@ -16,7 +16,7 @@ from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError
 from redpaxos.paxos.aliases import with_aliases
 
-# The longest wait for the reports of the nodes, in which a node that is down never answers.
+# The timeout for the nodes' reports. A node that is down never responds.
 _REPORT_SECONDS = 1.0
 
 
@@ -50,12 +50,12 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
             verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
         is_full = verdict.is_full
         is_healthy = seconds is not None and not (verdict.is_half_restored or verdict.log_conflict)
-        # If the read has failed although the reports show no fault, only the read's error can explain that.
+        # If the read failed although the reports show no fault, the read's error is the only explanation.
         if is_healthy or verdict.healthy:
             notes = (verdict.full_warning, line, *verdict.absences(), verdict.last_reserve())
             line = "; ".join(filter(None, notes))
         else:
-            # The reports of the nodes explain more than the error of the read.
+            # The nodes' reports explain more than the read's error.
             line = verdict.line
     except NotDoneError as error:  # There is no connection to Redis.
         line = str(error)
@@ -167,7 +167,7 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
 
 
 def _options_of(cluster: Cluster) -> dict[str, Any]:
-    """Return the options that name the cluster, as they are after the command line has had its say."""
+    """Return the cluster's connection options, with command-line overrides applied."""
     return {
         "cluster": cluster.name,
         "cluster_id": cluster.id,
@@ -180,7 +180,7 @@ def _options_of(cluster: Cluster) -> dict[str, Any]:
 
 
 def _status(cluster: Cluster, timeout: float) -> dict[str, Any]:
-    """Return the state of the nodes, or why they cannot be asked."""
+    """Return the state of the nodes, or the reason why they cannot be queried."""
     from redpaxos.admin.bug_report import cluster_status, without_login_command
     from redpaxos.admin.members.waiting import waiting_stores
 
@@ -192,7 +192,7 @@ def _status(cluster: Cluster, timeout: float) -> dict[str, Any]:
 
 
 def _print_outline(parts: dict[str, Any], indent: str = "") -> None:
-    """Print a line for each name and its value, and indent the parts of a part."""
+    """Print each name and value on a line, and indent nested sections."""
     import json
 
     for name, value in parts.items():

@@ -38,11 +38,11 @@ if TYPE_CHECKING:
 _WARNING_SECONDS = 1.0
 # The most entries that each of a transaction's three lists may have.
 _TXN_COUNT = 128
-# A transaction with more words is refused before it is decoded. Three full lists have about 2,000.
+# A transaction with more words is rejected before it is decoded. Three full lists have about 2,000.
 _TXN_WORD_COUNT = 100_000
-# A larger value or transaction is not decoded either. It is twice as much as any cluster takes.
+# A larger value or transaction is not decoded either. This is twice the size that any cluster accepts.
 _INPUT_BYTES = 16 * 1024 * 1024
-# A condition's number is below this in size, so that it fits the 64 bits that a message has for it.
+# The bound on a condition's absolute value, so that it fits the message's 64-bit field.
 _NUMBER_LIMIT = 2**62
 _USAGE_ROW_COUNT = 20
 _BEYOND_LIMIT = "because a transaction reads at most 2 MiB"
@@ -364,10 +364,10 @@ def watch(*, prefix: str, from_revision: int | None, node: str, cluster: Cluster
 
 def _warn_of_later_revision(client: "Client", revision: int, node: str) -> None:
     """Warn if the store has not reached the revision yet: it may be from an earlier cluster of the same name."""
-    with suppress(NotDoneError):  # A missing answer costs only the warning, and must not end the watch.
-        # A listing of no keys still has the store's revision.
+    with suppress(NotDoneError):  # A timeout only skips the warning, and must not end the watch.
+        # Even an empty listing includes the store's revision.
         reached = client.kv.ls(limit=0, consistency="stale", node=node, timeout=_WARNING_SECONDS).revision
-        if revision > reached + 1:  # To begin with the very next change is usual.
+        if revision > reached + 1:  # Starting at the very next change is normal.
             say(f"the store is at revision {reached}; waiting for revision {revision}")
 
 
@@ -375,9 +375,9 @@ def _warn_of_later_revision(client: "Client", revision: int, node: str) -> None:
 
 
 def _bytes_of(value: str) -> bytes:
-    """Return the bytes of an argument, or for - those of standard input.
+    """Return the bytes of an argument, or of standard input if it is `-`.
 
-    Text loses the line end that editors and shells add.
+    The trailing newline that editors and shells add is removed from text.
     """
     content = bytes_of(value, sys.stdin.buffer, name="VALUE")
     if has_byte_order_mark(content):
@@ -385,8 +385,8 @@ def _bytes_of(value: str) -> bytes:
             "VALUE begins with a byte order mark, and is stored with it; if it is text, write it again without the mark"
         )
     if value != "-":
-        return content.removesuffix(b"\r")  # The shell's "$(cat FILE)" removes only a part of a Windows line end.
-    if len(content) > _INPUT_BYTES:  # It is refused anyway, and decoding would take four times as much memory.
+        return content.removesuffix(b"\r")  # The shell's "$(cat FILE)" removes only part of a Windows line ending.
+    if len(content) > _INPUT_BYTES:  # It will be rejected anyway, and decoding would take four times as much memory.
         return content
     return re.sub(rb"\r?\n\Z", b"", content) if _is_text(content) else content
 
@@ -421,7 +421,7 @@ def _parse(text: bytes) -> "tuple[list[Condition], list[Operation], list[Operati
         return conditions, then, otherwise
     except (msgspec.MsgspecError, RecursionError) as error:
         shape = "expected a JSON object whose if, then and else are lists of lists of words"
-        # This is empty for valid JSON, whose shape must then be the fault.
+        # This is empty for valid JSON, in which case the structure is wrong.
         syntax = why_not_json(text)
         raise click.BadParameter(f"not JSON: {syntax}" if syntax else shape, param_hint="TRANSACTION") from error
     except (ValueError, TypeError) as error:
@@ -429,24 +429,24 @@ def _parse(text: bytes) -> "tuple[list[Condition], list[Operation], list[Operati
 
 
 def _check_extent(text: bytes) -> None:
-    """Refuse a transaction that would fill the memory if it were decoded."""
+    """Reject a transaction that would exhaust memory if it were decoded."""
     import msgspec
 
     from redpaxos.paxos.published.channels import outside_strings
     from redpaxos.rpc.arguments import SIZE_LIMIT
 
-    msgspec.json.decode(text, type=msgspec.Raw)  # This checks the syntax, and builds nothing.
+    msgspec.json.decode(text, type=msgspec.Raw)  # Checks the syntax without building objects.
     comma_counts = accumulate(piece.count(b",") for piece in outside_strings(text))
     if any(count > _TXN_WORD_COUNT for count in comma_counts):
         raise ValueError(f"it has over {_TXN_WORD_COUNT} words, but a list may have at most {_TXN_COUNT} entries")
-    # An escape of six bytes may stand for one.
+    # A six-byte escape may decode to a single byte.
     escape_count = text.count(rb"\u") - text.count(rb"\\u")
     if len(text) - 5 * escape_count > _INPUT_BYTES:
         raise RejectedError(f"the transaction has {len(text)} bytes; {SIZE_LIMIT}")
 
 
 def _condition(*words: Any) -> "Condition":
-    """Return the condition that words such as ["version", "key", ">", 0] stand for."""
+    """Parse a condition such as ["version", "key", ">", 0]."""
     from redpaxos.kv import Condition, Subject
 
     match words:
@@ -462,7 +462,7 @@ def _condition(*words: Any) -> "Condition":
 
 
 def _operation(*words: object) -> "Operation":
-    """Return the operation that words such as ["put", "key", "value"] stand for."""
+    """Parse an operation such as ["put", "key", "value"]."""
     from redpaxos.kv import Append, Delete, Expiring, Get, GetTtl, KeepTtl, Put, Range
 
     match words:
@@ -497,7 +497,7 @@ def _operation(*words: object) -> "Operation":
 
 
 def _print_written(record: dict[str, Any], text: str, previous: "Item | None", *, asked: bool, as_json: bool) -> None:
-    """Print the result of a write, and the former value if the user asked for it."""
+    """Print the result of a write, and the previous value if the user asked for it."""
     if asked:
         record = record | {"previous": _record(previous)}
     print_result(record, text, as_json=as_json)
@@ -516,7 +516,7 @@ def _print_item(item: "Item", *, as_json: bool, with_key: bool) -> None:
 
 
 def _print_change(change: "Change", *, as_json: bool) -> None:
-    """Print one change that a watch has found. A change without a value is a deletion."""
+    """Print one change from a watch. A change without a value is a deletion."""
     if as_json:
         print_json({"revision": change.revision, "key": change.key} | _value_record(change.value))
         return
@@ -574,7 +574,7 @@ def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") 
 
 
 def _result_record(result: "Written | Deleted | Found") -> dict[str, Any]:
-    """Return the result of one operation of a transaction, for the output as JSON."""
+    """Return the result of one transaction operation, for JSON output."""
     from redpaxos.kv import Deleted, Found, TimeLeft
 
     if isinstance(result, Found):
@@ -586,7 +586,7 @@ def _result_record(result: "Written | Deleted | Found") -> dict[str, Any]:
 
 
 def _record(item: "Item | None") -> dict[str, Any] | None:
-    """Return a key with its value and numbers, for the output as JSON. None stands for a key that does not exist."""
+    """Return a key with its value and metadata for JSON output, or None if the key does not exist."""
     if item is None:
         return None
     numbers = {"revision": item.revision, "created": item.created, "version": item.version}
@@ -594,7 +594,7 @@ def _record(item: "Item | None") -> dict[str, Any] | None:
 
 
 def _value_record(value: bytes | None) -> dict[str, Any]:
-    """Return the value as text, or under another key as base64 if it is not UTF-8."""
+    """Return the value as text, or as base64 in a separate field if it is not UTF-8."""
     if value is None:
         return {"value": None}
     if _is_text(value):

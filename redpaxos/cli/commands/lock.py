@@ -33,23 +33,23 @@ if TYPE_CHECKING:
 
 # The pause between attempts to reach the cluster, before the command runs.
 _PAUSE_SECONDS = 1.0
-# The longest wait for one answer on whether the lock is still held.
+# The maximum timeout for one check that the lock is still held.
 _PATIENCE_SECONDS = 2.0
-# How long a command that hangs gets to end, before it is killed.
+# The grace period before a hung command is killed.
 _END_SECONDS = 5.0
-# Shares of the lock's ttl, counted from when the cluster last confirmed the lock.
-_ASK_SHARE = 1 / 3  # Then this process asks the cluster again.
-_STOP_SHARE = 2 / 3  # Without an answer by then, it tells the command to stop.
-_KILL_SHARE = 0.9  # Then it kills the command, shortly before the lock can expire.
-# These sound like commands. As names of locks they would run the next word as a program.
+# Fractions of the lock's TTL, measured from the cluster's last confirmation of the lock.
+_ASK_SHARE = 1 / 3  # Check the lock again.
+_STOP_SHARE = 2 / 3  # Without a confirmation by then, signal the command to stop.
+_KILL_SHARE = 0.9  # Kill the command, shortly before the lock can expire.
+# These look like subcommands. If accepted as lock names, they would run the next word as a program.
 _VERBS = ("acquire", "release", "unlock", "status")
 
 
 class LockGroup(SynonymGroup):
-    """A group that takes `lock NAME COMMAND` for `lock run NAME COMMAND`."""
+    """A group that treats `lock NAME COMMAND` as `lock run NAME COMMAND`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Put `run` before arguments that begin with no command."""
+        """Insert `run` if the arguments do not start with a subcommand."""
         wants_help = not args or args[0] in ctx.help_option_names
         if wants_help or self.get_command(ctx, args[0]):
             return super().parse_args(ctx, args)
@@ -72,27 +72,27 @@ def lock() -> None:
 
 
 class RunCommand(CheckedCommand):
-    """A click command that leaves all options after COMMAND to COMMAND."""
+    """A click command that passes all options after COMMAND on to COMMAND."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Take the options on both sides of NAME, and no others.
+        """Parse only the options directly before and after NAME.
 
-        `NAME --ttl 5 ls -l` becomes `--ttl 5 -- NAME ls -l`, because click takes nothing behind `--` for an option.
+        `NAME --ttl 5 ls -l` becomes `--ttl 5 -- NAME ls -l`, because click parses no options after `--`.
         """
         options, rest = self._split(ctx, args)
         if not rest or options[-1:] == ["--"]:  # There is no NAME, or the user has put `--` before it already.
             return super().parse_args(ctx, options + rest)
         name = rest[0]
         later_options, command = self._split(ctx, rest[1:])
-        # The user's `--` before COMMAND would become an argument, behind the `--` that is added below.
+        # The user's `--` before COMMAND would become an argument after the `--` that is added below.
         if later_options[-1:] == ["--"]:
             later_options.pop()
         return super().parse_args(ctx, [*options, *later_options, "--", name, *command])
 
     def _split(self, ctx: click.Context, args: list[str]) -> tuple[list[str], list[str]]:
-        """Return the options with which the arguments begin, and the rest."""
+        """Split the arguments into the leading options and the rest."""
         options: list[click.Parameter] = [each for each in self.params if isinstance(each, click.Option)]
-        # A nameless command with the same options only lends its parser, which stops at the first other word.
+        # Use the parser of an anonymous command with the same options, which stops at the first non-option.
         parser = click.Command(None, params=options).make_parser(ctx)
         parser.allow_interspersed_args = False
         _, rest, _ = parser.parse_args(list(args))
@@ -168,14 +168,14 @@ def run(
             "Missing argument 'COMMAND'. To hold a lock until Ctrl-C, use redpaxos elect NAME HOLDER"
         )
     if shutil.which(command[0]) is None:
-        found = shutil.which(command[0], mode=os.F_OK)  # Finds also a file that is not executable.
+        found = shutil.which(command[0], mode=os.F_OK)  # Also finds a file that is not executable.
         reason = f"{found!r} is not executable" if found else f"command not found: {command[0]!r}"
         raise click.BadParameter(reason, param_hint="COMMAND")
-    write_in_background()  # A reader of the output that stands still must not cost the lock.
+    write_in_background()  # A stalled output reader must not cause the lock to be lost.
     environment = environment_of(cluster)
     patience = math.inf if wait is None else wait
     deadline = time.monotonic() + patience
-    reported = ""  # The last error that was printed, so that it is not printed at every try.
+    reported = ""  # The last error printed, so that it is not repeated on every retry.
     with Supervised(command) as supervised, Watchdog(watchdog) as life_signs:
         while True:
             try:
@@ -184,7 +184,7 @@ def run(
                     if not _acquire(held, patience, timeout):
                         say(f"lock {name} was not free within {wait} s" if wait else f"lock {name} is not free")
                         return ExitCode.NOT_DONE
-                    # The command may use the cluster too, and its token means something only there.
+                    # The command may use the cluster too, and its token is valid only in this cluster.
                     if client.cluster_id:
                         environment["REDPAXOS_CLUSTER_ID"] = client.cluster_id
                     code, was_held_to_the_end = run_held(held, ttl, supervised, life_signs, **environment)
@@ -196,8 +196,8 @@ def run(
                             raise
                 return code
             except NotDoneError as error:
-                # Each try makes a new client. If only another cluster of this name answers, there is no further try,
-                # because the new client would take that cluster for its own.
+                # Each retry creates a new client. Do not retry if only a foreign cluster with this name responds,
+                # because the new client would adopt that cluster.
                 if time.monotonic() + _PAUSE_SECONDS > deadline or isinstance(error, OtherClusterError):
                     raise
                 if str(error) != reported:
@@ -222,13 +222,13 @@ def _acquire(held: "Lock", wait: float, timeout: float) -> bool:
 def run_held(
     held: "Lock", ttl: float, command: Supervised, watchdog: Watchdog | None = None, **environment: str
 ) -> tuple[int, bool]:
-    """Run the command. Return its exit code, and whether the lock was certainly held until it ended.
+    """Run the command. Return its exit code, and whether the lock was certainly held until it exited.
 
-    While the command runs, this process asks the cluster again and again whether it still holds the lock.
+    While the command runs, this process periodically checks with the cluster that it still holds the lock.
     Raises NotDoneError if the command was not started, and LockLostError if it had to be stopped.
     """
-    watchdog = watchdog or Watchdog()  # A watchdog without seconds never stops the command.
-    # When the last question that confirmed the lock was sent. The lock cannot expire before `ttl` has passed since.
+    watchdog = watchdog or Watchdog()  # A watchdog without a timeout never stops the command.
+    # The send time of the last request that confirmed the lock. The lock cannot expire within `ttl` of that time.
     confirmed_at = time.monotonic()
     if not held.holds(timeout=ttl * _ASK_SHARE):
         raise NotDoneError(f"lock {held.name!r} was lost before the command was started")
@@ -236,7 +236,7 @@ def run_held(
         command.start(REDPAXOS_LOCK=held.name, REDPAXOS_LOCK_TOKEN=str(held.token), **watchdog.start(), **environment)
     except OSError as error:
         raise click.BadParameter(f"cannot be run: {error.strerror}", param_hint="COMMAND") from error
-    # True once the cluster has answered that the lock is lost; no answer leaves it False.
+    # True once the cluster has reported the lock as lost. A timeout leaves it False.
     is_lost = False
     reason = ""
     try:
@@ -244,7 +244,7 @@ def run_held(
             ask_at = confirmed_at + ttl * _ASK_SHARE
             stop_at = confirmed_at + ttl * _STOP_SHARE
             kill_at = confirmed_at + ttl * _KILL_SHARE
-            # Wait until the command ends, the next question is due, or the watchdog's time is over.
+            # Wait until the command exits, the next check is due, or the watchdog expires.
             code = command.wait(min(ask_at - time.monotonic(), watchdog.seconds_left()))
             if code is not None:
                 break
@@ -261,19 +261,19 @@ def run_held(
             except NotDoneError as error:
                 reason = str(error)
                 if time.monotonic() < stop_at:
-                    continue  # The lock cannot have expired yet, so there is time to ask again.
+                    continue  # The lock cannot have expired yet, so there is time to retry.
                 is_held = False
             if not is_held:
-                # The command may have ended while the cluster was asked.
+                # The command may have exited during the check.
                 code = command.wait(0.0)
                 if code is not None:
                     break
-                # If the lock is lost, the next holder's command may already run, so there is no time to end in order.
+                # The next holder of a lost lock may already be running, so there is no time for a graceful stop.
                 command.end(0.0 if is_lost else kill_at - time.monotonic())
                 raise LockLostError(f"the command was stopped, because lock {held.name!r} could not be kept: {reason}")
             confirmed_at = asked_at
     finally:
-        command.end(0.0)  # However this ends, kill at once what still runs, so that nothing outlasts the lock.
+        command.end(0.0)  # Always kill any remaining processes immediately, so that none outlives the lock.
     was_held_to_the_end = not is_lost and time.monotonic() < confirmed_at + ttl
     return code, was_held_to_the_end
 

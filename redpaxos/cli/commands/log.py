@@ -142,7 +142,7 @@ def slots(
         raise click.UsageError("--follow never reaches an end, so it cannot be used with --require-quorum")
     printer = SlotPrinter(from_slot, as_json=as_json)
     with _reading(cluster) as client:
-        if from_slot > 0:  # Slot 0 cannot lie beyond the end, so no node is asked for the end.
+        if from_slot > 0:  # Slot 0 cannot be past the end, so skip the query.
             end = client.end_slot(node=node, needs_quorum=require_quorum, timeout=timeout)
             if from_slot > end:
                 where = f" on {node}" if node else ""
@@ -169,7 +169,7 @@ def trim(*, before: int, cluster: Cluster, timeout: float, as_json: bool) -> Non
 
 
 class _SayOnce(logging.Handler):
-    """Says the reader's warnings on standard error. A command makes several reads, which would each repeat one."""
+    """Prints each of the reader's warnings to standard error once, although a command makes several reads."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -184,7 +184,7 @@ class _SayOnce(logging.Handler):
 
 @contextmanager
 def _reading(cluster: Cluster) -> Iterator["Client"]:
-    """Connect a client, and tell the user if no quorum confirms what it reads."""
+    """Connect a client, and warn if no quorum confirms its reads."""
     from redpaxos.rpc import log_reader
 
     handler = _SayOnce()
@@ -197,7 +197,7 @@ def _reading(cluster: Cluster) -> Iterator["Client"]:
 
 
 def _read_from_beginning(read: Callable[[int], Iterator["Entry"]], first_revision: int) -> Iterator["Entry"]:
-    """Yield the whole log. If it is trimmed, tell the user where it begins, once the read has confirmed that."""
+    """Yield the whole log. If it is trimmed, print where it begins, once the read has confirmed that."""
     entries = read(first_revision)
     first_entries = list(islice(entries, 1))
     if first_revision > 1:
@@ -208,8 +208,8 @@ def _read_from_beginning(read: Callable[[int], Iterator["Entry"]], first_revisio
 def _say_if_beyond_end(
     client: "Client", revision: int, node: str, timeout: float, *, needs_quorum: bool = False
 ) -> None:
-    """Tell the user if the log has not reached this revision."""
-    if revision == 1:  # Revision 1 cannot lie beyond the end, so no node is asked for the end.
+    """Print a notice if the log has not reached this revision."""
+    if revision == 1:  # Revision 1 cannot be past the end, so skip the query.
         return
     end = client.end_revision(node=node, needs_quorum=needs_quorum, timeout=timeout)
     if revision > end:
@@ -218,9 +218,10 @@ def _say_if_beyond_end(
 
 
 def patiently(read: Callable[[int], Iterator[T]], first: int, place: Callable[[T], int]) -> Iterator[T]:
-    """Yield everything that `read` finds from the position `first` on, for ever.
+    """Yield everything that `read` returns from position `first` on, forever.
 
-    While no node answers, say so once and try again. `place` gives an item's position, so that no item comes twice.
+    While no node responds, print one notice and keep retrying. `place` returns an item's position, so that no item is
+    yielded twice.
     """
     is_reported = False
     while True:
@@ -230,7 +231,7 @@ def patiently(read: Callable[[int], Iterator[T]], first: int, place: Callable[[T
                 first = place(found) + 1
                 is_reported = False
         except OtherClusterError:
-            raise  # Only another cluster of this name answers, and the position means nothing in its log.
+            raise  # Only a foreign cluster with this name responds, and the position is meaningless in its log.
         except NotDoneError as error:
             if not is_reported:
                 say(f"{error}; trying again until a node answers")

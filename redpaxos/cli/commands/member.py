@@ -1,4 +1,4 @@
-"""`redpaxos member`: list and change the members of a cluster. `redpaxos lead`: choose the one that leads."""
+"""`redpaxos member`: list and change a cluster's members. `redpaxos lead`: choose its leader."""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -57,7 +57,7 @@ def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
         if name in states and name in running:
             states[name] += "; another node waits under its name"
             continue
-        # A node that waits under a member's name has an empty disk, and can only take that member's place.
+        # A node waiting under a member's name has an empty disk, and can only replace that member.
         verb = "replace" if name in states else "add"
         states[name] = f"waits for: member {verb} {name}"
     width = max(map(len, states), default=0)
@@ -109,7 +109,7 @@ def replace(*, old: str, new: str | None, cluster: Cluster, timeout: float, as_j
 def _carry_out(
     change: "Change", names: tuple[str, ...], cluster: Cluster, timeout: float, *, insists: bool, as_json: bool
 ) -> None:
-    """Check the `names` of the nodes, make the change, and print the new members. `insists` is --force."""
+    """Validate the node `names`, make the change, and print the new membership. `insists` is --force."""
     from redpaxos.admin.members.changes import member_states
     from redpaxos.admin.members.steps import MemberCommand
     from redpaxos.channels.names import check_name
@@ -130,7 +130,7 @@ def _carry_out(
 
 
 def _record(cluster: Cluster, members: "Membership") -> dict[str, Any]:
-    """Return the members for the output as JSON. `number` grows with each change of the members."""
+    """Return the membership for JSON output. `number` increases with each membership change."""
     return {"cluster": cluster.name, "number": members.number, "members": members.members}
 
 

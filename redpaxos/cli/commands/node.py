@@ -34,17 +34,17 @@ if TYPE_CHECKING:
 _log = logging.getLogger("redpaxos")
 
 _STOP_SIGNALS = available_signals("SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP")
-# These ask other programs to open their files again, which a node never has to do.
+# Other programs reopen their files on these signals, which a node never needs to do.
 _OTHER_SIGNALS = available_signals("SIGUSR1", "SIGUSR2")
-# How often to look whether the starting node is up.
+# How often to check whether the starting node is up.
 _POLL_SECONDS = 0.05
-# The longest wait of the main thread. It is short, because Python handles a signal that comes just before a wait, or
-# that another thread got, only after that wait.
+# The main thread's longest wait. It is short because Python handles a signal only after the wait if the signal arrives
+# just before it, or on another thread.
 _SIGNAL_SECONDS = 0.5
 
 
 class _CommaList(click.types.StringParamType):
-    """The text of one --members, --roles or --machines. A variable has one such text, also if it has spaces."""
+    """The value of one --members, --roles or --machines. An environment variable is one value, even with spaces."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
         return [rv]
@@ -55,7 +55,7 @@ def imported_machines(
 ) -> "Machines":
     """Import the state machines that each --machines names, as in `votes=tally:Votes,…`.
 
-    Their modules may be on the Python path or in the current directory. If two options have one name, the later counts.
+    Their modules may be on the Python path or in the current directory. If a name is repeated, the last one wins.
     """
     if context.resilient_parsing or not "".join(texts).strip():  # Shell completion must not run user code.
         return ()
@@ -196,14 +196,14 @@ def run(
     from redpaxos.node.retries import is_fault_of_host
     from redpaxos.paxos.errors import ConfigurationError
 
-    write_in_background()  # A reader of the log that stands still must not keep the node from voting.
+    write_in_background()  # A stalled log reader must not prevent the node from voting.
     handler = FoldingHandler(sys.stderr, JsonLines(node_name, cluster.name) if log_format == "json" else None)
-    # The handler folds a burst of similar lines into a count, which it has to print before the command ends.
+    # The handler collapses bursts of similar lines into a count, which it must print before the command exits.
     context.call_on_close(handler.end_bursts)
     start_logging(handler, log_level)
     logging.getLogger("pykka").addFilter(_is_unexplained)
     if log_format != "json":
-        # STOPS is the record of why the node has failed. The command's last line says the same.
+        # STOPS logs why the node failed, which the command's last line already reports.
         handler.addFilter(lambda record: record.msg != STOPS)
     options |= {
         "name": node_name,
@@ -220,7 +220,7 @@ def run(
         running = _started(options, context.meta.get(JOINED, {}))
         _run_to_end(running, as_json=as_json or log_format == "json")
     except ConfigurationError as error:
-        # A disk may fail or be full just when the node takes its directory. The option is not wrong then.
+        # A disk that fails or is full when the node opens its directory is not a usage error.
         if is_fault_of_host(error):
             raise NodeFailedError(str(error)) from error
         raise
@@ -229,7 +229,7 @@ def run(
 
 
 def _started(options: dict[str, Any], joined: dict[str, tuple[str, ...]]) -> "Node":
-    """Start a node. If its stores reject the last --members, use the `joined` lists, as 0.6 did when it made them."""
+    """Start a node. If its stores reject the last --members, use the `joined` lists, as 0.6 did when creating them."""
     from redpaxos.actors.storage.base import OptionMismatchError
     from redpaxos.node.options import make_node
 
@@ -246,18 +246,18 @@ def _started(options: dict[str, Any], joined: dict[str, tuple[str, ...]]) -> "No
 
 
 def _run_to_end(running: "Node", *, as_json: bool) -> None:
-    """Wait until the node ends. If it fails, raise the reason."""
+    """Wait until the node stops. If it fails, raise the cause."""
     from redpaxos.errors import NodeFailedError
 
     try:
         _await_end(running, as_json=as_json)
     except NodeFailedError as error:
-        # Raise the cause itself, because it chooses the exit code: a refused change of members is a definite no.
+        # Raise the cause itself, because it determines the exit code: a rejected membership change is a definite no.
         raise running.failure or error from None
 
 
 def _await_end(running: "Node", *, as_json: bool) -> None:
-    """Print a line when the node is up, and wait until it ends. Raises NodeFailedError if it fails."""
+    """Print a line when the node is up, and wait until it stops. Raises NodeFailedError if it fails."""
     config = running.config
     while not running.is_ready:
         if running.wait(_POLL_SECONDS):
@@ -267,31 +267,31 @@ def _await_end(running: "Node", *, as_json: bool) -> None:
     else:
         click.echo(f"node {config.name} of cluster {config.cluster} is up")
     _tune_interpreter()
-    # A node starts its actors again when the members change. Each such start is an incarnation.
+    # A node restarts its actors when the membership changes. Each start is a new incarnation.
     count = running.incarnation_count
     while not running.wait(_SIGNAL_SECONDS):
         former_count = count
         count = running.incarnation_count
         if count != former_count:
-            # gc.freeze() has hidden the former incarnation's objects from the collector, which would never free them.
+            # gc.freeze() hid the previous incarnation's objects from the collector, so they would never be freed.
             gc.unfreeze()
             gc.collect()
             gc.freeze()
 
 
 def _tune_interpreter() -> None:
-    """Collect garbage rarely, and switch between threads soon."""
-    # A node creates few reference cycles, and the collector's search for them takes longer the more is in memory.
-    gc.freeze()  # The collector skips all objects that exist by now.
-    gc.set_threshold(100_000, 50, 100)  # For the young, middle and old objects. Python 3.11 has 700, 10 and 10.
-    # By default an acceptor would wait 5 ms with each step of a vote, while the learner beside it executes.
+    """Make garbage collection less frequent, and thread switches more frequent."""
+    # A node creates few reference cycles, and the cost of searching for them grows with the heap.
+    gc.freeze()  # Exclude all existing objects from garbage collection.
+    gc.set_threshold(100_000, 50, 100)  # One per generation. Python 3.11 defaults to 700, 10 and 10.
+    # By default, an acceptor would wait 5 ms at each step of a vote while the node's learner is executing.
     sys.setswitchinterval(0.0002)
 
 
 def _is_unexplained(record: logging.LogRecord) -> bool:
-    """Return whether to log this record of Pykka.
+    """Return whether to log this Pykka record.
 
-    Errors of Redis, a store or a state are left out, because the node's last line explains them.
+    Redis, store and state errors are filtered out, because the node's last line explains them.
     """
     from redpaxos.actors.storage.base import StorageError
     from redpaxos.paxos.errors import ConflictingStoresError, LogDiffersError, StaleStoreError, StateDiffersError
@@ -311,7 +311,7 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
 
 
 def _handle_signals(running: "Node") -> None:
-    """Let the node leave on a signal to stop, and ignore the signals that are meant for other programs.
+    """Shut the node down gracefully on a stop signal, and ignore signals that are meant for other programs.
 
     Without a terminal, SIGHUP is ignored too, because log rotation often sends it.
     """
@@ -326,15 +326,15 @@ def _handle_signals(running: "Node") -> None:
         running.leave()
 
     def leave_on_new_thread(number: int, frame: object) -> None:
-        # Leaving needs its own thread, because the interrupted thread may hold a lock that leaving needs.
+        # Use a new thread, because the interrupted thread may hold a lock that the shutdown needs.
         threading.Thread(target=leave, args=(number,), name="redpaxos-stop").start()
 
     has_terminal = foreground_group() is not None
     ignored = _OTHER_SIGNALS if has_terminal else (*_OTHER_SIGNALS, signal.SIGHUP)
     for number in ignored:
-        if signal.getsignal(number) == signal.SIG_DFL:  # A handler that the process already has stays.
+        if signal.getsignal(number) == signal.SIG_DFL:  # Keep any handler that is already installed.
             signal.signal(number, signal.SIG_IGN)
     for number in _STOP_SIGNALS:
-        # A SIGHUP that is ignored, above or by nohup, stays so. Under nohup the node outlives its terminal.
+        # If SIGHUP is ignored, above or by nohup, keep it ignored. Under nohup the node outlives its terminal.
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, leave_on_new_thread)

@@ -28,7 +28,7 @@ class _Age(float):
 
 
 class _AgeType(Seconds):
-    """A duration that remembers whether its unit was clear."""
+    """A duration that records whether its unit was ambiguous."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         seconds = super().convert(value, param, ctx)

@@ -86,7 +86,7 @@ def propose(
     if value is None:
         raise click.UsageError("Missing argument 'VALUE'.")
     proposal = value_of(value, sys.stdin.buffer, as_string=as_string)
-    # Drawn here and not by the client, so that the message after Ctrl-C can name it.
+    # Generated here instead of by the client, so that the message after Ctrl-C can include it.
     request_id = request_id or secrets.token_hex(16)
     code = ExitCode.DONE
     with cluster.connect() as client, _repeatable(request_id):

@@ -1,4 +1,4 @@
-"""`redpaxos quota`: show and change how large the cluster's state may grow."""
+"""`redpaxos quota`: show and change the size limit of the cluster's state."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -16,19 +16,19 @@ if TYPE_CHECKING:
     from redpaxos.admin.quota import Usage
     from redpaxos.client import Client
 
-# A smaller number is far more likely to lack its unit than to be meant.
+# A smaller number almost certainly means that the unit was forgotten.
 _LEAST_BYTES = 1000
 _MOST_BYTES = 1024**5
 _REPORT_SECONDS = 2.0
 
 
 class Size(click.types.IntParamType):
-    """A number of bytes, perhaps with a unit."""
+    """A number of bytes, with an optional unit."""
 
     name = "size"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Return the bytes. KB, MB and so on count in thousands; KiB, MiB and so on in 1024s."""
+        """Return the size in bytes. KB, MB and so on are powers of 1000; KiB, MiB and so on are powers of 1024."""
         size_bytes = parse_size(str(value))
         if size_bytes is None:
             self.fail(f"expected a size such as {SIZE_EXAMPLES}, found {value!r:.40}", param, ctx)
@@ -55,7 +55,7 @@ def show(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     With -o json, prints the fields cluster, state_bytes and quota_bytes.
     """
     with cluster.connect() as client:
-        # This read returns once the leader has executed every write that is done.
+        # This read returns once the leader has executed every committed write.
         client.kv.ls(limit=0, timeout=timeout)
         usage = _usage(client, timeout)
     record = {"cluster": cluster.name, "state_bytes": usage.state_bytes, "quota_bytes": usage.quota_bytes}
@@ -82,7 +82,7 @@ def off(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
 
 
 def _change(cluster: Cluster, quota_bytes: int, timeout: float, *, as_json: bool) -> None:
-    """Have the log decide the quota, and warn if the state is near it already."""
+    """Commit the new quota, and warn if the state is already close to it."""
     from redpaxos.admin.quota import size_text
     from redpaxos.client import thread_of
     from redpaxos.errors import RedpaxosError
@@ -103,7 +103,7 @@ def _change(cluster: Cluster, quota_bytes: int, timeout: float, *, as_json: bool
 
 
 def _usage(client: "Client", timeout: float) -> "Usage":
-    """Return the figures in the leader's report."""
+    """Return the quota usage from the leader's report."""
     from redpaxos.admin.quota import usage_in
     from redpaxos.admin.report import read_reports
     from redpaxos.errors import NotDoneError, RejectedError

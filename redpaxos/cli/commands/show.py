@@ -1,4 +1,4 @@
-"""`redpaxos demo` and `redpaxos trace`: show Paxos at work, in a cluster of its own or in yours."""
+"""`redpaxos demo` and `redpaxos trace`: show Paxos at work, in a temporary cluster or an existing one."""
 
 import click
 

@@ -75,10 +75,10 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
     try:
         campaign = Campaign.load(resume) if resume is not None and resume.exists() else Campaign(seed, runs, scheduler)
         if click.get_current_context().get_parameter_source("runs") is ParameterSource.COMMANDLINE:
-            # The user may ask for more runs than when the file was made.
+            # The user may ask for more runs than when the file was created.
             campaign.run_count = max(campaign.run_count, runs)
         if resume is not None:
-            campaign.save(resume)  # So that a file that cannot be written is reported before the first run.
+            campaign.save(resume)  # Report an unwritable file before the first run.
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--resume") from error
     except OSError as error:
@@ -100,7 +100,7 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
         if resume is not None:
             options = f"--resume {resume}"
         else:
-            options = f"--seed {campaign.next_seed} --runs {len(campaign.seeds)}"  # `seeds` are those not run yet.
+            options = f"--seed {campaign.next_seed} --runs {len(campaign.seeds)}"  # `seeds` have not run yet.
         click.echo(f"interrupted; continue with: redpaxos sim run --scheduler {campaign.scheduler} {options}", err=True)
         return ExitCode.INTERRUPTED
     return ExitCode.NO if campaign.summary.violations else ExitCode.DONE
@@ -184,7 +184,7 @@ def shrink(*, seed: int, scheduler: str, budget: int, save: Path | None, page: P
 
 
 def _load_plan(path: Path) -> "Plan":
-    """Read the file of --plan, and report any fault of it as a wrong use of that option."""
+    """Read the --plan file, and report any problem as a usage error of that option."""
     from redpaxos.invalid import struct_from_json
     from redpaxos.simulation.scenarios.plan import Plan
 
@@ -206,7 +206,7 @@ def _write_page(path: Path | None, result: "Result") -> None:
 
 
 def _write(path: Path, content: bytes, option: str) -> None:
-    """Write a file, and report a failure as a wrong use of the `option` that named the file."""
+    """Write a file, and report a failure as a usage error of the `option` that named it."""
     try:
         path.write_bytes(content)
     except OSError as error:
@@ -217,7 +217,7 @@ def _write(path: Path, content: bytes, option: str) -> None:
 def _progress(campaign: "Campaign") -> "Iterator[Callable[[Totals], None]]":
     """Show a progress bar with the number of violations, if standard error is a terminal.
 
-    Yields a function that moves the bar on by the runs that have just ended.
+    Yields a function that advances the bar by the runs that just finished.
     """
     from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
@@ -235,7 +235,7 @@ def _progress(campaign: "Campaign") -> "Iterator[Callable[[Totals], None]]":
         task = bars.add_task(label, total=campaign.run_count, completed=campaign.summary.run_count, rate="")
 
         def advance(part: "Totals") -> None:
-            # In runs a second. rich keeps the speed of a finished bar apart, and knows none at the start.
+            # In runs per second. rich stores a finished bar's speed separately, and has no speed at the start.
             speed = bars.tasks[task].finished_speed or bars.tasks[task].speed or 0.0
             bars.update(
                 task, advance=part.run_count, rate=f"{speed:.0f} runs/s, {len(campaign.summary.violations)} violations"
@@ -265,8 +265,8 @@ def _print_summary(total: "Totals", scheduler: str) -> None:
 
 def _print_kinds(total: "Totals", kinds: dict[str, str]) -> None:
     """Print each of these kinds of fault, with its meaning and how often it occurred."""
-    # Wrap lines for a terminal only, so that programs such as grep find one kind in each line.
-    # Without a terminal the fallback counts, which is wider than any line.
+    # Wrap lines only on a terminal, so that programs such as grep see one kind per line. Without a terminal the
+    # fallback width applies, which exceeds any line.
     columns = shutil.get_terminal_size(fallback=(1000, 0)).columns
     for name, meaning in kinds.items():
         count = f"{total.fired[name]:8}  "

@@ -1,6 +1,6 @@
-"""`redpaxos status`: show which nodes answer, which one leads and how far each is.
+"""`redpaxos status`: show which nodes respond, which is the leader, and each node's progress.
 
-With --check it says whether one node is healthy.
+With --check, it reports whether one node is healthy.
 """
 
 from typing import TYPE_CHECKING
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _CHECK_SECONDS = 3.0
 # How long --check then waits for the other nodes' reports.
 _OTHERS_SECONDS = 0.5
-# How long to listen for nodes that wait to become members.
+# How long to listen for nodes that are waiting to join.
 _WAITING_SECONDS = 0.1
 _COLUMNS = ("node", "actors", "phase", "leader", "ballot", "slots", "revision", "refused")
 _COLOURS = {
@@ -70,7 +70,7 @@ def status(
         checked = node or node_name
         if not checked:
             raise click.UsageError("--check needs the node's name: add --node NAME or set REDPAXOS_NAME")
-        # A probe has a time limit of its own, so it waits for a connection only as long as --timeout says.
+        # A probe has its own time limit, so limit the wait for a connection to --timeout.
         return _check(cluster._replace(wait_seconds=timeout), checked, as_json=as_json)
     if node:
         return _show_node(cluster, node, timeout, as_json=as_json)
@@ -78,7 +78,7 @@ def status(
 
 
 def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
-    """Print every node and the verdict on the cluster, and return the exit code."""
+    """Print every node and the cluster's health, and return the exit code."""
     from redpaxos.admin.distance import priority_advice
     from redpaxos.admin.health import Health
     from redpaxos.admin.members.waiting import waiting_stores, waiting_warnings
@@ -137,7 +137,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
 
 
 def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) -> int:
-    """Print the report of one node, without a verdict on the cluster."""
+    """Print one node's report, without assessing the cluster."""
     from redpaxos.admin.health import Health
     from redpaxos.admin.report import until_complete
 
@@ -158,14 +158,14 @@ def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) ->
 
 
 def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
-    """Check that every actor of the node answers through Redis, and that the node takes part."""
+    """Check that every actor of the node responds through Redis, and that the node is participating."""
     from redpaxos.admin.health import Health
     from redpaxos.admin.report import until_complete
 
     with cluster.connect() as client:
-        # Each actor of the node answers by itself. This waits until all have, or the time is over.
+        # Each actor responds separately. Wait for all of them, or until the timeout.
         own = until_complete(name, client.reports(node=name, timeout=_CHECK_SECONDS))
-        # The verdict compares the node with the others. A node that does not answer needs no comparison.
+        # The check compares the node with the others, which is unnecessary if the node does not respond.
         others = client.status(timeout=_OTHERS_SECONDS) if own else []
         health = Health(own + others)
     answering = list(health.nodes[name].answers) if own else []
@@ -198,7 +198,7 @@ def _print_rows(columns: tuple[str, ...], rows: list[list[str]]) -> None:
 
 
 def _print_log_table(health: "Health") -> None:
-    """Print the Log table of `--watch`. Its lines begin with `log`, so that programs do not take them for nodes."""
+    """Print the Log table of `--watch`, with each line prefixed by `log` to distinguish it from the node rows."""
     from redpaxos.admin.overview import log_table
 
     table = log_table(health.reports)
@@ -224,7 +224,7 @@ def _print_table(health: "Health", names: list[str]) -> None:
     for note in health.load_notes():
         print_line(note)
     _print_warnings(health.troubles())
-    # The states of the Redis servers are shown only if a node has several, since a report proves that one works.
+    # Show server states only if a node has several servers. With a single server, the report proves that it works.
     if any(len(report.servers) > 1 for report in health.reports):
         for report in health.reports:
             for server in report.servers:

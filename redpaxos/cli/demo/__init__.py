@@ -1,11 +1,11 @@
 """The demo: three nodes agree, lose their leader and continue.
 
-story       the steps of the demo, and the checks after each
-stage       what the story needs of the cluster that it runs on
-processes   a cluster of three processes and two real servers
-in_process  a cluster in this process, over fakeredis
-narrator    prints the story
-redis_server  starts a Redis server, also for the tests
+story         the steps of the demo, and the checks after each
+stage         the interface of the cluster that the demo runs on
+processes     a cluster of three processes and two real servers
+in_process    a cluster in this process, over fakeredis
+narrator      prints the demo's output
+redis_server  starts a Redis server; also used by the tests
 """
 
 import signal
@@ -45,7 +45,7 @@ def run(*, in_process: bool, keep: bool) -> int:
 
 
 def _make_stage(*, in_process: bool) -> Stage:
-    """Return the cluster for the demo. Only the one in this process needs fakeredis, which may not be installed."""
+    """Return the cluster for the demo. Only the in-process cluster needs fakeredis, which may not be installed."""
     if not in_process:
         from redpaxos.cli.demo.processes import ProcessStage
 
@@ -60,7 +60,7 @@ def _make_stage(*, in_process: bool) -> Stage:
 
 
 def _keep(stage: Stage, narrator: Narrator) -> None:
-    """Keep the stage, which is the demo's cluster, running for the user until Ctrl-C."""
+    """Keep the demo's cluster running for the user until Ctrl-C."""
     # The gateway needs Redis or Valkey 7 or newer. Nodes also run on older ones, so its failure does not end the demo.
     if problem := stage.start_gateway():
         narrator.say(f"The gateway for Redis clients did not start: {problem}")
@@ -86,7 +86,7 @@ def _next_commands() -> list[tuple[str, str]]:
 def program() -> str:
     """Return the command that runs redpaxos from the user's current directory."""
     path = Path(sys.argv[0])
-    if path.name == "__main__.py":  # The user has written `python -m redpaxos`.
+    if path.name == "__main__.py":  # The user ran `python -m redpaxos`.
         return f"{sys.executable} -m redpaxos"
     if path.is_absolute() and path.is_relative_to(Path.cwd()):
         return str(path.relative_to(Path.cwd()))

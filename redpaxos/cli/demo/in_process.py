@@ -1,4 +1,4 @@
-"""A cluster in one process. It has the same nodes, disks and channels, but fakeredis takes the place of the server."""
+"""An in-process cluster with real nodes, disks and channels, and fakeredis instead of a Redis server."""
 
 from importlib.metadata import version
 
@@ -18,7 +18,7 @@ class InProcessStage(Stage):
         self._nodes: dict[str, Node] = {}
 
     def open(self) -> list[str]:
-        """Make a server of fakeredis, and describe it by its version."""
+        """Create a fakeredis server, and return a description with its version."""
         self.redis = self.enter_context(fakeredis.FakeRedis(server=fakeredis.FakeServer()))
         self.servers = self.redis
         return [f"fakeredis {version('fakeredis')}, in this process"]
@@ -34,13 +34,13 @@ class InProcessStage(Stage):
     def kill(self, node: str) -> str:
         """Stop a node.
 
-        It tells no other node and keeps only its disk, which is as close to kill -9 as one process can get.
+        It notifies no other node and keeps only its disk, which is as close to kill -9 as one process can get.
         """
         self._nodes.pop(node).stop()
         return "stopped without telling the others (a single process has no kill -9)"
 
     def failure(self, node: str) -> str:
-        """Return why the node has stopped, or an empty string if it runs."""
+        """Return why the node has stopped, or an empty string if it is running."""
         try:
             has_stopped = node not in self._nodes or self._nodes[node].wait(timeout_seconds=0.0)
         except NodeFailedError as error:

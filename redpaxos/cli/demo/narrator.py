@@ -1,4 +1,4 @@
-"""Print the story of the demo, in colours if the terminal has them."""
+"""Print the demo's output, in colour if the terminal supports it."""
 
 import json
 import sys
@@ -23,15 +23,15 @@ _NAME_WIDTH = 7
 
 
 class Output(Console):
-    """A console of rich that leaves a closed pipe to the command line, which has an exit code for it."""
+    """A rich console that propagates a broken pipe, so that the command line can set its exit code."""
 
     def on_broken_pipe(self) -> None:
-        """Raise the BrokenPipeError again that rich is handling."""
+        """Re-raise the BrokenPipeError that rich is handling."""
         raise  # noqa: PLE0704 - rich calls this in its except clause.
 
 
 class Narrator:
-    """Prints what the story tells it, one line at a time."""
+    """Prints the demo's events, one line at a time."""
 
     def __init__(self) -> None:
         if isinstance(sys.stdout, TextIOWrapper):
@@ -93,11 +93,11 @@ class Narrator:
         )
 
     def gone(self) -> None:
-        """Print that the cluster of `--keep` has ended."""
+        """Print that the `--keep` cluster has stopped."""
         self._print("\n    The cluster has stopped, and its data was deleted.")
 
     def next_commands(self, lead: str, commands: Iterable[tuple[str, str]]) -> None:
-        """Print commands to try next, each alone on its line, so that the user can copy it."""
+        """Print commands to try next, each on its own line for easy copying."""
         self._print(f"\n  {escape(lead)}\n")
         for command, purpose in commands:
             self._print(f"    [dim]# {escape(purpose)}[/]\n    [bold cyan]{escape(command)}[/]")

@@ -59,7 +59,7 @@ class ProcessStage(Stage):
         return f"kill -9 {process.pid}"
 
     def failure(self, node: str) -> str:
-        """Return the last line that the node wrote if it has ended, or an empty string if it runs."""
+        """Return the node's last line of output if it has exited, or an empty string if it is running."""
         process = self._nodes.get(node)
         if process is not None and process.poll() is None:
             return ""
@@ -80,7 +80,7 @@ class ProcessStage(Stage):
 
     def _start_redpaxos(self, arguments: list[str], *, output: int, errors: int) -> "subprocess.Popen[bytes]":
         """Start a command for the demo's cluster."""
-        # -P keeps Python from importing modules of the user's directory that have the names of ours.
+        # -P prevents modules in the user's directory from shadowing ours.
         command = [sys.executable, "-P", "-m", "redpaxos", *arguments, "--config", str(self._config)]
         # The user's own REDPAXOS_ variables are for other clusters.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("REDPAXOS_")}

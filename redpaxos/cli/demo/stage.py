@@ -1,4 +1,4 @@
-"""What the two clusters that the demo runs on have in common."""
+"""The base class of the two kinds of cluster that the demo runs on."""
 
 import tempfile
 from abc import ABC, abstractmethod
@@ -22,7 +22,7 @@ class DemoError(RedpaxosError):
 
 
 class Stage(ExitStack, ABC):
-    """Servers and three nodes. The end of its `with` statement stops everything, and removes all files."""
+    """Redis servers and three nodes. Exiting the `with` block stops everything and removes all files."""
 
     # open() sets these two.
     servers: "Servers"  # What the nodes connect to.
@@ -38,22 +38,22 @@ class Stage(ExitStack, ABC):
 
     @abstractmethod
     def start(self, node: str) -> str:
-        """Start a node, with its former disk if it had one, and describe it."""
+        """Start a node, on its previous disk if it had one, and describe it."""
 
     @abstractmethod
     def kill(self, node: str) -> str:
-        """Kill a node without notice, and describe how."""
+        """Kill a node abruptly, and return a description of how."""
 
     @abstractmethod
     def failure(self, node: str) -> str:
-        """Return why a node has stopped, or an empty string if it runs."""
+        """Return why a node has stopped, or an empty string if it is running."""
 
     def kill_server(self) -> str:
-        """Kill one of several servers without notice, and describe how. Return an empty string if there is only one."""
+        """Kill one of several servers abruptly, and describe how. Return an empty string if there is only one."""
         return ""
 
     def start_gateway(self) -> str:
-        """Start a gateway for the user's Redis clients. Return why that has failed, or an empty string."""
+        """Start a gateway for the user's Redis clients. Return why that failed, or an empty string."""
         return "this cluster cannot be reached from outside its process"
 
     def invitation(self, program: str) -> list[tuple[str, str]]:

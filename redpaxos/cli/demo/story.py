@@ -3,7 +3,7 @@
 The demo prints each line only after the event has happened, and raises DemoError if anything contradicts what Paxos
 guarantees. Every wait is for a condition, with a deadline.
 
-The *stage* is the cluster that the demo runs on, and the *narrator* prints.
+The *stage* is the cluster that the demo runs on, and the *narrator* prints the output.
 """
 
 import json
@@ -46,7 +46,7 @@ class Story:
         self._narrator = narrator
         # Ids of all values proposed for the log so far.
         self._proposed: list[str] = []
-        # What has come on the channels `chosen` and `rejected`.
+        # The messages received on the channels `chosen` and `rejected`.
         self._heard: list[Message] = []
         self._rejections: list[str] = []
 
@@ -118,7 +118,7 @@ class Story:
         """Kill one of two servers, and check that more values are chosen."""
         before = self._await_leader(among=NODES)
         how = self._stage.kill_server()
-        if not how:  # The stage has only one server, so this chapter is left out.
+        if not how:  # The stage has only one server, so this chapter is skipped.
             return
         began = time.monotonic()
         self._narrator.chapter("Kill a Redis server")
@@ -146,7 +146,7 @@ class Story:
         return leader
 
     def _bring_back(self, node: str) -> None:
-        """Start the killed node again, and wait until it has every revision."""
+        """Restart the killed node, and wait until it has every revision."""
         self._narrator.chapter("Restart the old leader")
         self._narrator.say("It recovers its promises and votes from disk, then fetches the entries it missed:")
         end_revision = self._client.end_revision()
@@ -191,7 +191,7 @@ class Story:
         self._proposed += sorted(ids)
 
         def chosen() -> list[Message]:
-            """Return the announcements of all these values in the log's order, or none while one is missing."""
+            """Return the announcements of all these values in the log's order, or [] if any is missing."""
             found = {
                 message["id"]: message for message in self._heard if message["group"] == LOG and message["id"] in ids
             }
@@ -203,9 +203,9 @@ class Story:
             self._narrator.chosen(message)
 
     def _publish_until(self, proposals: dict[str, list[Message]], look: Callable[[], list[Message]]) -> list[Message]:
-        """Let the people publish at the same moment, until `look` finds the results.
+        """Publish all clients' proposals concurrently, and repeat until `look` finds the results.
 
-        Pub/sub may lose messages; repeating an id is safe.
+        Pub/sub may lose messages, and repeating an id is safe.
         """
         for person, own in proposals.items():
             for proposal in own:
@@ -213,7 +213,7 @@ class Story:
         deadline = time.monotonic() + _DEADLINE_SECONDS
         while time.monotonic() < deadline:
             with ThreadPoolExecutor(len(proposals)) as people:
-                # Each person publishes on a thread of its own, and the barrier lets all begin together.
+                # Each client publishes on its own thread, and the barrier starts them together.
                 people.map(partial(self._publish, threading.Barrier(len(proposals))), proposals.values())
             if heard := self._poll(look, _AGAIN_SECONDS):
                 return heard
@@ -232,7 +232,7 @@ class Story:
     # ---- waiting -----------------------------------------------------------------------------------------------------
 
     def _await_leader(self, *, among: Sequence[str]) -> Health:
-        """Wait until one of these nodes leads and all of them answer, and return the health of the cluster."""
+        """Wait until one of these nodes leads and all of them respond, and return the cluster's health."""
 
         def look() -> Health | None:
             health = Health(self._client.status(timeout=0.3))
@@ -241,14 +241,14 @@ class Story:
         return self._await("a leader", among, look)
 
     def _end_revision_of(self, node: str) -> int:
-        """Return the first revision that a node lacks, or 0 if the node does not answer."""
+        """Return the first revision that a node lacks, or 0 if the node does not respond."""
         reports = read_reports(until_complete(node, self._client.reports(node=node, timeout=0.3)))
         return next((report.revision + 1 for report in reports if report.revision is not None), 0)
 
     def _await(self, what: str, nodes: Sequence[str], look: Callable[[], Found | None]) -> Found:
-        """Wait until `look` finds something, and return it.
+        """Wait until `look` returns a truthy value, and return it.
 
-        Raises DemoError after a time-out, or if one of the nodes has ended.
+        Raises DemoError on a timeout, or if one of the nodes has exited.
         """
         found = self._poll(look, _DEADLINE_SECONDS, nodes)
         if not found:
@@ -256,9 +256,9 @@ class Story:
         return found
 
     def _poll(self, look: Callable[[], Found], seconds: float, nodes: Sequence[str] = ()) -> Found:
-        """Return what `look` finds, as soon as that is something or the time is over.
+        """Poll `look` until it returns a truthy value or the timeout expires, and return its last result.
 
-        Raises DemoError if one of the `nodes` has ended meanwhile.
+        Raises DemoError if one of the `nodes` exits meanwhile.
         """
         deadline = time.monotonic() + seconds
         while True:

@@ -106,7 +106,7 @@ def run(
     if not hasattr(socket, "AF_UNIX"):  # The gateway talks to its embedded Redis through a Unix socket.
         raise ConfigurationError("a gateway needs Linux or macOS: on Windows, run it in WSL or Docker")
     gateway = Gateway(GatewayOptions(redis_server_path=_find_embedded_redis(redis_server_path), **options))
-    # Scripts that run the alias `redpaxos port` expect that word in the start-up line and in JSON logs.
+    # Scripts that run the alias `redpaxos port` expect that word in the startup line and in JSON logs.
     name = context.find_root().invoked_subcommand or "gateway"
     write_in_background()  # A stalled log reader must not block the gateway.
     handler = FoldingHandler(sys.stderr, JsonLines(name, cluster.name) if log_format == "json" else None)
@@ -144,12 +144,12 @@ def _announce(name: str, cluster: str, listen: str, http: str, *, as_json: bool)
         print_json({"cluster": cluster, "event": "up", "listen": listen, "http": http})
     else:
         click.echo(f"{name} {listen} of cluster {cluster} is up")
-    gc.freeze()  # The collector skips all objects that exist by now.
+    gc.freeze()  # Exclude all existing objects from garbage collection.
     gc.set_threshold(20_000)
 
 
 def _find_embedded_redis(given: str) -> str:
-    """Return the absolute path of the Redis or Valkey that computes the commands. Its absence is a usage error."""
+    """Return the absolute path of the embedded Redis or Valkey executable, or raise a usage error."""
     from redpaxos.cli.demo.redis_server import ServerError, find_server
 
     try:
@@ -162,7 +162,7 @@ def _find_embedded_redis(given: str) -> str:
 
 
 def _allow_files() -> None:
-    """Let the process open a file for each connection, as far as the system allows."""
+    """Raise the open file limit to cover all connections, as far as the system allows."""
     import resource
 
     from redpaxos.gateway.limits import CONNECTION_COUNT
