@@ -1,6 +1,6 @@
 """Translate the library's exceptions into exit codes, each with one line on standard error.
 
-Commands raise these exceptions, and so choose their exit code.
+A command selects its exit code by the exception that it raises.
 """
 
 import errno
@@ -17,12 +17,12 @@ from redpaxos.support.text import shortened
 from redpaxos.transport.open import fill_standard_descriptors
 
 _PROGRAM = "redpaxos"
-# Only a message that quotes a large input is longer.
+# Longer messages are truncated. Only those that quote a large input reach this limit.
 _LINE_CHARACTERS = 1500
 _USAGE_CHARACTERS = 600
-# Errors of a write to standard output that is a file: no space, no quota, too large, or a broken disk.
+# Write errors when standard output is a file: no space, quota exceeded, file too large, or an I/O error.
 _DISK_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
-# Commands of etcdctl that have other names here.
+# etcdctl commands that have different names here.
 _OF_ETCDCTL = {"endpoint": ["health", "status"], "move-leader": ["lead transfer"], "snapshot": ["backup", "restore"]}
 
 
@@ -44,7 +44,7 @@ class OneLineGroup(click.Group):
     """A group of commands that reports each failure with one line and an exit code."""
 
     def main(self, *args: Any, **options: Any) -> NoReturn:
-        """Run the command line, and exit. Without `standalone_mode`, click leaves errors and the exit to this class."""
+        """Run the command line and exit. With `standalone_mode` off, click leaves error handling to this class."""
         try:
             code = super().main(*args, **{**options, "standalone_mode": False}) or ExitCode.DONE
         except click.exceptions.NoArgsIsHelpError as error:
@@ -56,7 +56,7 @@ class OneLineGroup(click.Group):
         except click.Abort:
             code = ExitCode.INTERRUPTED
         except OSError as error:
-            # An error of standard output names no file.
+            # An error on standard output has no file name.
             if error.errno not in _DISK_ERRORS or error.filename is not None:
                 raise
             _discard(sys.stdout)
@@ -67,7 +67,7 @@ class OneLineGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command. For an unknown name, suggest subcommands of that name, or ours for etcdctl's command."""
+        """Find the command. For an unknown name, suggest a matching subcommand or the equivalent of etcdctl's."""
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError as error:
@@ -83,10 +83,10 @@ class OneLineGroup(click.Group):
             raise click.UsageError(f"No such command {args[0]!r}. Did you mean {similar}?", ctx) from error
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command, and return its exit code: the one that it returns, or the one for what it raises."""
+        """Run the command, and return its own exit code or the exit code for the exception that it raises."""
         try:
             result = super().invoke(ctx)
-            sys.stdout.flush()  # So that a closed pipe shows here, and not when Python exits.
+            sys.stdout.flush()  # Detect a closed pipe here instead of at interpreter exit.
         except KeyboardInterrupt:
             return ExitCode.INTERRUPTED
         except BrokenPipeError:
@@ -104,7 +104,7 @@ class OneLineGroup(click.Group):
 
 
 def exit_code_of(error: Exception) -> ExitCode | None:
-    """Return the exit code for an exception of the library, or None for any other, which is a bug."""
+    """Return the exit code for a library exception, or None for any other exception, which is a bug."""
     from redpaxos.actors.storage.base import StorageError
     from redpaxos.errors import (
         LockLostError,
@@ -138,12 +138,12 @@ def open_closed_streams() -> None:
     fill_standard_descriptors()
     for descriptor, name in enumerate(("stdin", "stdout", "stderr")):
         if getattr(sys, name) is None:
-            # Python has None for a stream that was closed at its start. Only descriptor 0 is read.
+            # Python sets a stream to None if it was closed at startup. Only descriptor 0 is opened for reading.
             setattr(sys, name, os.fdopen(descriptor, "w" if descriptor else "r", closefd=False))
 
 
 def say(line: str) -> None:
-    """Print one line to standard error. If that fails, only the exit code tells the outcome."""
+    """Print one line to standard error. If that fails, only the exit code reports the outcome."""
     try:
         print_line(f"{_PROGRAM}: {shortened(line, _LINE_CHARACTERS)}", err=True)
     except OSError:
@@ -155,7 +155,7 @@ def _in_one_line(error: Exception) -> str:
 
 
 def _usage_line(error: click.ClickException) -> str:
-    """Return the message of a usage error, with the help page to read."""
+    """Return the message of a usage error, with a pointer to the relevant help page."""
     place = place_in_file(error) if isinstance(error, click.BadParameter) else ""
     message = f"{place}: {error.message}" if place else error.format_message()
     line = shortened(" ".join(message.split()), _USAGE_CHARACTERS)
@@ -164,7 +164,7 @@ def _usage_line(error: click.ClickException) -> str:
         is_negative_number = error.option_name.lstrip("-.")[:1].isdigit()
         if is_negative_number:
             line = f"{line.rstrip('.')} (write -- before a value that begins with a dash)"
-        # The option stands behind a group, such as `kv`, and most likely belongs to one of the group's commands.
+        # The option follows a group, such as `kv`, and most likely belongs to one of the group's commands.
         if context is not None and isinstance(context.command, click.Group):
             line = f"{line.rstrip('.')} (options follow the command)"
     if context is None:
@@ -175,5 +175,5 @@ def _usage_line(error: click.ClickException) -> str:
 
 
 def _discard(stream: TextIO) -> None:
-    """Send the rest of a broken stream to /dev/null, or Python would print an error when it flushes at exit."""
+    """Redirect a broken stream to /dev/null, so that Python prints no error when it flushes at exit."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())

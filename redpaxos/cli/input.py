@@ -1,6 +1,6 @@
 """Read a value from an argument or from standard input: as bytes, as text, or as JSON.
 
-Text stays in UTF-8 until its size is checked, because Python's own text takes up to four times as much memory.
+Text stays in UTF-8 until its size is checked, because a Python string takes up to four times as much memory.
 """
 
 import codecs
@@ -16,20 +16,21 @@ import click
 from redpaxos.errors import RejectedError
 from redpaxos.support.text import read_all, shortened, shortened_utf8, to_utf8, trimmed
 
-# Text is meant as JSON if it begins like JSON, even behind invisible characters or a quote that cmd.exe has left.
+# Text is treated as JSON if it starts like JSON, even after invisible characters or a quote left by cmd.exe.
 _LIKE_JSON = re.compile(r"""[\s\u200b\ufeff']*[{\["]""")
-# What editors, exports and chats put around JSON: spaces, comments, and the fences of Markdown.
+# What editors, exports and chat tools put around JSON: whitespace, comments and Markdown code fences.
 _ONE_AROUND = r"[\s\u200b\ufeff]|(?://|#)[^\r\n]*|/\*.*?\*/|<!--.*?-->|(?:```+|~~~+) ?(?i:json[c5]?|[a-z]+(?=\s))?|`"
 # Atomic groups, because possessive quantifiers on groups match wrongly before Python 3.11.5. Each repetition takes
 # memory until its atomic group ends, so the inner group ends after a thousand.
 _AROUND = rf"(?>(?>(?:{_ONE_AROUND}){{1,1000}})*)"
 _WRAPPING = re.compile(_AROUND, re.DOTALL)
 _FIRST_KEY = re.compile(rf'(?>(?:\[{_AROUND}){{0,1000}})\{{{_AROUND}"', re.DOTALL)
-# So much of an input tells whether it is meant as JSON. A longer one is too large for a string anyway.
+# The length of the prefix that determines whether input is meant as JSON. Longer input is too large for a string
+# anyway.
 _JUDGED_BYTES = 8 * 1024 * 1024
-# So much of a value is parsed to tell that it is JSON, because the parser's objects take up to 50 times as much memory.
+# Only this much of a value is parsed to recognize JSON, because the parsed objects take up to 50 times the memory.
 _PARSED_CHARACTERS = 1024 * 1024
-# If a cut falls into a word of JSON, such as `false` or an escape, the parser fails at most this far before the cut.
+# If truncation splits a JSON token, such as `false` or an escape, the parser fails at most this far before the end.
 _WORD_CHARACTERS = 12
 
 
@@ -40,9 +41,9 @@ def bytes_of(argument: str, standard_input: BinaryIO, *, name: str) -> bytes:
 
 
 def utf8_of(argument: str, standard_input: BinaryIO, *, name: str) -> bytes:
-    """Return in UTF-8 the text of the argument `name`, or that of standard input if the argument is `-`.
+    """Return the argument `name` as UTF-8 text, or standard input if the argument is `-`.
 
-    Both lose their last line end.
+    In both cases one trailing newline is removed.
     """
     if argument != "-":
         try:
@@ -76,8 +77,8 @@ def _reading(name: str) -> Iterator[None]:
 def value_of(argument: str, standard_input: BinaryIO, *, as_string: bool = False) -> Any:
     """Return the argument's JSON unchanged, or its text as a string if it is not JSON.
 
-    Empty text, and text that only looks like JSON, is refused: most often a file is missing, or the shell has removed a
-    quote, and the log keeps mistakes for ever.
+    Empty text and text that only looks like JSON are rejected. They usually mean that a file is missing or that the
+    shell removed a quote, and a bad value would stay in the log forever.
     """
     from redpaxos.rpc.arguments import check_size
 
@@ -88,7 +89,7 @@ def value_of(argument: str, standard_input: BinaryIO, *, as_string: bool = False
 
 
 def _json_in(content: bytes) -> Any:
-    """Return the JSON as a msgspec.Raw, or None for other text. Refuse what is empty, or only looks like JSON."""
+    """Return JSON as a msgspec.Raw, or None for other text. Reject empty text and malformed JSON."""
     import msgspec
 
     from redpaxos.paxos.published.channels import why_not_json
@@ -96,10 +97,10 @@ def _json_in(content: bytes) -> Any:
     try:
         return msgspec.json.decode(content, type=msgspec.Raw)
     except RecursionError:
-        # The client refuses it with the message for JSON that is nested too deep.
+        # The client rejects it with its own error for JSON that is nested too deeply.
         return msgspec.Raw(content)
     except msgspec.MsgspecError as error:
-        text = content[:_JUDGED_BYTES].decode(errors="ignore")  # The cut may fall into a character.
+        text = content[:_JUDGED_BYTES].decode(errors="ignore")  # Truncation may split a character.
         if not text or text.isspace():
             advice = "check the file or variable that it comes from, or use --string to send an empty string"
             raise click.BadParameter(f"it is empty: {advice}", param_hint="VALUE") from error
@@ -116,8 +117,8 @@ def _json_in(content: bytes) -> Any:
 def _is_wrapped_json(text: str) -> bool:
     """Return whether JSON follows a comment or a code fence.
 
-    A bracket is not enough, because Markdown and TOML have one there too. So the text has to go on with the first key
-    of an object, with a whole JSON value that only more wrapping follows, or with a million characters of a value.
+    A bracket is not enough, because Markdown and TOML can have one there too. The text must continue with the first key
+    of an object, with a complete JSON value followed only by more wrapping, or with a million characters of a value.
     """
     wrapping = _WRAPPING.match(text)
     start = wrapping.end() if wrapping else 0

@@ -1,4 +1,4 @@
-"""Read JSON Lines of any length, whatever their byte order mark and line ends."""
+"""Read JSON Lines of any length, with any byte order mark and line endings."""
 
 import io
 import json
@@ -13,11 +13,11 @@ from redpaxos.rpc.arguments import SIZE_LIMIT, to_json
 from redpaxos.support.text import has_byte_order_mark, shortened
 
 _LINE_CHARACTERS = 16 * 1024 * 1024
-"""No cluster takes a value of this size, so a longer line is not read to its end."""
+"""No cluster accepts a value of this size, so a longer line is not read in full."""
 
 
 class LineError(Exception):
-    """A line cannot be read, or is not a valid value. The message names its number."""
+    """A line cannot be read, or is not a valid value. The message includes the line number."""
 
 
 def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
@@ -33,7 +33,7 @@ def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
                 return
             if len(line) == _LINE_CHARACTERS:
                 raise LineError(f"line {number} is too long: {SIZE_LIMIT}")
-            # Files that were joined have a byte order mark at each joint.
+            # Concatenated files have a byte order mark at the start of each part.
             if content := line.lstrip("\ufeff").strip():
                 yield number, _value(content, number)
     except OSError as error:

@@ -24,10 +24,10 @@ from redpaxos.errors import IdUsedError, OutcomeUnknownError, RedpaxosError, Rej
 
 
 class _Tally:
-    """Counts the lines that are committed, and knows the first that is not."""
+    """Counts the committed lines, and tracks the first uncommitted one."""
 
     def __init__(self, start_revision: int, advance: Callable[[], None]) -> None:
-        self.pending: deque[tuple[int, Future[Decision]]] = deque()  # Each with the number of its line.
+        self.pending: deque[tuple[int, Future[Decision]]] = deque()  # Each with its line number.
         self.appended_count = 0
         self.skipped_count = 0
         self.first_revision: int | None = None
@@ -36,7 +36,7 @@ class _Tally:
         self._advance = advance
 
     def collect(self, *, waits: bool = False) -> None:
-        """Count the pending lines up to the first that has failed, or without `waits` has no outcome yet."""
+        """Count pending lines up to the first that failed or, without `waits`, the first that is still in flight."""
         while self.pending:
             _, future = self.pending[0]
             if not (waits or future.done()) or future.exception() is not None:
@@ -66,7 +66,7 @@ def import_lines(
                 import_id = _id_of_file(path)
             elif import_id is None:
                 import_id = secrets.token_hex(16)
-                say(f"if this import stops, resume it with --id {import_id}")  # Now, because a kill leaves no time.
+                say(f"if this import stops, resume it with --id {import_id}")  # Print now, in case of a kill.
             resume = f"repeat the command with --id {import_id} to resume without duplicates"
             producer = client.producer(id=import_id, if_last_revision=if_last_revision, timeout=timeout)
             try:
@@ -99,7 +99,7 @@ def _open(path: str) -> Iterator[BinaryIO]:
 
 
 def _checked_count(file: BinaryIO) -> int:
-    """Return the number of values, and rewind. This checks every line first, because an append cannot be undone."""
+    """Validate and count the values, then rewind. All lines are checked first because appends cannot be undone."""
     try:
         total = sum(1 for _ in read_values(file))
     except LineError as error:
@@ -109,7 +109,7 @@ def _checked_count(file: BinaryIO) -> int:
 
 
 def _id_of_file(path: str) -> str:
-    """Return the file's name. An id made from its content would hide a change, and import all lines again."""
+    """Return the file's name as the id. A content-based id would hide a change and import all lines again."""
     name = Path(path).resolve().name
     is_valid_id = name.isprintable() and len(name) <= ID_CHARACTERS
     return name if is_valid_id else hashlib.sha256(os.fsencode(name)).hexdigest()
@@ -125,7 +125,7 @@ def _send_all(stream: BinaryIO, producer: Producer, tally: _Tally) -> None:
 
 @contextmanager
 def _progress_bar(total: int | None) -> Iterator[Callable[[], None]]:
-    """Yield a function that counts one value. On a terminal, show a bar on standard error, and erase it at the end."""
+    """Yield a function that counts one value. On a terminal, show a temporary progress bar on standard error."""
     if not sys.stderr.isatty():
         yield lambda: None
         return
@@ -139,7 +139,7 @@ def _progress_bar(total: int | None) -> Iterator[Callable[[], None]]:
 
 
 def _failure(error: RedpaxosError, line: int, import_id: str, where: str, resume: str) -> str:
-    """Return the message for an import whose first line that is not committed has this number."""
+    """Return the error message for an import whose first uncommitted line is `line`."""
     if isinstance(error, IdUsedError):
         problem = f"line {line} differs from revision {error.decision.revision}, which was imported in its place"
         advice = "restore the file to resume, or choose another --id to import all of its lines"

@@ -1,4 +1,4 @@
-"""Write a node's log as text or as JSON lines, and fold a burst of the same trouble into one line with a count."""
+"""Write a node's log as text or JSON lines, and collapse a burst of identical warnings into one line with a count."""
 
 import json
 import logging
@@ -14,14 +14,14 @@ from redpaxos.support.text import printable
 
 _LINE = "%(asctime)s %(levelname)s %(message)s"
 _BURST_SECONDS = 10.0
-# At most this many different warnings are folded at a time. Further ones are written each time.
+# The maximum number of distinct warnings that are collapsed at a time. Further ones are always written.
 _TROUBLE_COUNT = 100
 # Warnings are compared without clients' random names, or a thousand clients with a wrong secret would fill the log.
 _CLIENT_NAME = re.compile(r"client-[0-9a-f]+")
 
 
 class JsonLines(logging.Formatter):
-    """Formats a record as one JSON object. Its `event` is a name that stays the same from release to release."""
+    """Formats a record as one JSON object. Its `event` name is stable across releases."""
 
     def __init__(self, node: str, cluster: str) -> None:
         super().__init__()
@@ -43,7 +43,7 @@ class JsonLines(logging.Formatter):
 
 
 class _TextLines(logging.Formatter):
-    """Formats a record as one line, with escapes for what would control the terminal. Only a traceback adds lines."""
+    """Formats a record as one line, with control characters escaped. Only a traceback adds lines."""
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802
         return printable(super().formatMessage(record))
@@ -54,9 +54,10 @@ class _TextLines(logging.Formatter):
 
 
 class FoldingHandler(logging.StreamHandler[TextIO]):
-    """Writes a warning at once, and folds its repetitions.
+    """A log handler that writes a warning immediately, and collapses its repetitions.
 
-    For the next seconds, a *burst*, the handler only counts the same warning. Then it writes it once, with the count.
+    For the next few seconds (a *burst*), the handler only counts the same warning. It then writes it once, with the
+    count.
     """
 
     def __init__(self, stream: TextIO, formatter: logging.Formatter | None = None) -> None:
@@ -68,11 +69,14 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
     def emit(self, record: logging.LogRecord) -> None:
         try:
             self._write_or_count(record)
-        except Exception:  # As in every handler: a line that cannot be logged must not fail its caller.
+        except Exception:  # As in every handler, a logging failure must not raise in the caller.
             self.handleError(record)
 
     def _write_or_count(self, record: logging.LogRecord) -> None:
-        """Count a record that repeats a recent warning. Write any other, and begin a burst if it is a warning."""
+        """Count a record that repeats a recent warning.
+
+        Write any other record, and start a burst if it is a warning.
+        """
         text = _CLIENT_NAME.sub("", record.getMessage())
         if text in self._bursts:
             _, count = self._bursts[text]
@@ -99,7 +103,7 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
 
 
 class _CurrentStderr:
-    """Writes to what sys.stderr is at that moment, because a command may replace it with a background writer."""
+    """Writes to the current sys.stderr, because a command may replace it with a background writer."""
 
     def write(self, text: str) -> int:
         return sys.stderr.write(text)
@@ -109,9 +113,9 @@ class _CurrentStderr:
 
 
 def start_logging(handler: logging.Handler, level: str) -> None:
-    """Send the process's log to the handler, from this level up.
+    """Send the process's log records of this level and above to the handler.
 
-    Only redpaxos logs at the debug level. Other libraries may show commands and their arguments there.
+    Only redpaxos logs at the debug level, because other libraries may log commands and their arguments there.
     """
     number = logging.getLevelNamesMapping()[level.upper()]
     handler.setLevel(number)
@@ -122,7 +126,7 @@ def start_logging(handler: logging.Handler, level: str) -> None:
 
 @contextmanager
 def client_log(level: str) -> Iterator[None]:
-    """Write the log of a client command to standard error, from this level up."""
+    """Write a client command's log records of this level and above to standard error."""
     logger = logging.getLogger("redpaxos")
     former_level = logger.level
     handler = FoldingHandler(cast(TextIO, _CurrentStderr()))

@@ -1,6 +1,6 @@
-"""What several commands share: options and synonyms.
+"""Options and synonyms shared by several commands.
 
-An option's value comes from the command line, the environment, the file or the default, in this order.
+An option's value comes from the command line, the environment, the configuration file or the default, in that order.
 """
 
 import functools
@@ -24,20 +24,20 @@ if TYPE_CHECKING:
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
-# The last revision or slot that fits into a message. It is not imported from paxos.ballot, so that `--help` is quick.
+# The last revision or slot that fits into a message. It is not imported from paxos.ballot, so that `--help` is fast.
 _LAST_REVISION = 2**62 - 2
-# Longer time-outs are cut to this, so that every clock can add them.
+# Longer timeouts are capped at this value, so that adding them to a clock cannot overflow.
 _LONGEST_SECONDS = 1e9
-# Without --timeout, a command waits at least this long for a connection that is under way.
+# Without --timeout, a command waits at least this long for a connection attempt to complete.
 _CONNECT_SECONDS = 10.0
 _DEFAULT_REDIS = "redis://localhost:6379"
 # Keys of click's `Context.meta`: the settings of the configuration file, its path, and connect_timeout_option's value.
 _SETTINGS = "redpaxos.settings"
 _FILE = "redpaxos.file"
 _CONNECT = "redpaxos.connect"
-# Keys of the file whose parameter has another name: `name` is the node's, and not the NAME that some commands take.
+# File keys whose parameter has a different name. `name` is the node's name, not the NAME argument of some commands.
 _ARGUMENTS = {"name": "node_name", "cluster": "cluster_name", "output": "as_json"}
-# Options that take a list with commas, and may be repeated.
+# Options that take a comma-separated list, and may be repeated.
 _COMMA_LISTS = ("members", "roles", "machines")
 _LOG_LEVELS = ("debug", "info", "warning", "error", "critical")
 # `--help` lists only the names on the right.
@@ -48,7 +48,7 @@ class Cluster(NamedTuple):
     """The name of a cluster, and how to reach it."""
 
     name: str
-    redis: tuple[str, ...]  # Each is a URL, or several with spaces between them.
+    redis: tuple[str, ...]  # Each is a URL, or several separated by spaces.
     secret: bytes
     secret_file: str = ""
     config_file: str = ""
@@ -57,7 +57,7 @@ class Cluster(NamedTuple):
     second_secret_file: str = ""
     credentials_file: str = ""
     credentials_command: str = ""
-    wait_seconds: float = 0.0  # How long the command waits for a connection that is under way.
+    wait_seconds: float = 0.0  # How long to wait for a connection attempt to complete.
 
     def __repr__(self) -> str:
         """Omit the secrets and the URLs, which may contain passwords."""
@@ -65,13 +65,13 @@ class Cluster(NamedTuple):
 
     @property
     def servers(self) -> "Servers":
-        """The URLs, with the source of their login if there is one."""
+        """The URLs, with the source of their credentials if there is one."""
         from redpaxos.config import servers_in
 
         return servers_in(self._asdict(), self.redis)
 
     def open_transport(self) -> "ServerTransport":
-        """Return a transport that is connected. Raises NotDoneError if Redis is unreachable."""
+        """Return a connected transport. Raises NotDoneError if Redis is unreachable."""
         from redpaxos.transport.open import open_transport
 
         quieten_transport()
@@ -85,7 +85,7 @@ class Cluster(NamedTuple):
     def connect(self) -> "Client":
         """Return a client of the cluster.
 
-        Raises NotDoneError at once if Redis is unreachable, so that callers decide whether to wait.
+        Raises NotDoneError immediately if Redis is unreachable, so that callers decide whether to wait.
         """
         from redpaxos.channels.names import check_name
         from redpaxos.client import Client
@@ -102,13 +102,13 @@ class Cluster(NamedTuple):
             is_unreachable = isinstance(error, TransportDownError)
             raise NotDoneError(self._with_advice(str(error)) if is_unreachable else str(error)) from error
         except BaseException:
-            # No client owns the transport yet, so it has to be closed here, also after Ctrl-C.
+            # No client owns the transport yet, so close it here, even after Ctrl-C.
             transport.close()
             raise
 
     def _with_advice(self, problem: str) -> str:
-        """Return why Redis is unreachable, with advice if the problem has none."""
-        # Advice comes after a semicolon, and a failed login explains itself.
+        """Return why Redis is unreachable, and add advice if the message has none."""
+        # Advice follows a semicolon, and an authentication error needs none.
         if "; " in problem or ": the login " in problem:
             return problem
         advice = "check that Redis is running at that address (--redis)"
@@ -120,7 +120,7 @@ class Cluster(NamedTuple):
 
 
 class Text(click.types.StringParamType):
-    """Text that can be sent: arguments from a shell may be invalid UTF-8."""
+    """Text that is valid UTF-8, which shell arguments need not be."""
 
     name = "text"
 
@@ -140,10 +140,10 @@ class Text(click.types.StringParamType):
 
 
 class Name(Text):
-    """A name that all who use it have to write alike, such as that of a lock."""
+    """A name that all its users must spell identically, such as a lock name."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Return the name, or fail if it has a byte order mark or a Windows line end."""
+        """Return the name, or fail if it has a byte order mark or a Windows line ending."""
         text = super().convert(value, param, ctx)
         if text != trimmed(text):
             self.fail(
@@ -158,17 +158,17 @@ class Urls(click.types.StringParamType):
     """The URLs of servers."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
-        """Return the variable as a whole. The transport splits it, since a space may also be a part of a URL."""
+        """Return the variable unsplit. The transport splits it, since a URL may also contain a space."""
         return [rv]
 
 
 class FilePath(click.types.StringParamType):
-    """A path, in which a ~ that no shell has replaced means the home directory."""
+    """A path in which an unexpanded ~ means the home directory."""
 
     name = "path"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Return the path."""
+        """Return the path with ~ expanded."""
         from redpaxos.config import expand_home
 
         return expand_home(super().convert(value, param, ctx))
@@ -179,14 +179,14 @@ class FilePath(click.types.StringParamType):
 
 
 class Position(click.types.IntParamType):
-    """A place in the log or in the store's history: the number of a slot or of a revision."""
+    """A slot number or a revision: a position in the log or in the store's history."""
 
     def __init__(self, name: str = "revision", *, first: int = 1) -> None:
         self.name = name
         self._first = first
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        """Return the number, or fail if nothing can have it."""
+        """Return the number, or fail if it is out of range."""
         number: int = super().convert(value, param, ctx)
         if not self._first <= number <= _LAST_REVISION:
             self.fail(f"{number} is not a {self.name}: use {self._first} to {_LAST_REVISION}", param, ctx)
@@ -216,12 +216,12 @@ class Seconds(click.types.FloatParamType):
 
 
 class LogLevel(click.types.StringParamType):
-    """The name of a log level, in any case."""
+    """A case-insensitive log level name."""
 
     name = "level"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        """Return the name as Python's logging knows it, in lower case. etcd's `warn` is accepted too."""
+        """Return the lower-case name of the Python logging level. etcd's `warn` is accepted too."""
         level = str(value).lower()
         if level not in (*_LOG_LEVELS, "warn"):
             self.fail(f"{value!r} is not one of {', '.join(_LOG_LEVELS)}", param, ctx)
@@ -237,7 +237,7 @@ def quieten_transport() -> None:
 
 
 def env_option(*names: str, **attributes: Any) -> Callable[[Command], Command]:
-    """Declare an option that a variable can set too: REDPAXOS_DATA_DIR for --data-dir.
+    """Declare an option with an environment variable, such as REDPAXOS_DATA_DIR for --data-dir.
 
     The help shows the variable and any default.
     """
@@ -282,7 +282,7 @@ def with_cluster(command: Command) -> Command:
     @config_option
     @functools.wraps(command)
     def wrapped(*args: Any, cluster_name: str, cluster_id: str, redis: tuple[str, ...], **options: Any) -> Any:
-        """Take the cluster's options out of the arguments, and call the command with one Cluster in their place."""
+        """Replace the cluster's options with a single Cluster argument, and call the command."""
         secret_file = options.pop("secret_file")
         second_secret_file = options.pop("second_secret_file")
         cluster = Cluster(
@@ -304,10 +304,10 @@ def with_cluster(command: Command) -> Command:
 
 
 def _wait_seconds(timeout: float | None) -> float:
-    """Return how long to wait for a connection that is under way, which may include a slow login command."""
+    """Return how long to wait for a connection attempt, which may include a slow credentials command."""
     context = click.get_current_context()
     seconds: float = timeout or context.meta.get(_CONNECT, 0.0)
-    # A short default, as that of `status`, is meant for the answers of nodes.
+    # A short default timeout, like that of `status`, is meant only for node responses.
     is_default = context.get_parameter_source("timeout") is ParameterSource.DEFAULT
     return max(seconds, _CONNECT_SECONDS) if is_default else seconds
 
@@ -327,7 +327,7 @@ def credentials_options(command: Command) -> Command:
 
 
 def config_option(command: Command) -> Command:
-    """Add --config, whose file gives the values that neither the command line nor the environment has."""
+    """Add --config, whose file supplies the values that neither the command line nor the environment sets."""
     return env_option(
         "--config",
         type=FilePath(),
@@ -358,7 +358,7 @@ def timeout_option(default_seconds: float) -> Callable[[Command], Command]:
 
 
 def connect_timeout_option(command: Command) -> Command:
-    """Add --timeout to a command that runs until Ctrl-C. It is a part of the argument `cluster`."""
+    """Add --timeout to a command that runs until Ctrl-C. The value is passed in the `cluster` argument."""
     return env_option(
         "--timeout",
         type=Seconds(),
@@ -421,7 +421,7 @@ def _load_config(context: click.Context, parameter: click.Parameter, value: str 
 
 
 def place_in_file(error: click.BadParameter) -> str:
-    """Return the configuration file, key and value that caused this error; empty if the value is from elsewhere."""
+    """Return the configuration file, key and value that caused this error, or "" if the value is from elsewhere."""
     context = error.ctx
     parameter = error.param
     if context is None or parameter is None or parameter.name is None:
@@ -437,7 +437,7 @@ def place_in_file(error: click.BadParameter) -> str:
 
 
 def _read_secret(file: str | None, option: str) -> bytes:
-    """Return the secret in the file that this option names; empty without a file. A bad file is a usage error."""
+    """Return the secret in the option's file, or b"" without a file. A bad file is a usage error."""
     if file is None:
         return b""
     from redpaxos.config import read_secret
@@ -450,7 +450,7 @@ def _read_secret(file: str | None, option: str) -> bytes:
 
 
 class SynonymGroup(click.Group):
-    """A group that also understands the words of etcdctl and redis-cli, such as `kv set` for `kv put`."""
+    """A group that also accepts the command names of etcdctl and redis-cli, such as `kv set` for `kv put`."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Return the command with this name or synonym."""
@@ -459,7 +459,7 @@ class SynonymGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Return the command with its own name instead of the synonym, because click names variables after it."""
+        """Return the command's real name instead of the synonym, because click derives variable names from it."""
         _, command, rest = super().resolve_command(ctx, args)
         name = None if command is None else command.name
         return name, command, rest

@@ -1,6 +1,6 @@
 """Print results as text or as one JSON object per line.
 
-Any client may have chosen a name, an id or a value, so text is escaped here, and commands pass it as it is.
+Names, ids and values come from arbitrary clients, so this module escapes all text. Commands pass it in unescaped.
 """
 
 import re
@@ -24,12 +24,12 @@ _CONTROLS = re.compile(rb"\x7f|\xc2[\x80-\x9f]")
 
 
 def print_line(*parts: Part, err: bool = False) -> None:
-    """Print one line, with escapes for what would control the terminal or begin another line."""
+    """Print one line, with terminal control characters and line breaks escaped."""
     _print_text("".join(printable(part) if isinstance(part, str) else _styled(*part) for part in parts), err=err)
 
 
 def _print_text(text: str, *, err: bool = False) -> None:
-    """Print text, if necessary with escapes for what the locale's encoding lacks."""
+    """Print text, escaping it if the locale's encoding cannot represent it."""
     try:
         click.echo(text, err=err)
     except UnicodeEncodeError:
@@ -42,9 +42,9 @@ def _styled(text: str, style: str) -> str:
 
 
 def print_raw(value: bytes, *, ends_line: bool) -> None:
-    """Print a value byte for byte, and with `ends_line` a line feed after it.
+    """Print a value byte for byte, followed by a newline if `ends_line` is set.
 
-    A terminal always gets that line feed, and escapes for all control characters but line feeds and tabs.
+    On a terminal the newline is always added, and control characters other than newlines and tabs are escaped.
     """
     if sys.stdout.isatty():
         _print_text(printable(value.decode(errors="backslashreplace").replace("\r\n", "\n"), keep="\n\t"))
@@ -91,7 +91,7 @@ def print_entry(group: str, entry: "Entry", *, as_json: bool) -> None:
 
 
 def numbered(number: int) -> Part:
-    """Return the beginning of a line about a revision or a slot."""
+    """Return the prefix of a line about a revision or a slot."""
     return f"{number:>6}  ", "cyan"
 
 
@@ -116,9 +116,9 @@ def print_result(record: Any, text: str, *, as_json: bool) -> None:
 
 
 def _print_json_text(text: bytes) -> None:
-    """Print JSON with spaces for its line ends, which are never inside a string.
+    """Print JSON on one line, replacing its line breaks, which are never inside a string, with spaces.
 
-    A terminal gets JSON's escapes for control characters.
+    On a terminal, control characters are replaced with JSON escapes.
     """
     if sys.stdout.isatty():
         # In UTF-8, the last byte of each of these characters is its code point.

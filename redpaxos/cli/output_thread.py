@@ -1,7 +1,6 @@
-"""Write standard output and standard error on threads of their own, so that nothing else waits for their readers.
+"""Write standard output and standard error on background threads, so that a slow reader blocks nothing else.
 
-A log service may be away, and a terminal may be stopped. All the same a node has to vote, and `lock run` has to keep
-its lock.
+A log service may be down, or a terminal may be suspended. A node must still vote, and `lock run` must keep its lock.
 """
 
 import atexit
@@ -16,17 +15,17 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
-# With this many writes waiting, further ones are dropped.
+# Once this many writes are queued, further ones are dropped.
 _WAITING_COUNT = 10_000
 _PAUSE_SECONDS = 0.05
-# How long the end of the process waits for output that is not written yet.
+# How long the process waits at exit for unwritten output.
 _EXIT_SECONDS = 0.5
 
 
 def write_in_background() -> None:
     """Write the output of this process in the background from now on.
 
-    Streams without a file, as in tests, stay as they are.
+    Streams without a file descriptor, as in tests, are left unchanged.
     """
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
@@ -40,12 +39,12 @@ def write_in_background() -> None:
 
 
 class BackgroundFile(io.RawIOBase):
-    """A file that never keeps its writers waiting. It drops and counts what comes while too much is waiting."""
+    """A file whose writes never block. While its queue is full, it drops and counts new writes."""
 
     def __init__(self, descriptor: int) -> None:
         super().__init__()
         self._descriptor = descriptor
-        # What waits to be written, most often a line each. None ends the thread.
+        # Queued writes, usually one line each. None stops the thread.
         self._waiting: SimpleQueue[bytes | None] = SimpleQueue()
         self._dropped_count = 0
         self._thread = threading.Thread(target=self._write_waiting, name="redpaxos-output", daemon=True)
@@ -64,7 +63,7 @@ class BackgroundFile(io.RawIOBase):
         return True
 
     def write(self, part: "ReadableBuffer", /) -> int:
-        """Queue the bytes for the thread, or drop them if too much waits. Either way they count as written."""
+        """Queue the bytes, or drop them if the queue is full. Either way they are reported as written."""
         text = bytes(part)
         if self._waiting.qsize() >= _WAITING_COUNT:
             self._dropped_count += 1
@@ -78,12 +77,12 @@ class BackgroundFile(io.RawIOBase):
         return len(text)
 
     def finish(self) -> None:
-        """Wait until everything is written, but not for long."""
+        """Wait briefly for the queued output to be written."""
         self._waiting.put(None)
         self._thread.join(_EXIT_SECONDS)
 
     def _write_waiting(self) -> None:
-        """Write what waits, in order, until finish() is called. This runs on the thread of the file."""
+        """Write queued output in order until finish() is called. Runs on the background thread."""
         while (text := self._waiting.get()) is not None:
             while text:
                 try:
@@ -93,5 +92,5 @@ class BackgroundFile(io.RawIOBase):
                     # Another process that shares the file has made it non-blocking.
                     time.sleep(_PAUSE_SECONDS)
                 except OSError:
-                    # The reader has ended or the disk is full, which does not concern the writers.
+                    # The reader has exited or the disk is full. Neither may affect the writers.
                     break

@@ -1,6 +1,6 @@
 """Join the values of a repeated option, or warn that only the last is used.
 
-The last value of a single-value option counts, because scripts override an option by appending it.
+The last value of a single-value option wins, because scripts override an option by appending it.
 """
 
 from copy import copy
@@ -14,11 +14,11 @@ from redpaxos.cli.options import Seconds
 from redpaxos.support.text import DURATION_EXAMPLES
 
 JOINED = "redpaxos.joined"
-"""The key in click's `Context.meta` of the lists that were overridden: by option, the names of all its flags."""
+"""The key in click's `Context.meta` that maps each overridden list option to the names from all its flags."""
 
 
 class CheckedCommand(click.Command):
-    """A command that warns of each value that a repeated option drops. Every command has this class."""
+    """A command that warns when a repeated option drops a value. Every command uses this class."""
 
     def __init__(self, *args: Any, **attributes: Any) -> None:
         super().__init__(*args, **attributes)
@@ -27,7 +27,7 @@ class CheckedCommand(click.Command):
             self.epilog = f"A DURATION is a number of seconds, or has units: {DURATION_EXAMPLES}."
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the arguments, and warn. The warning shows no value, because one may contain a password."""
+        """Parse the arguments and print warnings. Warnings omit the values, which may contain a password."""
         rest = super().parse_args(ctx, list(args))
         if not ctx.resilient_parsing:  # Shell completion prints no warnings.
             merge_aliases(ctx)
@@ -37,7 +37,7 @@ class CheckedCommand(click.Command):
 
     def _overridden_options(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Return the long names of the single-value options that have different values in these arguments."""
-        # The parser keeps all values only of an option with `multiple`, so parse again with such copies.
+        # The parser keeps every value only for options with `multiple`, so parse again with copies that have it.
         parameters = [copy(parameter) for parameter in self.params]
         options = [parameter for parameter in parameters if isinstance(parameter, click.Option)]
         single = [option for option in options if not (option.multiple or option.is_flag)]
@@ -48,10 +48,11 @@ class CheckedCommand(click.Command):
 
 
 def split_names(context: click.Context, parameter: click.Parameter, value: tuple[str, ...]) -> tuple[str, ...]:
-    """Split each list of names at its commas, and join the lists, unless the last one overrides the others.
+    """Split each comma-separated list of names and join the lists, unless the last one overrides the others.
 
-    It does if it repeats a name of every earlier list: a script overrides an option by appending it, while the parts
-    of one list have different names. A duplicate within one list is likely a typo, and stays to be rejected.
+    The last list overrides if it repeats a name from every earlier list: scripts override an option by appending it,
+    whereas the parts of one list have distinct names. A duplicate within one list is probably a typo, so it is kept and
+    rejected later.
     """
     lists = [[name.strip() for name in text.split(",")] for text in value]
     names: list[str] = []

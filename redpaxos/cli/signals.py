@@ -4,5 +4,5 @@ import signal
 
 
 def available_signals(*names: str) -> tuple[signal.Signals, ...]:
-    """Return those of the named signals that this system has."""
+    """Return the named signals that exist on this system."""
     return tuple(getattr(signal, name) for name in names if hasattr(signal, name))

@@ -2,7 +2,7 @@
 
 As text, operations of the key-value store look like arguments of `redpaxos kv`; as JSON, like operations of `kv txn`.
 
-The log does not name a session's number where it is opened: the nth session that is opened has the number n. The
+The action that opens a session does not contain its number: the nth session opened gets number n. The
 *machine* of an operation is the state machine that executes it.
 """
 
@@ -23,7 +23,7 @@ from redpaxos.rpc.log_reader import LoggedCommand, LoggedSlot
 
 
 class SlotPrinter:
-    """Prints slots in order, and numbers sessions as long as it has seen the opening of every one."""
+    """Prints slots in order, and numbers sessions as long as it has seen all of them being opened."""
 
     def __init__(self, first_slot: int, *, as_json: bool) -> None:
         self._as_json = as_json
@@ -33,7 +33,7 @@ class SlotPrinter:
 
     def show(self, logged: LoggedSlot) -> None:
         """Print every action in a slot."""
-        if logged.slot != self._next_slot:  # The slots between are truncated, and may have opened sessions.
+        if logged.slot != self._next_slot:  # The skipped slots are truncated, and may have opened sessions.
             self._opened_count = None
         self._next_slot = logged.slot + 1
         for record in self._records(logged):
@@ -46,14 +46,14 @@ class SlotPrinter:
     def _records(self, logged: LoggedSlot) -> Iterator[dict[str, Any]]:
         """Yield a record for each action in a slot, with the keys that `-o json` prints."""
         if not logged.actions:
-            # Not only a filled gap: the turn to a release, and the start and end of times to live, show like this too.
+            # Besides filled gaps, this also covers upgrade finalization and the start and expiry of TTLs.
             yield {"kind": "noop"}
         for action in logged.actions:
             match action:
                 case LoggedCommand(revision, command_id, value):
                     yield {
                         "kind": "value",
-                        "revision": revision or None,  # A repeated or refused command got none.
+                        "revision": revision or None,  # A duplicate or rejected command has none.
                         "id": command_id or None,
                         "value": msgspec.Raw(value),
                     }
@@ -73,8 +73,7 @@ class SlotPrinter:
                 case Operations():
                     yield from _operations(action)
                 case DigestRequest():
-                    # In an audit, the replicas compare digests of their state. The finding is the digest that most of
-                    # them had.
+                    # In an audit, the replicas compare digests of their state. The finding is the majority's digest.
                     yield {"kind": "audit"}
                 case MajorityDigest(audited_slot, digest):
                     yield {"kind": "finding", "audited_slot": audited_slot, "digest": digest}
@@ -83,7 +82,7 @@ class SlotPrinter:
 
 
 def describe_operation(machine: str, body: bytes) -> str:
-    """Return an operation in the words of `log slots`."""
+    """Format an operation as `log slots` prints it."""
     return _operation_text(machine, _command(machine, body))
 
 
@@ -91,14 +90,14 @@ def _operation_text(machine: str, command: Any) -> str:
     """Return the text of an operation that _command() has decoded."""
     if machine == kv.KEY_VALUE:
         return _arguments(command)
-    # A body that is no text may be the call of a method of a replicated class, which is then shown as that call.
+    # A binary body may be a method call on a replicated class, in which case it is shown as that call.
     call = None if isinstance(command, str) else describe_call(base64.b64decode(command["base64"]))
     return f"{machine}: {call or _as_text(command)}"
 
 
 def _operations(operations: Operations) -> Iterator[dict[str, Any]]:
     """Yield a record for each of a session's operations. One without a machine only keeps the session alive."""
-    # A session numbers its operations, and `operations.number` is that of the first one here.
+    # A session numbers its operations, and `operations.number` is the number of the first in this action.
     for number, body in enumerate(operations.bodies, operations.number):
         place = {"session": operations.session, "number": number}
         if operations.machine:
@@ -165,7 +164,7 @@ def _as_text(text: Any) -> str:
 def _command(machine: str, body: bytes) -> Any:
     """Return an operation as JSON: a list of words for the key-value store, and text for any other machine."""
     if machine == kv.KEY_VALUE:
-        # If it is malformed, every replica has refused it.
+        # If it is malformed, every replica rejected it.
         with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
             return _key_value_command(kv.command_decoder.decode(body))
     return _text_or_base64(body)

@@ -1,4 +1,4 @@
-"""Show the overview of a cluster in a terminal, again and again: `redpaxos status --watch`."""
+"""Show a continuously refreshed cluster overview in a terminal: `redpaxos status --watch`."""
 
 import time
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ from redpaxos.support.text import printable
 
 _PAUSE_SECONDS = 1.0
 _ROW_COUNT = 20
-# A smaller screen gets no notes, no table of the log, fewer columns, and only the last changes of leader.
+# A smaller screen gets no notes, no log table, fewer columns, and only the latest leader changes.
 _LARGE_WIDTH = 120
 _LARGE_HEIGHT = 40
 _WIDE_COLUMNS = ("release", "Redis")
@@ -25,7 +25,7 @@ _SMALL_CHANGE_COUNT = 3
 
 
 def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool) -> NoReturn:
-    """Draw the overview on the whole screen until Ctrl-C. Without a terminal, print one after the other."""
+    """Draw the overview full-screen until Ctrl-C. Without a terminal, print the overviews one after another."""
     console = Console()
     observer = Observer(cluster)
     fills_screen = console.is_terminal and not as_json
@@ -34,7 +34,7 @@ def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool
             try:
                 overview = observer.overview(client, timeout)
             except NotDoneError as error:
-                # The view goes on, with the error in place of the verdict, until the cluster answers again.
+                # Keep running, with the error in place of the health summary, until the cluster responds again.
                 overview = {
                     "cluster": cluster,
                     "healthy": False,
@@ -56,7 +56,7 @@ def watch_cluster(client: Client, cluster: str, timeout: float, *, as_json: bool
 
 
 def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableType]:
-    """Yield the parts of the screen from the top: the verdict, the facts, the warnings and the tables."""
+    """Yield the parts of the screen from the top: the health summary, the facts, the warnings and the tables."""
     is_writable = overview["healthy"] and not overview.get("full")
     yield _text(f"{overview['cluster']}: {overview['line']}", "bold green" if is_writable else "bold red")
     yield _text("; ".join((time.strftime("%X"), *overview["facts"])), "dim")
@@ -72,7 +72,7 @@ def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableTy
 
 
 def _table(found: dict[str, Any], *, is_small: bool) -> Table:
-    """Draw one table of the overview. On a small screen, cut it short to leave room for the locks, which come last."""
+    """Draw one table of the overview. On a small screen, truncate it to leave room for the locks, which come last."""
     places = [place for place, column in enumerate(found["columns"]) if not (is_small and column in _WIDE_COLUMNS)]
     table = Table(*(found["columns"][place] for place in places), box=None, pad_edge=False, header_style="dim")
     is_of_leader_changes = "why" in found["columns"]
@@ -83,5 +83,5 @@ def _table(found: dict[str, Any], *, is_small: bool) -> Table:
 
 
 def _text(text: str, style: str = "", *, no_wrap: bool = False) -> Text:
-    """Return text that neither rich nor the terminal takes for a command."""
+    """Return literal text, which neither rich nor the terminal interprets."""
     return Text(printable(text), style, no_wrap=no_wrap)

@@ -1,4 +1,4 @@
-"""Print the events of `redpaxos trace` as they come, and say on standard error what the trace misses."""
+"""Print the events of `redpaxos trace` as they arrive, and report gaps in the trace on standard error."""
 
 import select
 import sys
@@ -21,15 +21,15 @@ from redpaxos.tracing.listener import Listener
 from redpaxos.transport.base import ServerTransport
 
 _CHECK_SECONDS = 0.25
-# If no node is heard for this long after the start, the trace says so.
+# Print a notice if no node sends anything for this long after the start.
 _SILENT_SECONDS = 3.0
-# A ladder's columns depend on all its rows. So each ladder has the events up to a pause, or this many.
+# A sequence diagram's columns depend on all its rows, so each diagram ends at a pause or after this many events.
 _PAUSE_SECONDS = 0.5
 _ROW_COUNT = 40
 
 
 class Selection(NamedTuple):
-    """Which events the user wants to see."""
+    """The user's event filters."""
 
     decree: str | None = None
     slot: int | None = None
@@ -37,7 +37,7 @@ class Selection(NamedTuple):
     heartbeats: bool = False
 
     def takes(self, event: ProtocolEvent) -> bool:
-        """Return whether the event passes every option. A message to all acceptors, say, counts as one to each node."""
+        """Return whether the event passes every filter. A broadcast counts as a message to each node."""
         if event.kind in HEARTBEATS and not self.heartbeats:
             return False
         if self.decree is not None and event.group != decree_group(self.decree):
@@ -60,7 +60,7 @@ def print_trace(
     secret = secret_in({"secret": cluster.secret, "second_secret": cluster.second_secret})
     with closing(cluster.open_transport()) as transport:
         decoder = EventDecoder(cluster.name, secret, cluster.id, describe_operation)
-        # Only a whole heartbeat shows its ballot, and its cluster's id.
+        # Only a full heartbeat includes its ballot and cluster id.
         listener = Listener(transport, channels, decoder, asks=selection.heartbeats or bool(cluster.id))
         say(f"tracing cluster {cluster.name}")
         events = _selected(listener, _Notices(cluster.name, transport, listener), selection, count)
@@ -77,7 +77,7 @@ def print_trace(
 def _selected(
     listener: Listener, notices: "_Notices", selection: Selection, count: int | None
 ) -> Iterator[ProtocolEvent | None]:
-    """Yield the selected events, up to `count`. Also yield None a few times a second, so that a pause shows."""
+    """Yield the selected events, up to `count`. Also yield None a few times a second, to reveal pauses."""
     taken_count = 0
     check_at = 0.0
     while True:
@@ -95,9 +95,9 @@ def _selected(
 
 
 def _print_ladders(events: Iterator[ProtocolEvent | None], decoder: EventDecoder) -> None:
-    """Collect events, and print them as a ladder when it is full, at a pause, and at the end.
+    """Collect events, and print a sequence diagram when it is full, at a pause, and at the end.
 
-    None among the events only gives a chance to notice a pause.
+    A None among the events is only an opportunity to detect a pause.
     """
     rows: list[ProtocolEvent] = []
 
@@ -125,18 +125,18 @@ def _print_ladders(events: Iterator[ProtocolEvent | None], decoder: EventDecoder
 
 
 def _check_reader() -> None:
-    """Raise BrokenPipeError if the output's reader has ended, so that `trace | head` ends in an idle cluster too."""
-    if not hasattr(select, "poll"):  # On Windows, only the next write finds out.
+    """Raise BrokenPipeError if the output's reader has exited, so that `trace | head` ends on an idle cluster."""
+    if not hasattr(select, "poll"):  # On Windows, only the next write detects it.
         return
     output = select.poll()
-    with suppress(OSError, ValueError):  # The output may be no file.
-        output.register(sys.stdout.fileno(), 0)  # It asks for no event, as poll() always reports errors and hang-ups.
+    with suppress(OSError, ValueError):  # The output may not be a file.
+        output.register(sys.stdout.fileno(), 0)  # No events: poll() always reports errors and hangups.
     if any(state & (select.POLLERR | select.POLLHUP) for _, state in output.poll(0)):
         raise BrokenPipeError
 
 
 class _Notices:
-    """Says why events may be missing, each reason once for each time that it arises."""
+    """Reports why events may be missing, once per occurrence of each reason."""
 
     def __init__(self, cluster: str, transport: ServerTransport, listener: Listener) -> None:
         self._cluster = cluster
@@ -148,11 +148,11 @@ class _Notices:
         self._gap_count = 0
 
     def say_news(self) -> None:
-        """Say what has changed since the last call."""
+        """Report what has changed since the last call."""
         listener = self._listener
         stats = self._transport.stats()
         problems = {kind: f"skipping frames ({example}){_advice(kind)}" for kind, example in listener.refusals.items()}
-        # The audience EVERYONE is the set of all nodes that were heard so far.
+        # The EVERYONE audience is the set of all nodes seen so far.
         has_heard_nothing = not problems and not listener.decoder.audiences[EVERYONE]
         if not stats.connected:
             problems["connection"] = f"{stats.problem}; trying again"
@@ -162,7 +162,7 @@ class _Notices:
             )
         for kind in problems.keys() - self._said:
             say(problems[kind])
-        if stats.gaps > self._gap_count:  # A gap is a subscription that Redis has confirmed again.
+        if stats.gaps > self._gap_count:  # Each resubscription counts as a gap.
             say("connected again; messages in between may be missing")
         dropped_count = listener.dropped_count
         if dropped_count > self._dropped_count:

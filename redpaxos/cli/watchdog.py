@@ -1,4 +1,4 @@
-"""Notice when the command of `lock run --watchdog` hangs."""
+"""Detect when the command of `lock run --watchdog` hangs."""
 
 import math
 import os
@@ -11,17 +11,17 @@ import click
 
 
 class Watchdog:
-    """Tells for how long a command may still be silent, inside a `with` statement. Without `seconds`, for ever.
+    """A context manager that tracks a command's heartbeats. Without `seconds`, it never expires.
 
-    The command has to touch a file from time to time, as a sign of life: touch "$REDPAXOS_WATCHDOG_FILE".
+    The command sends a heartbeat by touching a file: touch "$REDPAXOS_WATCHDOG_FILE".
     """
 
     def __init__(self, seconds: float | None = None) -> None:
         self.seconds = math.inf if seconds is None else seconds
         self._directory: tempfile.TemporaryDirectory[str] | None = None
         self._file = ""
-        self._touched_at = 0.0  # By the wall clock; 0 before the first sign.
-        # By the monotonic clock: when the command last gave a sign, and when the file was last looked at.
+        self._touched_at = 0.0  # Wall-clock time; 0 before the first heartbeat.
+        # The monotonic times of the command's last heartbeat, and of the last check of the file.
         self._last_sign = 0.0
         self._last_look = 0.0
 
@@ -41,19 +41,19 @@ class Watchdog:
             self._directory.cleanup()
 
     def start(self) -> dict[str, str]:
-        """Count from now, and return the environment variable that the command needs."""
+        """Start the timer, and return the environment variable that the command needs."""
         self._last_sign = time.monotonic()
         self._last_look = self._last_sign
         return {"REDPAXOS_WATCHDOG_FILE": self._file} if self._file else {}
 
     def seconds_left(self) -> float:
-        """Return for how long the command may still be silent."""
+        """Return the time until the watchdog expires."""
         now = time.monotonic()
         with suppress(FileNotFoundError):  # The command has not touched the file yet, or there is no watchdog.
             touched_at = os.stat(self._file).st_mtime
             if touched_at != self._touched_at:
-                # The file's time is by the wall clock, which may have been set since. So the sign is kept between the
-                # last look and this one, when it must have come.
+                # The file's mtime is wall-clock time, and the clock may have been changed since. Clamp the heartbeat to
+                # the interval between the last check and this one, in which it must have occurred.
                 age_seconds = time.time() - touched_at
                 self._last_sign = min(now, max(self._last_look, now - age_seconds))
                 self._touched_at = touched_at

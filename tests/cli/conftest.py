@@ -87,7 +87,7 @@ def cluster(
 
 
 class Output:
-    """Reads what a process writes to one of its outputs, as it comes."""
+    """Reads one of a process's output streams as data arrives."""
 
     def __init__(self, pipe: IO[bytes]) -> None:
         self._pipe = pipe
@@ -103,7 +103,7 @@ class Output:
             return self._written.decode()
 
     def await_text(self, text: str) -> None:
-        """Wait until the process has written this text. Fail if it ends without it, or after a time-out."""
+        """Wait until the process has written this text. Fail if it exits first, or on a timeout."""
         with self._changed:
             self._changed.wait_for(lambda: self._has_ended or text in self.read_text(), DEADLINE_SECONDS)
             assert text in self.read_text(), f"{text!r} was not written: {self.read_text()}"
@@ -173,7 +173,7 @@ StartNode = Callable[..., NodeProcess]
 def start_node(redis_server: RedisServer, tmp_path: Path) -> Iterator[StartNode]:
     """Start nodes as processes, with disks of this test: start_node("n1", "--roles", "acceptor", cluster="other").
 
-    They are forks, which start sooner. With `is_fork=False` they start as users start them.
+    They are forked, which is faster. With `is_fork=False` they start the way users start them.
     """
     started: list[NodeProcess] = []
 
@@ -192,7 +192,7 @@ def start_node(redis_server: RedisServer, tmp_path: Path) -> Iterator[StartNode]
 def lines_of(result: Result) -> list[dict[str, Any]]:
     """Return the JSON objects that a command printed, one per line.
 
-    Long numbers are cut, since Python refuses to convert them.
+    Long numbers are truncated, since Python refuses to convert them.
     """
     return [json.loads(line, parse_int=lambda digits: int(digits[:4000])) for line in result.stdout.splitlines()]
 

@@ -63,7 +63,7 @@ def data_in(file):
 
 @pytest.mark.slow
 def test_data_outlives_an_interrupted_restore_and_the_loss_of_two_nodes(start, tmp_path):
-    """Starts two clusters, and waits in vain for a quorum."""
+    """Starts two clusters, and times out waiting for a quorum."""
     nodes, client, run = start("first", ("n1", "n2", "n3"))
     with patch.object(restore, "_verify", side_effect=NotDoneError("no answer")):
         assert run("restore", FORMAT_1).exit_code == 5
@@ -110,7 +110,7 @@ def test_data_outlives_an_interrupted_restore_and_the_loss_of_two_nodes(start, t
     assert "other data (another backup, keys, log entries, decrees)" in said(run("restore", FORMAT_1))
 
 
-def test_a_survivor_gives_what_it_learned_or_else_voted_for_and_names_other_machines(redpaxos, redis_server, tmp_path):
+def test_a_survivor_saves_learned_or_voted_values_and_names_omitted_machines(redpaxos, redis_server, tmp_path):
     stores = {store: admitted(MemoryStorage("alone", "n1")) for store in ("acceptor", "log")}
     stores["acceptor"].write([Voted(f"decree:{name}", 0, FIRST, batch(RED)) for name in "ab"], sync=True)
     stores["log"].write(
@@ -138,8 +138,8 @@ def test_a_survivor_gives_what_it_learned_or_else_voted_for_and_names_other_mach
     assert decrees == [(RED.id, True), (BLUE.id, False), (BLUE.id, False)]
 
 
-def test_the_comparison_finds_what_a_client_decided_meanwhile(start):
-    """Starts a node as a process, and waits until its cluster has turned."""
+def test_verification_detects_a_decree_that_a_client_decided_meanwhile(start):
+    """Starts a node as a process, and waits until its cluster has finalized its version."""
     _, client, run = start("meddled")
     with patch("redpaxos.admin.backup.restore._Loader._load_log", side_effect=NotDoneError("no answer")):
         run("restore", FORMAT_1)
@@ -147,8 +147,8 @@ def test_the_comparison_finds_what_a_client_decided_meanwhile(start):
     assert "differs from the backup at decree 'primary'" in said(run("restore", FORMAT_1))
 
 
-def test_keys_end_that_were_written_with_a_ttl(start):
-    """Starts a node as a process, and waits until its cluster has turned."""
+def test_keys_written_with_a_ttl_expire(start):
+    """Starts a node as a process, and waits until its cluster has finalized its version."""
     _, client, run = start("ttl")
     run("kv", "put", "a", "1", "--ttl", 0.05)
     run("kv", "cas", "b", "1", "--revision", 0, "--ttl", 0.05)
@@ -165,7 +165,7 @@ def test_keys_end_that_were_written_with_a_ttl(start):
 
 
 @pytest.mark.slow
-def test_a_backup_goes_through_a_pipe_and_the_restore_names_the_cluster_that_still_answers(start, tmp_path):
+def test_a_backup_can_be_piped_and_the_restore_warns_that_the_original_cluster_is_running(start, tmp_path):
     """Starts three clusters."""
     nodes, client, run = start("original")
     client.kv.put("order", "paid")
@@ -178,7 +178,7 @@ def test_a_backup_goes_through_a_pipe_and_the_restore_names_the_cluster_that_sti
     _, rehearsal, run = start("rehearsal")
     restored = run("restore", "-", input=piped.stdout_bytes)
     assert (restored.exit_code, rehearsal.kv.get("order").value) == (0, b"paid")
-    # The question waits a second for its answers, which a busy node may miss.
+    # The check waits one second for responses, which a busy node may miss.
     eventually(lambda: "cluster original is still running (n1)" in run("restore", "-", input=piped.stdout_bytes).stderr)
 
     nodes.kill("n1")

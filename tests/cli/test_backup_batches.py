@@ -78,7 +78,7 @@ def test_a_backup_has_every_entry_with_its_id_and_count(saved, kind):
 
 
 @pytest.mark.parametrize(("kind", "batch_bytes"), [("online", 64 * 1024), ("offline", 1024)])
-def test_a_retry_after_an_interrupted_restore_is_a_repeat(saved, redis_server, tmp_path, kind, batch_bytes):
+def test_a_retry_after_an_interrupted_restore_is_a_duplicate(saved, redis_server, tmp_path, kind, batch_bytes):
     directory, revisions = saved
 
     def fail_midway(client, node, request, timeout):

@@ -68,13 +68,13 @@ def files_in(directory):
     }
 
 
-def test_the_newest_log_goes_on_with_the_votes_of_the_highest_ballot_up_to_a_gap(directory):
+def test_the_newest_log_is_rolled_forward_with_the_highest_ballot_votes_up_to_a_gap(directory):
     behind = directory(
         "n1", log=[], acceptor=[voted(0, GREEN), voted(1, BLUE, COMPETING_BALLOT), voted(2, RED), voted(4, GREEN)]
     )
     ahead = directory("n2", log=[learned(0, RED)], acceptor=[voted(1, GREEN)])
     for backup in (backup_of(behind, ahead), backup_of(ahead, behind)):
-        # Slot 2 repeats an id, and so gives no entry.
+        # Slot 2 repeats an id, so it produces no entry.
         assert [entry.id for entry in backup.records(EntryRecord)] == [RED.id, BLUE.id]
         header = backup.header
         assert (header.node, header.stopped_nodes, header.slot, header.unconfirmed_slot_count) == (
@@ -85,7 +85,7 @@ def test_the_newest_log_goes_on_with_the_votes_of_the_highest_ballot_up_to_a_gap
         )
 
 
-def test_votes_give_the_batches_whose_conditions_hold(directory):
+def test_votes_restore_the_batches_whose_conditions_hold(directory):
     appends = batch(
         Append("early", (b"0", b"0"), True, after="first"),
         Append("first", (b"1", b"2"), True, if_last_revision=0),
@@ -103,7 +103,7 @@ def test_votes_give_the_batches_whose_conditions_hold(directory):
 
 
 @pytest.mark.parametrize("make", [Command, lambda name, value: Append(name, (value,), True)], ids=["single", "batch"])
-def test_a_slot_that_only_one_node_has_purged_is_no_sign_of_another_cluster(directory, make):
+def test_a_slot_purged_on_only_one_node_does_not_indicate_a_foreign_cluster(directory, make):
     def log_with(*actions):
         upgrade = Learned(LOG, 0, FIRST, batch(Upgrade(APPEND_RELEASE)), 1, 0, ())
         return [upgrade, Learned(LOG, 1, FIRST, batch(*actions), 1, 1, (("a", 1),))]
@@ -115,7 +115,7 @@ def test_a_slot_that_only_one_node_has_purged_is_no_sign_of_another_cluster(dire
     assert (entry.id, entry.json) == ("a", trimmed_value(b"1").decode())
 
 
-def test_a_decree_is_forgotten_or_else_learned_or_else_has_its_latest_vote(directory):
+def test_a_forgotten_decree_overrides_a_learned_value_which_overrides_the_latest_vote(directory):
     first = directory("n1", acceptor=[voted(0, RED, COMPETING_BALLOT, f"decree:{name}") for name in "abc"])
     votes = [voted(0, BLUE, FIRST, f"decree:{name}") for name in "acd"] + [
         Promised("decree:a", FORGOTTEN),
@@ -128,7 +128,7 @@ def test_a_decree_is_forgotten_or_else_learned_or_else_has_its_latest_vote(direc
     assert found == [("a", "", False), ("b", BLUE.id, False), ("c", RED.id, True), ("d", BLUE.id, True)]
 
 
-def test_the_command_says_what_may_be_missing_and_keeps_a_later_file(directory, redpaxos, tmp_path):
+def test_the_command_reports_what_may_be_missing_and_keeps_a_newer_file(directory, redpaxos, tmp_path):
     behind, ahead = directory("n1", log=[]), directory("n2", log=[learned(0, RED)], acceptor=[voted(1, BLUE)])
     words = ("backup", str(tmp_path / "file"), "--cluster", "shop", "--data-dir", str(behind))
     missing, unconfirmed = json.loads(redpaxos(*words, "--data-dir", str(ahead), "-o", "json").stdout)["warnings"]
@@ -170,7 +170,7 @@ def test_the_backup_has_the_id_that_all_stores_have(directory):
         back_up_directories([first], "shop", io.BytesIO(), cluster_id=other)
 
 
-def test_directories_that_are_of_no_use_are_refused(directory, tmp_path):
+def test_unusable_directories_are_rejected(directory, tmp_path):
     good = directory("n1", log=[learned(0, RED)])
     with pytest.raises(RejectedError, match="has no redpaxos store"):
         backup_of(tmp_path)
@@ -185,7 +185,7 @@ def test_directories_that_are_of_no_use_are_refused(directory, tmp_path):
 
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_killed_and_banned_node_gives_what_the_running_one_gave_and_is_not_changed(redis_server, tmp_path):
+def test_a_killed_and_banned_node_yields_the_same_backup_as_when_running_and_is_not_modified(redis_server, tmp_path):
     """Starts a node as a process."""
     with Cluster(redis_server, tmp_path, ("n1",), "shop") as nodes, nodes.client() as client:
         nodes.start()

@@ -1,4 +1,4 @@
-"""The file of a backup: how it may come back, which file it replaces, and what a stopped backup leaves."""
+"""Backup files: accepted encodings, which files may be overwritten, and what an interrupted backup leaves behind."""
 
 import io
 import os
@@ -19,7 +19,7 @@ FORMAT_1 = Path(__file__).with_name("format-1.backup")
 SAVED = BackupFile(io.BytesIO(FORMAT_1.read_bytes()))
 ONE, OTHER = "1" * 16, "2" * 16
 
-# The command, with a backup that says when it has begun to write, and then waits for its input.
+# The command, with a backup that reports when it starts writing, and then waits for input.
 HELD_BACKUP = """
 import os, sys
 from redpaxos.admin.backup import directories, file
@@ -60,7 +60,7 @@ def test_a_file_is_read_however_it_was_saved(resave):
     assert content_of(BackupFile(io.BytesIO(resave(FORMAT_1.read_bytes())))) == content_of(SAVED)
 
 
-def test_a_key_keeps_what_looks_like_a_line_end(tmp_path):
+def test_a_key_keeps_characters_that_look_like_line_endings(tmp_path):
     key = KeyRecord("\ufeff a\r\nb\u2028\x85 ", b"\r\n", 1, 1, 1)
     write_file(tmp_path / "file", [SAVED.header, key, Summary()])
     with (tmp_path / "file").open("rb") as file:
@@ -86,13 +86,13 @@ def test_a_file_is_read_from_a_pipe():
         (lambda whole: whole.replace(b'"format":1,"release":2', b'"format":3,"release":7'), "written by release 7"),
     ],
 )
-def test_a_bad_file_is_refused_before_any_node_is_asked(redpaxos, tmp_path, spoil, text):
+def test_a_bad_file_is_rejected_before_any_node_is_contacted(redpaxos, tmp_path, spoil, text):
     (tmp_path / "bad").write_bytes(spoil(FORMAT_1.read_bytes()))
     result = redpaxos("restore", str(tmp_path / "bad"), "--cluster", "none", "--redis", f"unix://{tmp_path}/none")
     assert (result.exit_code, text in said(result)) == (3, True)
 
 
-def test_a_backup_that_fails_leaves_the_former_file(tmp_path):
+def test_a_failed_backup_keeps_the_previous_file(tmp_path):
     def records():
         yield Summary()
         raise OSError(28, "No space left on device")
@@ -116,26 +116,26 @@ def test_a_backup_that_fails_leaves_the_former_file(tmp_path):
         ({"format": 2, "machines": ("bank",)}, {}, "state machine .bank."),
     ],
 )
-def test_a_file_of_another_history_or_a_later_one_is_kept(tmp_path, former, new, why):
+def test_a_newer_file_or_one_from_another_history_is_kept(tmp_path, former, new, why):
     write_file(tmp_path / "file", [replace(SAVED.header, **former), SAVED.summary])
     with pytest.raises(RejectedError, match=f"is kept, because .*{why}"):
         check_replaceable(tmp_path / "file", replace(SAVED.header, **new), SAVED.summary)
 
 
-def test_a_file_with_more_decrees_is_later():
+def test_a_file_with_more_decrees_is_newer():
     with pytest.raises(RejectedError, match="it has 3 decrees, and the new backup only 0"):
         check_replaceable(FORMAT_1, SAVED.header, Summary())
 
 
 @pytest.mark.parametrize("length", [0, 300, None])
-def test_an_empty_file_or_an_earlier_backup_without_an_id_is_replaced_even_if_it_is_cut(tmp_path, length):
+def test_an_empty_file_or_an_older_backup_without_an_id_is_replaced_even_if_truncated(tmp_path, length):
     (file := tmp_path / "file").write_bytes(FORMAT_1.read_bytes()[:length])
     header = replace(SAVED.header, cluster_id=ONE)
     write_file(file, [header, SAVED.summary], lambda: check_replaceable(file, header, SAVED.summary))
     assert ONE in file.read_text()
 
 
-def test_a_file_that_is_no_backup_is_kept_even_if_it_appears_meanwhile(tmp_path):
+def test_a_file_that_is_not_a_backup_is_kept_even_if_it_appears_meanwhile(tmp_path):
     def records():
         yield SAVED.header
         file.write_bytes(b"\x1f\x8b compressed")
@@ -148,7 +148,7 @@ def test_a_file_that_is_no_backup_is_kept_even_if_it_appears_meanwhile(tmp_path)
 
 @pytest.mark.processes
 @pytest.mark.parametrize(("how", "left_count"), [(signal.SIGTERM, 0), (signal.SIGKILL, 1)])
-def test_a_stopped_backup_removes_its_part_or_the_next_one_does(tmp_path, how, left_count):
+def test_a_partial_file_is_removed_by_the_interrupted_backup_or_the_next_one(tmp_path, how, left_count):
     """Starts a process."""
     command = [sys.executable, "-c", HELD_BACKUP, str(tmp_path / "held")]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as held:

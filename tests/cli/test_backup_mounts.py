@@ -26,7 +26,7 @@ def is_complete(path):
 
 @pytest.fixture
 def fail_syncs(monkeypatch):
-    """Imitate macOS. Return a function that gives kinds of sync an error, and returns the list of attempted syncs."""
+    """Imitate macOS. Return a function that makes given sync calls fail, and returns the attempted syncs."""
 
     def fail(**errors):
         attempts = []
@@ -87,7 +87,7 @@ def test_a_backup_uses_the_strongest_sync_that_is_supported(fail_syncs, tmp_path
 
 
 @pytest.mark.parametrize("errors", [{"full": errno.EIO}, {"full": errno.ENOTSUP, "file": errno.ENOSPC}])
-def test_a_failed_sync_keeps_the_former_backup(fail_syncs, tmp_path, errors):
+def test_a_failed_sync_keeps_the_previous_backup(fail_syncs, tmp_path, errors):
     (tmp_path / "file").write_text("former")
     fail_syncs(**errors)
     with pytest.raises(NotDoneError, match="cannot write"):
@@ -109,7 +109,7 @@ def test_a_store_does_not_fall_back_to_a_weaker_sync(fail_syncs, tmp_path, kind)
         files.move_durably(tmp_path / "draft", tmp_path / "store")
 
 
-def test_a_backup_to_a_bucket_replaces_the_former_and_removes_what_a_killed_one_left(bucket):
+def test_a_backup_to_a_bucket_replaces_the_previous_one_and_cleans_up_after_a_killed_one(bucket):
     abandoned = bucket / ".redpaxos-backup-0.partial"
     abandoned.mkdir()
     (abandoned / "lock").write_text("locked")

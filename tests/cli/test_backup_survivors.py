@@ -1,4 +1,4 @@
-"""A backup of running nodes without a quorum has what the offline backup of their directories has."""
+"""A backup of running nodes without a quorum matches the offline backup of their directories."""
 
 import io
 from contextlib import ExitStack, closing
@@ -63,7 +63,7 @@ def test_a_restarted_survivor_saves_the_keys_and_entries_that_it_voted_for(survi
     assert "--data-dir" not in "".join(shortcomings(backup.header, backup.summary))
 
 
-def test_two_survivors_of_five_give_their_highest_votes(survivors, tmp_path):
+def test_two_survivors_of_five_contribute_their_highest_votes(survivors, tmp_path):
     first = [voted(0, GREEN), voted(1, BLUE, COMPETING_BALLOT), voted(0, GREEN, group="decree:a")]
     second = [
         voted(0, RED, COMPETING_BALLOT),

@@ -29,7 +29,7 @@ from tests.servers import RedisServer
 pytestmark = pytest.mark.server
 
 CHANNEL_KEYS = ["group", "slot", "revision", "id", "value", "ballot"]
-# By default, `status` takes a node for silent after one second. It ends as soon as all have answered.
+# By default, `status` considers a node unresponsive after one second. It returns as soon as all have responded.
 STATUS = ("status", "--timeout", str(DEADLINE_SECONDS))
 
 
@@ -125,7 +125,7 @@ def test_an_id_that_was_used_for_another_value_is_reported(cluster: Redpaxos) ->
     assert "id used-twice was already used" in said(result)
 
 
-def test_a_value_over_the_limit_is_a_definite_no(cluster: Redpaxos) -> None:
+def test_a_value_over_the_limit_is_rejected(cluster: Redpaxos) -> None:
     result = cluster("propose", "-", input=json.dumps("x" * 1_100_000))
     assert result.exit_code == 3
     assert "1100002 bytes" in said(result)
@@ -158,7 +158,7 @@ def test_every_node_shows_the_same_log_with_the_keys_of_the_chosen_channel(clust
     assert all(list(entry) == CHANNEL_KEYS for entry in entries)
 
 
-def test_a_revision_behind_the_end_of_the_log_is_reported(cluster: Redpaxos) -> None:
+def test_a_revision_past_the_end_of_the_log_is_reported(cluster: Redpaxos) -> None:
     end = lines_of(cluster("propose", "the last", "-o", "json"))[0]["revision"] + 1
     assert (cluster("log", "show", "--from", str(end)).stdout, cluster("log", "show", "--from", str(end)).stderr) == (
         "",
@@ -191,7 +191,7 @@ def test_every_node_shows_every_chosen_slot(cluster: Redpaxos) -> None:
     )
 
 
-def test_a_slot_behind_the_end_of_the_log_is_reported(cluster: Redpaxos) -> None:
+def test_a_slot_past_the_end_of_the_log_is_reported(cluster: Redpaxos) -> None:
     result = cluster("log", "slots", "--from", "1000000")
     assert (result.exit_code, result.stdout) == (0, "")
     assert said(result).endswith(", so slot 1000000 does not exist yet")
@@ -305,7 +305,7 @@ def waiting(node: str, members: list[str], other: str, needed: int) -> dict[str,
     } | admission
 
 
-def test_status_reports_acceptors_that_wait_for_others_at_the_first_start() -> None:
+def test_status_reports_acceptors_that_wait_for_others_at_bootstrap() -> None:
     reports = [waiting(node, ["n1", "n2", "n3"], other, 2) for node, other in (("n1", "n2"), ("n2", "n1"))]
     health = Health(reports)
     assert not health.quorum
@@ -314,7 +314,7 @@ def test_status_reports_acceptors_that_wait_for_others_at_the_first_start() -> N
     )
 
 
-def test_status_reports_how_many_more_nodes_a_first_start_of_five_needs() -> None:
+def test_status_reports_how_many_more_nodes_a_bootstrap_of_five_needs() -> None:
     names = ["n1", "n2", "n3", "n4", "n5"]
     reports = [waiting(node, names, other, 3) for node, other in (("n2", "n1"), ("n1", "n2"))]
     assert "; bootstrap: n1, n2 wait for 2 of n3, n4, n5; if" in Health(reports).line
@@ -324,7 +324,7 @@ def test_status_reports_how_many_more_nodes_a_first_start_of_five_needs() -> Non
     assert "; bootstrap: n1 waits for 2 of n3, n4, n5; if" in Health(reports).line
 
 
-def test_status_fits_into_80_columns_and_leaves_no_blanks_at_its_ends(cluster: Redpaxos) -> None:
+def test_status_fits_into_80_columns_without_trailing_spaces(cluster: Redpaxos) -> None:
     lines = cluster(*STATUS).stdout.splitlines()
     assert lines[0].split() == ["node", "actors", "phase", "leader", "ballot", "slots", "revision", "refused"]
     assert lines[1].split()[:2] == ["n1", "acceptor,proposer"]
@@ -336,13 +336,13 @@ def test_status_lists_refused_messages_below_the_table(cluster: Redpaxos, redis_
         client.publish(f"redpaxos:{{{CLUSTER}.0}}:n2:from:n9", b"no frame")
 
     def is_listed() -> None:
-        # At the first start n2 may also have refused a message that came too early.
+        # At bootstrap n2 may also have rejected a message that came too early.
         assert re.search(r"^n2 refused: (.*, )?not a frame 2(,|$)", cluster(*STATUS).stdout, re.MULTILINE)
 
     eventually(is_listed)
 
 
-def test_status_of_one_node_says_nothing_of_the_others(cluster: Redpaxos) -> None:
+def test_status_of_one_node_omits_the_others(cluster: Redpaxos) -> None:
     result = cluster(*STATUS, "--node", "n2")
     assert result.exit_code == 0
     assert ("n2" in result.stdout, "no answer" in result.stdout, "quorum" in result.stdout) == (True, False, False)
@@ -403,7 +403,7 @@ def calm_cluster(redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path) 
     run = partial(redpaxos, env=address)
 
     def assert_healthy() -> None:
-        # An actor that is still starting misses the question, and status waits its whole time for that answer.
+        # An actor that is still starting misses the request, and status then waits for its full timeout.
         status = run("status", "--timeout", "2")
         assert status.exit_code == 0, status.output
 
@@ -415,7 +415,7 @@ def calm_cluster(redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path) 
 
 
 def test_another_node_becomes_the_leader(calm_cluster: Redpaxos) -> None:
-    """An election meanwhile would rightly make a transfer fail, so the cluster is a calm one."""
+    """A concurrent election would correctly make a transfer fail, so this cluster holds none."""
 
     def printed(*arguments: str) -> str:
         result = calm_cluster(*arguments)
@@ -442,7 +442,7 @@ def test_a_node_that_cannot_lead_is_exit_code_4_and_an_invalid_name_is_a_usage_e
         assert result.exit_code == 4
         assert "n7 is not a member, and was not ready in time" in said(result)
 
-    eventually(is_refused, 60)  # An election meanwhile gives another reason.
+    eventually(is_refused, 60)  # A concurrent election produces a different reason.
     assert cluster("lead", "transfer", "acceptors").exit_code == 2
 
 
@@ -461,7 +461,7 @@ def test_following_the_log_survives_an_outage_and_misses_nothing(capsys: pytest.
     assert capsys.readouterr().err == "redpaxos: no answer; trying again until a node answers\n"
 
 
-def test_json_with_line_ends_is_printed_in_one_line(cluster: Redpaxos) -> None:
+def test_json_with_line_breaks_is_printed_on_one_line(cluster: Redpaxos) -> None:
     value = '{"a":\n{"group":"log","revision":9}\r\n}'
     assert cluster("propose", value, "--id", "lines").exit_code == 0
     (line,) = [line for line in cluster("log", "show", "-o", "json").stdout.split("\n") if '"id":"lines"' in line]
@@ -470,7 +470,7 @@ def test_json_with_line_ends_is_printed_in_one_line(cluster: Redpaxos) -> None:
 
 @pytest.mark.slow
 def test_ctrl_c_and_a_closed_pipe_print_no_error(cluster: Redpaxos, redis_server: RedisServer) -> None:
-    """Two programs start."""
+    """Starts two processes."""
     cluster("propose", "first")
     command = [sys.executable, "-m", "redpaxos", "log", "tail", "--cluster", CLUSTER, "--redis", redis_server.unix_url]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as tail:

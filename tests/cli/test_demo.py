@@ -1,4 +1,4 @@
-"""The whole demo: it runs to its end on both stages, and fails if a check fails."""
+"""The whole demo: it completes on both stages, and fails if a check fails."""
 
 import os
 import signal
@@ -37,7 +37,7 @@ def _server_of_the_tests(tmp_path_factory: pytest.TempPathFactory, monkeypatch: 
 
 @pytest.mark.parametrize("options", [(), ("--in-process",)], ids=["processes", "in one process"])
 @pytest.mark.slow
-def test_the_demo_runs_to_its_end_and_leaves_no_files(options: Sequence[str], tmp_path: Path) -> None:
+def test_the_demo_completes_and_leaves_no_files(options: Sequence[str], tmp_path: Path) -> None:
     """It also ignores modules in the current directory. It starts six processes, and one of them twice."""
     project, temporary = tmp_path / "p", tmp_path / "t"
     for directory in (project, temporary):
@@ -56,13 +56,13 @@ def test_the_demo_runs_to_its_end_and_leaves_no_files(options: Sequence[str], tm
     assert f"✓ The same {count} values in the same order on every node" in finished.stdout
     assert "redpaxos demo --keep" in finished.stdout
     assert "\x1b" not in finished.stdout
-    # On a busy machine the nodes rightly warn of its disk.
+    # On a busy machine the nodes correctly warn about the disk.
     assert [line for line in finished.stderr.splitlines() if "its disk is slow" not in line] == []
     assert list(temporary.iterdir()) == []
 
 
 @pytest.mark.slow
-def test_a_demo_whose_pipe_is_closed_ends(tmp_path: Path) -> None:
+def test_the_demo_exits_when_its_pipe_is_closed(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "redpaxos", "demo", "--in-process"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | {"TMPDIR": str(tmp_path)}) as process:
         assert process.stdout is not None
@@ -74,7 +74,7 @@ def test_a_demo_whose_pipe_is_closed_ends(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_demo_whose_terminal_is_closed_leaves_no_files(tmp_path: Path) -> None:
-    """Six processes start."""
+    """Starts six processes."""
     command = [sys.executable, "-m", "redpaxos", "demo", "--keep"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | {"TMPDIR": str(tmp_path)}) as process:
         assert process.stdout is not None
@@ -87,7 +87,7 @@ def test_a_demo_whose_terminal_is_closed_leaves_no_files(tmp_path: Path) -> None
 
 @pytest.mark.slow
 @pytest.mark.needs("redis-cli")
-def test_the_kept_demo_prints_a_line_that_takes_a_lock_and_its_gateway_ends_with_it(tmp_path: Path) -> None:
+def test_the_kept_demo_prints_a_working_lock_command_and_its_gateway_stops_with_it(tmp_path: Path) -> None:
     """It runs the whole demo."""
     command = [sys.executable, "-m", "redpaxos", "demo", "--keep"]
     environment = os.environ | {"TMPDIR": str(tmp_path)}

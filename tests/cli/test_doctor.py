@@ -1,4 +1,4 @@
-"""`redpaxos doctor`, against servers whose own options build each limit."""
+"""`redpaxos doctor`, against servers that are configured with each limit."""
 
 import os
 from ipaddress import ip_address
@@ -29,7 +29,7 @@ def server():
 
 @pytest.fixture
 def doctor(redpaxos):
-    """Return a function that returns the verdict and the text of each check. It makes sure that the exit code fits."""
+    """Return a function that returns the verdict and the text of each check. It also checks the exit code."""
 
     def run(url, *options):
         done = redpaxos("doctor", url if "?" in url else url + PATIENT, *options, "-o", "json")
@@ -53,7 +53,7 @@ def test_a_plain_server_gets_a_line_for_each_check(server, redpaxos):
     }
 
 
-def test_it_changes_nothing_and_a_cluster_hears_nothing(server, doctor):
+def test_it_changes_nothing_and_a_cluster_receives_nothing(server, doctor):
     with redis.Redis.from_url(server.unix_url) as client, client.pubsub() as listener:
         listener.psubscribe("*")
         assert listener.get_message(timeout=60)["type"] == "psubscribe"
@@ -99,7 +99,7 @@ def test_an_acl_without_reply_channels_gets_a_warning_with_the_rule_to_add(serve
     assert f"add {rule} " in found
 
 
-def test_a_login_that_is_missing_wrong_or_from_a_command(server, doctor):
+def test_credentials_that_are_missing_wrong_or_from_a_command_are_reported(server, doctor):
     server.cli("CONFIG", "SET", "requirepass", "hush")
     assert doctor(server.url)["login"].startswith("failed")
     assert doctor(server.url.replace("//", "//:hush-not@"))["login"].endswith(
@@ -138,7 +138,7 @@ def cuts_off_a_frozen_subscriber(server):
         return any(client.publish("large", bytes(1024**2)) == 0 for _ in range(40))
 
 
-def test_the_buffer_is_ok_only_if_it_limits_large_messages_and_the_advice_makes_it_so(server, doctor):
+def test_the_buffer_is_ok_only_if_it_limits_large_messages_and_the_advice_fixes_it(server, doctor):
     finding = doctor(server.url)["buffer"]
     if not finding.startswith("ok"):
         assert finding.endswith(f"set {UNCOUNTED_SIZE} to 0")
@@ -147,14 +147,14 @@ def test_the_buffer_is_ok_only_if_it_limits_large_messages_and_the_advice_makes_
     assert cuts_off_a_frozen_subscriber(server)
 
 
-def test_a_replica_fails_and_a_sentinel_leads_to_its_primary(server, doctor):
+def test_a_replica_fails_and_a_sentinel_resolves_to_its_primary(server, doctor):
     with RedisServer("--replicaof", "127.0.0.1", str(server.port)) as replica, Sentinel(server.port) as sentinel:
         assert doctor(replica.url)["role"].startswith("failed: a replica")
         found = doctor(f"sentinel://127.0.0.1:{sentinel.port}/main")
     assert (found["sentinel"], found["role"]) == (f"ok: the primary is 127.0.0.1:{server.port}", "ok: a primary")
 
 
-def test_a_far_server_gets_advice(server, doctor, monkeypatch):
+def test_a_distant_server_gets_advice(server, doctor, monkeypatch):
     monkeypatch.setattr(examination, "_FAR_SECONDS", 0.01)
     with Proxy(server) as proxy:
         proxy.slow_down(0.01, 0.01)
@@ -162,7 +162,7 @@ def test_a_far_server_gets_advice(server, doctor, monkeypatch):
 
 
 def test_tls_is_verified_unverified_or_refused(server, doctor, tmp_path, monkeypatch):
-    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)  # Each connection would load all of the system's authorities.
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)  # Each connection would load all of the system's CA certificates.
     write_certificate(stem := tmp_path / "server", x509.IPAddress(ip_address("127.0.0.1")))
     with tls_proxy(server.port, stem) as port:
         url = f"rediss://127.0.0.1:{port}{PATIENT}"

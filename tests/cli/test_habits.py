@@ -1,4 +1,4 @@
-"""What users of etcdctl and redis-cli type first does what they mean, or names the command that does."""
+"""Commands familiar from etcdctl and redis-cli either work, or name their equivalent."""
 
 import os
 from contextlib import contextmanager
@@ -45,13 +45,13 @@ def test_lock_runs_a_command_without_the_word_run(cluster, before):
         (("endpoint", "health"), "Did you mean redpaxos health or redpaxos status?"),
     ],
 )
-def test_what_is_no_command_names_the_one_that_is(cluster, arguments, advice):
+def test_an_unknown_command_names_its_equivalent(cluster, arguments, advice):
     result = cluster(*arguments)
     assert result.exit_code == 2
     assert advice in said(result)
 
 
-def test_health_reads_and_writes_nothing(cluster):
+def test_health_performs_a_read_and_no_write(cluster):
     (before,) = lines_of(cluster("kv", "txn", "{}", "-o", "json"))
     assert cluster("health").stdout.startswith("cluster cli is healthy: a linearizable read took ")
     (verdict,) = lines_of(cluster("health", "-o", "json"))
@@ -86,7 +86,7 @@ def elect(server, *arguments):
 
 
 @pytest.mark.slow
-def test_one_candidate_leads_after_the_other_and_a_listener_sees_each(cluster, redis_server):
+def test_candidates_lead_in_sequence_and_a_listener_sees_each(cluster, redis_server):
     with elect(redis_server, "-l", "chief") as (_, seen):
         seen.await_text("chief has no leader\n")
         with elect(redis_server, "chief", "a", "--ttl", "60") as (first, of_first):

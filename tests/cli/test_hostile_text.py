@@ -1,4 +1,4 @@
-"""Input that is far too large or broken gets one short line, and no text of a client controls the terminal."""
+"""Oversized or malformed input gets a one-line error, and text from clients cannot control the terminal."""
 
 import io
 import json
@@ -71,7 +71,7 @@ LARGE = {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", LARGE)
-def test_a_large_input_is_refused_in_a_few_times_its_size(redpaxos, tmp_path, kind):
+def test_rejecting_a_large_input_uses_only_a_few_times_its_size_in_memory(redpaxos, tmp_path, kind):
     command, first, repeated, last, code, words = LARGE[kind]
     content = first + repeated * (10 * MIB) + last + b"\n"
     (file := tmp_path / "large").write_bytes(content)
@@ -92,17 +92,17 @@ def test_a_transaction_with_too_many_words_is_refused_by_their_count(redpaxos):
     assert "over 100000 words, but a list may have at most 128 entries" in said(result)
 
 
-def test_a_string_that_no_cluster_takes_is_refused_before_it_is_encoded():
+def test_a_string_too_large_for_any_cluster_is_rejected_before_it_is_encoded():
     with pytest.raises(RejectedError, match="the value has more than 9437184 bytes"):
         to_json("x" * 9 * MIB)
 
 
-def test_commas_in_a_value_are_no_words_of_its_transaction():
+def test_commas_in_a_value_do_not_count_as_transaction_words():
     value = '",' * 200_000
     assert _parse(json.dumps({"then": [["put", "k", value]]}).encode()) == ([], [Put("k", value.encode())], [])
 
 
-def test_a_pipe_without_a_backup_is_refused_by_its_beginning():
+def test_a_pipe_that_is_not_a_backup_is_rejected_by_its_header():
     with pytest.raises(RejectedError, match="is not a backup file"):
         BackupFile(io.BufferedReader(Endless(2 * MIB)))
 
@@ -128,12 +128,12 @@ def test_a_message_echoes_little_of_a_large_input(redpaxos, command):
 @pytest.mark.parametrize(
     "command", [("propose", r'"so nice \ud83d"'), ("kv", "txn", r'{"then": [["put", "k", "\ud83d"]]}')]
 )
-def test_the_command_line_names_half_of_an_emoji(redpaxos, command):
+def test_the_command_line_reports_an_unpaired_surrogate(redpaxos, command):
     assert "is a lone surrogate, such as half of an emoji" in said(redpaxos(*command, "--cluster", "c"))
 
 
 @pytest.mark.parametrize("check", [to_json, checked_value, checked_id])
-def test_the_client_names_half_of_an_emoji(check):
+def test_the_client_reports_an_unpaired_surrogate(check):
     with pytest.raises(RejectedError, match=r"\\ud83d at character \d+ is a lone surrogate"):
         check("so nice \ud83d")
 
@@ -146,7 +146,7 @@ def test_the_client_names_half_of_an_emoji(check):
         ('{"seed": "x"}', 'seed cannot be "x"'),
     ],
 )
-def test_a_broken_plan_is_refused_with_the_place_or_the_field(redpaxos, tmp_path, content, cause):
+def test_a_broken_plan_is_rejected_with_its_position_or_field(redpaxos, tmp_path, content, cause):
     (tmp_path / "plan").write_text(content, encoding="utf-16")
     assert cause in said(redpaxos("sim", "replay", "--plan", str(tmp_path / "plan")))
 

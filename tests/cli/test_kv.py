@@ -38,7 +38,7 @@ def test_a_missing_key_is_exit_code_3(cluster: Redpaxos) -> None:
     assert "there is no key nothing" in said(result)
 
 
-def test_compare_and_set_goes_by_the_revision(cluster: Redpaxos) -> None:
+def test_compare_and_set_compares_the_revision(cluster: Redpaxos) -> None:
     (created,) = lines_of(cluster("kv", "cas", "turn", "a", "--revision", "0", "-o", "json"))
     assert created["succeeded"] is True
     again = cluster("kv", "cas", "turn", "b", "--revision", "0")
@@ -60,7 +60,7 @@ def test_keys_are_listed_by_prefix_and_deleted_by_prefix(cluster: Redpaxos) -> N
     assert cluster("kv", "ls", "list/").stdout == ""
 
 
-def test_an_option_prints_the_former_value(cluster: Redpaxos) -> None:
+def test_an_option_prints_the_previous_value(cluster: Redpaxos) -> None:
     assert "previous" not in lines_of(cluster("kv", "put", "before", "1", "-o", "json"))[0]
     (put,) = lines_of(cluster("kv", "put", "before", "2", "--previous", "-o", "json"))
     assert put["previous"]["value"] == "1"
@@ -119,7 +119,7 @@ def test_a_malformed_transaction_is_a_usage_error(cluster: Redpaxos, text: str) 
     assert ("lists of lists of words" in said(result)) == (text == "[]")
 
 
-def test_a_transaction_reads_and_keeps_the_time_of_a_key(cluster: Redpaxos) -> None:
+def test_a_transaction_reads_and_keeps_the_ttl_of_a_key(cluster: Redpaxos) -> None:
     writes = [["put", "t/a", "1", {"ttl": 600}], ["put", "t/a", "2", {"keep_ttl": True}], ["put", "t/b", "3"]]
     text = json.dumps({"then": [*writes, ["ttl", "t/a"], ["ttl", "t/b"], ["ttl", "t/c"]]})
     lines = cluster("kv", "txn", text).stdout.splitlines()
@@ -213,7 +213,7 @@ def test_a_value_of_exactly_one_mib_is_accepted(cluster):
     )
 
 
-def test_a_transaction_names_the_reads_that_it_has_left_out(cluster):
+def test_a_transaction_reports_the_reads_that_it_skipped(cluster):
     for number in range(3):
         cluster("kv", "put", f"wide/{number}", "-", input="x" * 800_000)
     reads = [["get", "wide/none"], *(["get", f"wide/{number}"] for number in range(3)), ["ls", "wide/"]]

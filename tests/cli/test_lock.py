@@ -135,7 +135,7 @@ def test_a_command_that_outlived_its_lock_does_not_count_as_done(
 
 
 @pytest.mark.parametrize("is_held", [True, False])
-def test_a_command_that_ended_as_its_lock_was_lost_is_not_certain(is_held: bool) -> None:
+def test_a_command_that_exited_as_its_lock_was_lost_has_an_unknown_outcome(is_held: bool) -> None:
     answers, codes = iter((True, is_held)), iter((None, 0))
     held = SimpleNamespace(name="job", token=7, holds=lambda timeout: next(answers))
     command = SimpleNamespace(
@@ -144,7 +144,7 @@ def test_a_command_that_ended_as_its_lock_was_lost_is_not_certain(is_held: bool)
     assert run_held(cast(Lock, held), 10.0, cast(Supervised, command)) == (0, is_held)
 
 
-def test_a_command_whose_lock_is_lost_is_killed_at_once() -> None:
+def test_a_command_whose_lock_is_lost_is_killed_immediately() -> None:
     answers, patiences = iter((True, False)), list[float]()
     held = SimpleNamespace(name="job", token=7, holds=lambda timeout: next(answers))
     command = SimpleNamespace(start=lambda **environment: None, wait=lambda seconds: None, end=patiences.append)
@@ -154,7 +154,7 @@ def test_a_command_whose_lock_is_lost_is_killed_at_once() -> None:
 
 
 @pytest.mark.slow
-def test_lock_run_also_waits_for_the_cluster_unless_its_time_is_over(
+def test_lock_run_also_waits_for_the_cluster_until_its_deadline(
     redpaxos: Redpaxos, redis_server: RedisServer, start_node: StartNode
 ) -> None:
     where = ("--cluster", "late", "--timeout", "0.2")
@@ -169,7 +169,7 @@ def test_lock_run_also_waits_for_the_cluster_unless_its_time_is_over(
     assert (nowhere.exit_code, "trying again" in nowhere.stderr) == (4, False)
 
 
-# Writes down each signal that it gets, and ends on SIGTERM.
+# Records each signal that it receives, and exits on SIGTERM.
 LOGS_SIGNALS = (
     """trap 'echo int >> {0}' INT; trap 'echo usr1 >> {0}' USR1; trap 'exit 3' TERM; """
     """echo up >> {0}; while :; do sleep 0.05; done"""
@@ -194,8 +194,8 @@ def test_the_command_gets_ctrl_c_only_once(cluster: Redpaxos, redis_server: Redi
         redis_server, "typed", command=("sh", "-c", LOGS_SIGNALS.format(file)), terminal=terminal
     ) as process:
         eventually(lambda: file.exists() and file.read_text() == "up\n")
-        # Signals that arrive during the start are always forwarded. The answer to this one shows that the start is
-        # over.
+        # Signals that arrive during startup are always forwarded. The response to this one shows that startup is
+        # complete.
         process.send_signal(signal.SIGUSR1)
         eventually(lambda: "usr1" in file.read_text())
         os.write(keys, b"\x03")
@@ -243,9 +243,9 @@ def test_a_command_that_does_not_end_in_time_is_killed_with_all_processes_that_i
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def clock() -> float:
-        """Stand still until the shell has ended.
+        """Freeze the clock until the shell has exited.
 
-        A busy machine could use up the patience before SIGTERM is even sent.
+        A busy machine could use up the grace period before SIGTERM is even sent.
         """
         return 0.0 if supervised._child.poll() is None else 1.0  # noqa: SLF001
 

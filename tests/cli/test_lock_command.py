@@ -1,4 +1,4 @@
-"""What `redpaxos lock run` gives its command: the way to the cluster, and a watchdog that ends it if it hangs."""
+"""What `redpaxos lock run` provides to its command: connection options, and a watchdog that stops it if it hangs."""
 
 import math
 import os
@@ -93,7 +93,7 @@ def test_a_command_that_hangs_is_stopped_and_the_lock_is_free(cluster: Redpaxos)
     assert cluster("lock", "run", "hangs", "--wait", "0", "--", "true").exit_code == 0
 
 
-def test_a_command_may_be_silent_for_as_long_as_the_watchdog_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_command_may_be_silent_until_the_watchdog_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = SimpleNamespace(
         monotonic=lambda: clock.seconds, time=lambda: clock.seconds + clock.set_to, seconds=0.0, set_to=1e9
     )
@@ -106,7 +106,7 @@ def test_a_command_may_be_silent_for_as_long_as_the_watchdog_waits(monkeypatch: 
         os.utime(file, (0, 1e9 + 55.0))
         clock.seconds = 100.0
         assert watchdog.seconds_left() == 15.0
-        # Somebody sets the clock after the command has touched the file.
+        # The clock is changed after the command has touched the file.
         os.utime(file, (0, 1e9 + 110.0))
         clock.seconds, clock.set_to = 120.0, 2e9
         assert watchdog.seconds_left() == 40.0
@@ -115,7 +115,7 @@ def test_a_command_may_be_silent_for_as_long_as_the_watchdog_waits(monkeypatch: 
         assert watchdog.seconds_left() == 60.0
 
 
-def test_without_a_watchdog_a_command_may_be_silent_for_ever() -> None:
+def test_without_a_watchdog_a_command_may_be_silent_forever() -> None:
     with Watchdog() as watchdog:
         assert watchdog.start() == {}
         assert watchdog.seconds_left() == math.inf

@@ -1,4 +1,4 @@
-"""The login for Redis from a file or a command: as flag, variable, key of the file and argument."""
+"""Redis credentials from a file or a command, given as a flag, a variable, a configuration key or an argument."""
 
 import asyncio
 import sys
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.server
 
 @pytest.fixture(scope="module")
 def locked(tmp_path_factory):
-    """Start a node on a server that needs a login. Yield the server's URL and the file with the password."""
+    """Start a node on a server that requires authentication. Yield the server's URL and the file with the password."""
     (file := tmp_path_factory.mktemp("login") / "the login").write_text("hush\n")
     with RedisServer() as server:
         server.cli("ACL", "SETUSER", "app", "on", ">hush", "+@all", "allchannels")
@@ -36,7 +36,9 @@ def locked(tmp_path_factory):
 
 
 @pytest.mark.parametrize("name", ["credentials_file", "credentials_command"])
-def test_a_login_is_a_flag_a_variable_a_key_and_an_argument(name, locked, redpaxos, monkeypatch, tmp_path):
+def test_credentials_can_come_from_a_flag_a_variable_a_key_or_an_argument(
+    name, locked, redpaxos, monkeypatch, tmp_path
+):
     url, file = locked
     value = str(file) if name == "credentials_file" else f"cat '{file}'"
     (config := tmp_path / "config.toml").write_text(
@@ -63,7 +65,7 @@ def test_a_login_is_a_flag_a_variable_a_key_and_an_argument(name, locked, redpax
     assert asyncio.run(read()) == b"blue"
 
 
-def test_no_shell_reads_the_command():
+def test_the_command_runs_without_a_shell():
     assert servers_in({"credentials_command": "echo $HOME `id` ; '*' >x"}, "").command == (
         "echo",
         "$HOME",
@@ -85,7 +87,7 @@ def test_no_shell_reads_the_command():
         (("--credentials-file", "/no/such/file"), 4, "the login file /no/such/file: No such file"),
     ],
 )
-def test_a_login_that_does_not_work_is_one_line_without_the_secret(options, code, words, locked, redpaxos):
+def test_failed_authentication_prints_one_line_without_the_secret(options, code, words, locked, redpaxos):
     done = redpaxos("kv", "get", "colour", "--cluster", "c", "--redis", locked[0], "--timeout", "60", *options)
     assert (done.exit_code, words in said(done), "hush" in done.output) == (code, True, False), done.output
     assert "Redis is running" not in said(done)
@@ -109,7 +111,7 @@ def test_a_command_that_is_slower_than_the_timeout_is_named(locked, redpaxos, mo
     assert "the --credentials-command may be slow" in said(done)
 
 
-def test_a_login_of_the_wrong_type_is_refused(locked, tmp_path, redpaxos):
+def test_credentials_of_the_wrong_type_are_rejected(locked, tmp_path, redpaxos):
     for given in ({"credentials_file": 3}, {"credentials_command": 3}, {"credentials_command": ["cat", 3]}):
         with pytest.raises(AddressError, match="credentials"):
             connect(locked[0], cluster="c", **given)
@@ -120,7 +122,7 @@ def test_a_login_of_the_wrong_type_is_refused(locked, tmp_path, redpaxos):
 
 
 @pytest.mark.slow
-def test_the_command_under_a_lock_gets_the_login_in_any_directory(locked, redpaxos, monkeypatch):
+def test_the_command_under_a_lock_gets_the_credentials_in_any_directory(locked, redpaxos, monkeypatch):
     url, file = locked
     monkeypatch.chdir(file.parent)
     inner = ("sh", "-c", 'cd / && "$0" -P -m redpaxos kv get colour --timeout 60', sys.executable)
@@ -130,7 +132,7 @@ def test_the_command_under_a_lock_gets_the_login_in_any_directory(locked, redpax
     assert done.exit_code == 0, done.stderr
 
 
-def test_a_lock_is_not_held_for_an_agent_that_the_login_command_leaves(tmp_path):
+def test_a_lock_is_not_held_for_an_agent_left_by_the_credentials_command(tmp_path):
     # The agent lives until the pipe gets a writer.
     script = ("sh", "-c", 'mkfifo "$0"; (read line < "$0") & echo hush', str(pipe := tmp_path / "pipe"))
     with Supervised(("true",)) as supervised:
@@ -154,7 +156,7 @@ def test_a_lock_is_not_held_for_an_agent_that_the_login_command_leaves(tmp_path)
         ("status --check --node n1", {}, 1),
     ],
 )
-def test_each_command_waits_for_a_login_that_is_under_way(command, variables, seconds, redpaxos, monkeypatch):
+def test_each_command_waits_for_authentication_in_progress(command, variables, seconds, redpaxos, monkeypatch):
     waits = []
 
     def open_in_vain(servers, wait_seconds):

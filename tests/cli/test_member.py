@@ -1,4 +1,4 @@
-"""`redpaxos member` with real nodes, which are killed while clients write, and the first start."""
+"""`redpaxos member` with real nodes, which are killed while clients write, and bootstrap."""
 
 import json
 import shutil
@@ -52,14 +52,14 @@ def last_line(cluster, node):
 
 
 def lose_disk(cluster, node):
-    """Kill a node, and take its directory away. Return where it is now."""
+    """Kill a node, move its directory away, and return the new path."""
     cluster.kill(node)
     return (cluster.directory / node).rename(cluster.directory / f"lost-{len(list(cluster.directory.iterdir()))}")
 
 
 @contextmanager
 def loaded(cluster):
-    """Write to the cluster meanwhile. Afterwards require that no write and no decree was lost."""
+    """Write to the cluster in the background, and afterwards assert that no write or decree was lost."""
     with cluster.client() as client:
         eventually(lambda: client.decide("colour", "green"))
         load = Load(client)
@@ -139,7 +139,7 @@ def test_a_removal_leaves_enough_members_that_keep_snapshots(leaving, is_allowed
 
 
 @pytest.mark.slow
-def test_a_first_start_survives_a_typo_and_a_crash_and_status_says_who_is_missing(redis_server, tmp_path):
+def test_bootstrap_survives_a_typo_and_a_crash_and_status_names_the_missing_node(redis_server, tmp_path):
     """Five nodes start, one after the other."""
 
     def await_missing(**reasons):
@@ -166,7 +166,7 @@ def test_a_first_start_survives_a_typo_and_a_crash_and_status_says_who_is_missin
 
 @pytest.mark.prove
 def test_a_node_that_starts_empty_before_the_others_waits_once_they_refuse_it(redis_server, tmp_path):
-    """The log is empty, so the cluster turns to release 3 without the lost member."""
+    """The log is empty, so the cluster finalizes release 3 without the lost member."""
     with Cluster(redis_server, tmp_path, name="early") as cluster, cluster.client() as client:
         cluster.start(options=REJOINS)
         eventually(lambda: client.decide("colour", "green"))
@@ -210,7 +210,7 @@ def test_a_cluster_shrinks_to_one_member_and_grows_again_under_the_former_names(
 
 
 @pytest.mark.slow
-def test_the_commands_of_the_page_print_what_it_shows(redis_server, tmp_path):
+def test_the_documented_commands_print_the_documented_output(redis_server, tmp_path):
     """Five nodes start, and the members change four times."""
     (block,) = (block for block in blocks("docs/maintenance.md") if "redpaxos member" in block.text)
     with Cluster(redis_server, tmp_path, name="page") as cluster, cluster.client() as client:

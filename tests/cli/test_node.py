@@ -1,4 +1,4 @@
-"""`redpaxos node run` as a process: its start, its end, and the directories and members that it refuses."""
+"""`redpaxos node run` as a process: startup, shutdown, and the directories and members that it rejects."""
 
 import ctypes
 import json
@@ -46,7 +46,7 @@ def test_a_signal_that_another_thread_gets_stops_a_node_too(
     """
     node = start_node("n1", "--members", "n1", cluster="alone")
     assert redpaxos("propose", "x", "--cluster", "alone", "--redis", redis_server.unix_url).exit_code == 0
-    # The threads of the node itself, which are younger, take no signals.
+    # The node's own threads, which start later, receive no signals.
     _, oldest, *_ = sorted(int(path.name) for path in Path(f"/proc/{node.process.pid}/task").iterdir())
     ctypes.CDLL(None).tgkill(node.process.pid, oldest, signal.SIGTERM)
     assert node.await_end() == 0
@@ -74,7 +74,7 @@ def test_a_node_reports_as_json_that_it_is_up(start_node: StartNode) -> None:
     assert json.loads(node.out.read_text()) == {"node": "n1", "cluster": CLUSTER, "event": "up"}
 
 
-def test_one_node_of_three_is_no_quorum_and_the_proposal_is_not_done(
+def test_one_node_of_three_is_not_a_quorum_and_the_proposal_is_not_done(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
     """A real node starts, and the proposal has to time out."""
@@ -139,10 +139,10 @@ def test_a_node_that_comes_back_without_its_disk_reports_the_reason_once(
 
 
 @pytest.mark.slow
-def test_another_node_takes_the_place_of_one_whose_disk_is_lost(
+def test_another_node_replaces_one_whose_disk_is_lost(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
-    """Five nodes start, and those that learn of new members start again with them."""
+    """Five nodes start, and those that learn of new members restart with them."""
     here = ("--cluster", CLUSTER, "--redis", redis_server.unix_url)
     nodes = {name: start_node(name) for name in MEMBERS}
     kept = lines_of(redpaxos("propose", "kept", "--id", "kept", "-o", "json", *here))
@@ -165,7 +165,7 @@ def test_another_node_takes_the_place_of_one_whose_disk_is_lost(
 def test_a_node_that_was_down_for_long_or_lost_its_snapshot_gets_the_state_from_others(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
-    """Five nodes start, and each that gets a snapshot starts again with it."""
+    """Five nodes start, and each that gets a snapshot restarts with it."""
     here = ("--cluster", CLUSTER, "--redis", redis_server.unix_url)
     config = tmp_path / "redpaxos.toml"
     config.write_text("[settings]\nsnapshot_bytes = 1000\nkept_log_bytes = 1000\n")
@@ -200,10 +200,10 @@ def test_a_node_that_was_down_for_long_or_lost_its_snapshot_gets_the_state_from_
 
 
 @pytest.mark.slow
-def test_an_additional_member_stays_one_after_a_restart(
+def test_an_additional_member_remains_a_member_after_a_restart(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer
 ) -> None:
-    """Five nodes start, and those that learn of new members start again with them."""
+    """Five nodes start, and those that learn of new members restart with them."""
     here = ("--cluster", CLUSTER, "--redis", redis_server.unix_url)
     for name in MEMBERS:
         start_node(name)
@@ -211,7 +211,7 @@ def test_an_additional_member_stays_one_after_a_restart(
     newcomer = start_node("n4", "--joins")
     eventually(lambda: "4 of 4 acceptors respond" in redpaxos("status", *here).stdout)
     newcomer.end(signal.SIGTERM)
-    # --members still has the first members, and --joins is not needed again.
+    # --members still has the initial members, and --joins is not needed again.
     start_node("n4")
     eventually(lambda: "4 of 4 acceptors respond" in redpaxos("status", *here).stdout)
 

@@ -1,4 +1,4 @@
-"""A reader that starts at the oldest entry is not overtaken by retention before its first entry."""
+"""Retention does not overtake a reader that starts at the oldest entry, before it has read its first entry."""
 
 from contextlib import nullcontext
 from itertools import islice
@@ -74,7 +74,7 @@ def test_a_client_reads_from_the_oldest_entry(client):
     assert list(client.log(None)) == []
 
 
-def test_a_trim_after_the_first_entry_is_an_error_and_no_gap():
+def test_a_trim_after_the_first_entry_is_an_error_instead_of_a_gap():
     def read(revision):
         yield revision
         raise TrimmedError(revision + 5)

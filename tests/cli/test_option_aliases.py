@@ -33,7 +33,7 @@ def parse(*arguments):
 
 
 @each_option
-def test_a_flag_overrides_a_variable_and_that_the_file_whichever_name_each_has(alias, name, monkeypatch, tmp_path):
+def test_flags_override_variables_and_variables_override_the_file_under_either_name(alias, name, monkeypatch, tmp_path):
     for first, second in ((alias, name), (name, alias)):
         (tmp_path / "c.toml").write_text(f'{first.replace("_", "-")} = "file"')
         with monkeypatch.context() as patch:
@@ -106,6 +106,6 @@ def test_the_command_of_lock_run_gets_variables_that_every_release_reads(monkeyp
 
 @pytest.mark.server
 @pytest.mark.parametrize("command", ["status", "status --check --node n1", "health"])
-def test_json_output_has_both_names_of_the_verdict(cluster, command):
+def test_json_output_has_both_names_of_the_health_field(cluster, command):
     (output,) = lines_of(cluster(*command.split(), "-o", "json", "--timeout", "20"))
     assert output["well"] is output["healthy"]

@@ -1,4 +1,4 @@
-"""A node of another wire version hears no other node: its health check fails, and `status` names the version."""
+"""A node with another wire version is isolated: its health check fails, and `status` names the version."""
 
 from typing import Any
 
@@ -54,7 +54,7 @@ def test_status_names_members_of_another_version() -> None:
     assert Health([report({"n2": 11}, phase="leading", round=1)]).line.endswith(f"; {ADVICE}")
 
 
-def test_a_node_is_refused_if_most_members_say_so() -> None:
+def test_a_node_counts_as_rejected_if_most_members_report_it() -> None:
     stage = Stage()
     stage.put_frame(CHANNELS.outgoing("everyone", "n3"), b"rp\x63\0")
     stage.drain()

@@ -1,4 +1,4 @@
-"""Nobody waits for the reader of a log: what it has no room for is dropped and counted."""
+"""A slow log reader blocks nothing: output that does not fit the queue is dropped and counted."""
 
 import os
 import re
@@ -17,7 +17,7 @@ from tests.servers import RedisServer
 
 @pytest.fixture
 def full_pipe() -> Iterator[tuple[int, int]]:
-    """Return both ends of a pipe that has room for nothing more."""
+    """Return both ends of a full pipe."""
     reading, writing = os.pipe()
     os.set_blocking(writing, False)
     for size in (4096, 1):
@@ -45,7 +45,7 @@ def test_lines_that_nobody_reads_are_dropped_and_counted(full_pipe: tuple[int, i
     os.close(reading)
     *lines, _ = read.decode().lstrip(".").splitlines()
     assert len(lines) < 10_010
-    # The file's thread makes room for one more line whenever it takes its first, so there may be two notices.
+    # The background thread frees one queue slot when it takes the first line, so there may be two notices.
     expected = 0
     for line in lines:
         dropped = re.fullmatch(r"redpaxos: nobody read this output, and (\d+) lines were dropped here", line)
@@ -54,7 +54,7 @@ def test_lines_that_nobody_reads_are_dropped_and_counted(full_pipe: tuple[int, i
     assert expected == 12_000
 
 
-def test_a_file_whose_reader_has_ended_takes_lines_all_the_same(full_pipe: tuple[int, int]) -> None:
+def test_a_file_whose_reader_has_exited_still_accepts_lines(full_pipe: tuple[int, int]) -> None:
     reading, writing = full_pipe
     os.close(reading)
     file = BackgroundFile(writing)
@@ -106,7 +106,7 @@ def test_a_lock_whose_messages_nobody_reads_is_acquired(
         holder.stdin.write(b"held\n")
         holder.stdin.flush()
         assert holder.stdout.readline() == b"held\n"
-        # It has to say who holds the lock.
+        # It has to print the lock's holder.
         process = start_child([*command, "true"], subprocess.DEVNULL, errors=full_pipe[1], environment=here)
         assert process.wait(DEADLINE_SECONDS) == 4
         holder.stdin.close()

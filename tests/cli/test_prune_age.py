@@ -1,4 +1,4 @@
-"""`once prune` states its age limit, and asks in a terminal if the unit may be a mistake."""
+"""`once prune` states its age limit, and asks in a terminal if the unit may be wrong."""
 
 import io
 import json
@@ -25,7 +25,7 @@ def nodes():
 
 @pytest.fixture
 def prune(nodes, monkeypatch, capsys):
-    """Return a function that prunes a result of two days ago, and returns the exit code, the text and if it is left."""
+    """Return a function that prunes a two-day-old result, and returns the exit code, text and whether it remains."""
     client = nodes.connect()
     at_ms = int((time.time() - 2 * 86400) * 1000)
     client.kv.put("once/job", json.dumps({"state": "done", "token": 1, "result": 1, "at_ms": at_ms}))
@@ -55,13 +55,13 @@ def test_an_ambiguous_age_needs_confirmation_in_a_terminal(prune, age, words, ty
     ("arguments", "typed", "words"),
     [("30", None, "30 seconds"), ("30 --yes", "", "30 seconds"), ("1d", "", "1 day"), ("0", "", "0 seconds")],
 )
-def test_other_calls_delete_without_a_question_and_state_the_age(prune, arguments, typed, words):
+def test_other_calls_delete_without_a_prompt_and_state_the_age(prune, arguments, typed, words):
     code, text, is_left = prune(arguments, typed)
     assert (code, is_left) == (0, False)
     assert text.startswith("pruned 1 ")
     assert text.endswith(f"age limit {words}\n")
 
 
-def test_a_dry_run_states_the_age_without_a_question(prune):
+def test_a_dry_run_states_the_age_without_a_prompt(prune):
     code, text, is_left = prune("30 --dry-run -o json", "")
     assert (code, json.loads(text)["older_than_seconds"], is_left) == (0, 30, True)

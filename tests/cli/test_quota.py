@@ -122,7 +122,7 @@ def test_status_and_health_report_a_full_cluster_and_still_pass_as_probes(start)
 
 
 @pytest.mark.server
-def test_a_job_during_which_the_quota_is_reached_is_not_done_again(start):
+def test_a_job_during_which_the_quota_is_reached_is_not_run_again(start):
     one = start("jobs")
 
     one.client.kv.put("large", b"x" * 2000)
@@ -138,7 +138,7 @@ def test_a_job_during_which_the_quota_is_reached_is_not_done_again(start):
 
 @pytest.mark.server
 @pytest.mark.slow
-def test_backups_have_the_quota_and_only_the_keys_that_a_class_has_left_room_for(start, tmp_path):
+def test_backups_have_the_quota_and_only_the_keys_that_fit_alongside_a_class(start, tmp_path):
     """The directory has a snapshot with the class, and the backup is taken without its code."""
     one = start("saved")
     one.run("quota", "set", "10KB")

@@ -106,7 +106,7 @@ def test_a_machine_that_is_replaced_gives_a_warning(monkeypatch, capsys):
 @pytest.mark.processes
 def test_a_directory_that_was_made_with_the_joined_lists_still_starts(start_node, redis_server):
     first = [start_node(name, "--members", "n1,n2") for name in ("n1", "n2")]
-    # The first members may be corrected until a node has voted, which a committed write proves.
+    # The initial members may be corrected until a node has voted, which a committed write proves.
     with connect(redis_server.unix_url, cluster=CLUSTER, timeout=DEADLINE_SECONDS) as client:
         client.propose("bootstrapped")
     assert first[0].end(signal.SIGTERM) == 0

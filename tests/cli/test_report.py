@@ -57,7 +57,7 @@ def test_without_redis_it_prints_the_rest_and_why(redpaxos, tmp_path):
 
 
 @pytest.mark.parametrize("command", ["echo hush", "PASSWORD=hush fetch", "/hush/fetch --token hush"])
-def test_no_word_of_a_login_command_is_shown(redpaxos, redis_server, command):
+def test_no_part_of_a_credentials_command_is_shown(redpaxos, redis_server, command):
     options = ("--cluster", "demo", "--redis", redis_server.unix_url, "--credentials-command", command)
     result = redpaxos("report", *options, "-o", "json")
     report = report_of(result)
@@ -71,7 +71,7 @@ def test_a_url_that_cannot_be_used_is_a_usage_error_without_its_password(redpaxo
     assert "hush" not in said(result)
 
 
-def test_free_text_of_a_node_is_left_out_also_under_a_key_of_a_later_release():
+def test_free_text_of_a_node_is_redacted_even_under_a_key_of_a_later_release():
     answer = {
         "node": "n1",
         "kind": "proposer",
@@ -88,6 +88,6 @@ def test_free_text_of_a_node_is_left_out_also_under_a_key_of_a_later_release():
     assert "n1: its class 'bank' (left out)" in status["warnings"]
 
 
-def test_a_node_that_waits_is_among_the_warnings():
+def test_a_waiting_node_is_among_the_warnings():
     warnings = cluster_status([], waiting=["n2"])["warnings"]
     assert any(warning.startswith("n2: it is waiting for an unresponsive cluster") for warning in warnings)

@@ -1,6 +1,4 @@
-"""A node in the process of an application or under an init system: workers, forks, exits, closed streams and a taken
-port.
-"""
+"""A node in an application's process or under an init system: workers, forks, exits, closed streams, a busy port."""
 
 import os
 import re
@@ -169,10 +167,10 @@ def run(redis_server, tmp_path, monkeypatch):
 
 
 def assert_ends_well(program, printed=""):
-    """Require exit code 0 and this output. A failure shows the whole output."""
+    """Assert exit code 0 and this output. A failure shows the whole output."""
     code = program.wait(60)
     output = Path("output").read_text()
-    # On a busy machine, the node rightly warns of its disk.
+    # On a busy machine, the node correctly warns about its disk.
     assert (code, re.sub(r"(?m)^node n1: its disk is slow: .*\n", "", output)) == (0, printed), output
 
 
@@ -232,7 +230,7 @@ def test_a_forked_child_neither_stops_the_node_nor_keeps_its_directory_and_port(
 
 
 @pytest.mark.slow
-def test_under_gevent_no_thread_goes_on_or_cleans_up_in_a_forked_child(run):
+def test_under_gevent_no_thread_continues_or_cleans_up_in_a_forked_child(run):
     with run(sys.executable, "-c", GREEN_FORKS) as program:
         assert_ends_well(program, "the child ran: []\nwork ends in parent: True\n")
     assert stored_value() == b"after"
@@ -255,7 +253,7 @@ def test_at_exit_a_node_outlasts_the_exit_handlers_and_the_last_releases(run):
 
 
 @pytest.mark.slow
-def test_a_node_outlives_the_main_thread_and_stops_in_order_at_exit(run):
+def test_a_node_outlives_the_main_thread_and_stops_gracefully_at_exit(run):
     with run(sys.executable, "-c", OUTLIVES_MAIN) as program:
         assert_ends_well(program)
     assert not list(Path("redpaxos-data/n1").glob("*-wal"))
@@ -276,7 +274,7 @@ def test_closed_standard_streams_become_no_socket_and_no_store(run, program):
         assert {os.readlink(f"/proc/{node.pid}/fd/{number}") for number in range(3)} == {os.devnull}
 
 
-def test_systemd_starts_a_node_again_whose_port_was_taken(start_node):
+def test_systemd_restarts_a_node_whose_port_was_in_use(start_node):
     unit = (Path(__file__).parents[2] / "docs/deploy/redpaxos@.service").read_text()
     with socket.create_server(("127.0.0.1", 0)) as taken:
         node = start_node("n1", "--http", f"127.0.0.1:{taken.getsockname()[1]}")

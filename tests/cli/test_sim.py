@@ -35,7 +35,7 @@ def test_the_results_of_a_run_can_be_printed_as_json(redpaxos: Redpaxos) -> None
     assert sum(summary["fired"].values()) > 0
 
 
-def test_a_replay_prints_the_trace_and_the_ladder_of_a_seed(redpaxos: Redpaxos) -> None:
+def test_a_replay_prints_the_trace_and_the_sequence_diagram_of_a_seed(redpaxos: Redpaxos) -> None:
     result = redpaxos("sim", "replay", "--seed", "3", "--trace", "--ladder")
     assert result.exit_code == 0, result.output
     assert "nemesis        calm: the core is" in result.output
@@ -50,7 +50,7 @@ def test_a_seed_that_does_not_fail_cannot_be_shrunk(redpaxos: Redpaxos) -> None:
 
 @pytest.mark.usefixtures("credulous_learners")
 def test_a_violation_is_printed_with_its_seed_and_is_exit_code_3(redpaxos: Redpaxos) -> None:
-    # Since Python 3.14 a worker is no fork of this process, so it would not have the planted mistake.
+    # Since Python 3.14 a worker is not a fork of this process, so it would not have the mutant.
     result = redpaxos("sim", "run", "--seed", "2", "--runs", "3", "--jobs", "1")
     assert result.exit_code == 3, result.output
     assert "seed 2: " in result.output
@@ -58,7 +58,7 @@ def test_a_violation_is_printed_with_its_seed_and_is_exit_code_3(redpaxos: Redpa
 
 @pytest.mark.usefixtures("credulous_learners")
 @pytest.mark.slow
-def test_a_failing_seed_shrinks_to_a_ladder_that_can_be_replayed(redpaxos: Redpaxos, tmp_path: Path) -> None:
+def test_a_failing_seed_shrinks_to_a_sequence_diagram_that_can_be_replayed(redpaxos: Redpaxos, tmp_path: Path) -> None:
     plan, page = str(tmp_path / "plan.json"), tmp_path / "page.html"
     result = redpaxos("sim", "shrink", "--seed", "2", "--budget", "30", "--save", plan, "--page", str(page))
     assert result.exit_code == 3, result.output

@@ -1,6 +1,4 @@
-"""Text that Windows, spreadsheets and shells have changed: it gives the value that was meant, or a line that names the
-cause.
-"""
+"""Text altered by Windows, spreadsheets and shells yields the intended value, or an error that names the cause."""
 
 import io
 import json
@@ -24,7 +22,7 @@ CONFIG = 'cluster = "größe"\nmembers = ["n1", "n2"]\n\n[settings]\nheartbeat_s
 
 
 def value(argument: str, sent: bytes = b"", *, as_string: bool = False) -> object:
-    """Return the value that `redpaxos propose` would send, as Python has it."""
+    """Return the value that `redpaxos propose` would send, as a Python object."""
     read = value_of(argument, io.BytesIO(sent), as_string=as_string)
     return read if isinstance(read, str) else json.loads(bytes(read))
 
@@ -44,7 +42,7 @@ def test_the_same_text_is_the_same_value_in_every_encoding(
 @pytest.mark.parametrize("text", ["größe", '{"größe": 1}'])
 def test_an_argument_has_the_value_of_the_file_that_the_shell_put_there(text: str) -> None:
     meant = value(text)
-    # What "$(cat FILE)" leaves of a file with a byte order mark and the line ends of Windows.
+    # What "$(cat FILE)" leaves of a file with a byte order mark and Windows line endings.
     assert value(f"\ufeff{text}\r") == meant
     assert value(f"\ufeff\ufeff{text}") == meant
 
@@ -58,7 +56,7 @@ def test_an_empty_value_is_refused_unless_it_is_sent_as_a_string(text: str) -> N
 
 
 @pytest.mark.parametrize("text", ["'{a:1}'", "\u00a0{a:1}", "\u200b[1", " \ufeff{}"])
-def test_json_behind_anything_that_others_add_is_no_string(text: str) -> None:
+def test_json_after_a_prefix_added_by_other_tools_is_not_a_string(text: str) -> None:
     with pytest.raises(BadParameter, match="looks like JSON, but is not valid"):
         value(text)
 
@@ -75,7 +73,7 @@ def test_json_behind_anything_that_others_add_is_no_string(text: str) -> None:
         '`{"host": "db-7"}`',
     ],
 )
-def test_json_behind_a_comment_or_in_a_code_fence_is_no_string(text: str) -> None:
+def test_json_after_a_comment_or_in_a_code_fence_is_not_a_string(text: str) -> None:
     with pytest.raises(
         BadParameter, match=r"looks like JSON, but is not valid \(JSON has no comments and no code fences\)"
     ):
@@ -118,7 +116,7 @@ def test_an_empty_transaction_is_named(redpaxos: Redpaxos) -> None:
         ("size".encode("utf-16")[:-1], "line 1 is not UTF-16"),
     ],
 )
-def test_text_in_an_encoding_that_nothing_names_is_refused(sent: bytes, cause: str) -> None:
+def test_text_in_an_undeclared_encoding_is_rejected(sent: bytes, cause: str) -> None:
     with pytest.raises(BadParameter, match=cause):
         value("-", sent)
 
@@ -135,7 +133,7 @@ def test_no_decree_or_lock_has_a_second_name_that_looks_the_same(
     assert "has a byte order mark or a Windows line end" in said(result)
 
 
-def test_the_store_keeps_data_and_drops_one_line_end_of_text(
+def test_the_store_keeps_binary_data_and_drops_one_trailing_newline_of_text(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for sent, kept in (
@@ -177,7 +175,7 @@ def test_a_configuration_file_in_another_encoding_is_refused_with_its_line(tmp_p
     [('\ncluster =\u00a0"c"', r"column 10\): found the invisible character '.xa0'"), ("a=" + "[" * 5000, "nested")],
     ids=["no-break space", "depth"],
 )
-def test_a_configuration_that_is_no_toml_is_refused_with_the_cause(tmp_path: Path, text: str, cause: str) -> None:
+def test_a_configuration_that_is_not_toml_is_rejected_with_the_cause(tmp_path: Path, text: str, cause: str) -> None:
     (tmp_path / "redpaxos.toml").write_bytes(text.encode())
     with pytest.raises(ConfigurationError, match=cause):
         read_config(tmp_path / "redpaxos.toml")
@@ -265,5 +263,5 @@ def test_a_byte_order_mark_in_a_secret_file_is_reported_without_the_secret(
         caplog.clear()
 
 
-def test_a_secret_of_nothing_but_line_ends_still_signs() -> None:
+def test_a_secret_of_only_line_endings_still_signs() -> None:
     assert Codec("c", b"\n").encode(Envelope("c", "n1", "", "", 1, 1, ()))[3] == 1

@@ -1,4 +1,4 @@
-"""Help texts and usage errors: a mistake is exit code 2, and one line that names the bad value."""
+"""Help texts and usage errors: a usage error exits with 2, and prints one line that names the bad value."""
 
 import errno
 import os
@@ -121,7 +121,7 @@ BAD_FILES = [
 @pytest.mark.parametrize(
     ("arguments", "expected"), MUTANTS, ids=[ascii(" ".join(arguments)) for arguments, _ in MUTANTS]
 )
-def test_a_mistake_is_one_line_that_names_it_and_exit_code_2(
+def test_a_usage_error_prints_one_line_that_names_it_and_exits_with_2(
     redpaxos: Redpaxos, arguments: tuple[str, ...], expected: str
 ) -> None:
     result = redpaxos(*arguments)
@@ -214,7 +214,7 @@ def test_a_directory_of_another_user_is_one_line_that_names_it(
 @pytest.mark.parametrize(
     ("number", "exit_code"), [(errno.EIO, 1), (errno.ENOSPC, 1), (errno.EROFS, 1), (errno.EACCES, 2)]
 )
-def test_a_disk_that_fails_while_the_node_takes_its_directory_is_no_usage_error(
+def test_a_disk_failure_while_the_node_opens_its_directory_is_not_a_usage_error(
     redpaxos: Redpaxos, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, number: int, exit_code: int
 ) -> None:
     def fail(directory: Path) -> None:
@@ -317,7 +317,7 @@ def test_a_closed_standard_stream_does_not_change_the_exit_code(command: str, co
     assert b"Traceback" not in ran.stderr
 
 
-def test_the_variable_of_the_machines_is_one_list_also_with_spaces(
+def test_the_machines_variable_is_one_list_even_with_spaces(
     redpaxos: Redpaxos, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("REDPAXOS_MACHINES", "one=no_such:Tally, two=json:Tally")

@@ -1,6 +1,6 @@
 """serve() under the servers that run Python's web applications, through recycled workers and a reload.
 
-The cluster has one node, so each answer shows that a process of the server runs it. A row starts Python many times.
+The cluster has one node, so each response proves that a server process runs it. Each case starts Python many times.
 """
 
 import os
@@ -81,7 +81,7 @@ class Row(NamedTuple):
 
     command: str
     program: str
-    # So many workers have to answer before the reload.
+    # This many workers must respond before the reload.
     worker_count: int
     # The signal for a reload; None if a changed file causes it.
     reload: signal.Signals | None = signal.SIGHUP
@@ -103,7 +103,7 @@ TABLE = [
 
 
 class Shop:
-    """The application in the working directory, and the answers that it has given."""
+    """The application in the working directory, and its responses so far."""
 
     def __init__(self):
         self.port = free_port()
@@ -203,10 +203,10 @@ def wait_for_lazy_workers(row):
 
 
 def have_lazy_workers_loaded(output):
-    """Return whether each worker of uWSGI has loaded the application, also the successors of those that are done.
+    """Return whether each uWSGI worker has loaded the application, including replacements of recycled workers.
 
-    A worker that still loads has the master's signal handlers. It may miss the order to end, and so delay a reload or a
-    stop for a minute.
+    A worker that is still loading has the master's signal handlers. It may miss the stop signal, which delays a reload
+    or shutdown for a minute.
     """
     worker_count = output.count("spawned uWSGI worker") - output.count("Respawned uWSGI worker") + output.count("Seeya")
     return output.count("WSGI app 0") >= worker_count

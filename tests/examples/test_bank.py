@@ -23,7 +23,7 @@ def typed(process, line):
 @pytest.mark.server
 @pytest.mark.processes
 def test_the_accounts_outlive_a_killed_process(redis_server, tmp_path):
-    """Starts three processes, each with its own order of sets."""
+    """Starts three processes, each with its own set iteration order."""
     with ExitStack() as stack:
         apps = []
         for number in "123":

@@ -1,4 +1,4 @@
-"""The README's first program is in examples/, and its learner needs no luck."""
+"""The README's first program is in examples/, and its learner tolerates message loss."""
 
 import runpy
 from contextlib import ExitStack
@@ -70,7 +70,7 @@ def test_with_nothing_chosen_a_learner_raises_without_waiting(actors, monkeypatc
 
 
 @pytest.mark.slow
-def test_a_learner_that_hears_of_only_one_vote_gets_the_value_from_a_new_ballot(actors):
+def test_a_learner_that_receives_only_one_vote_gets_the_value_from_a_new_ballot(actors):
     actors.choose("blue")
     actors.acceptors[0].stop()
     actors.is_lost = lambda channel, _: "}:l1" in channel and channel.endswith(":from:a3")

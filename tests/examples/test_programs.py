@@ -88,7 +88,7 @@ def test_the_learner_of_five_processes_learns_the_proposal_once(redis_server):
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.needs("node-redis")
-def test_javascript_repeats_until_the_nodes_answer_and_appends_once(redis_server):
+def test_javascript_retries_until_the_nodes_respond_and_appends_once(redis_server):
     with LocalCluster(redis_server.url) as nodes:
         command = ("node", "propose.js", nodes.name, "order-42")
         for node in nodes.members:
@@ -120,7 +120,7 @@ def test_javascript_takes_a_lock_at_the_gateway_and_its_late_write_is_refused(re
         start = partial(subprocess.Popen, command, cwd=EXAMPLES, env=ENVIRONMENT, text=True, **pipes)
         with start() as former:
             former_token = int(former.stdout.readline().split()[-1])
-            assert gateway.redis().delete("mutex:report") == 1  # As when its time ends during a pause.
+            assert gateway.redis().delete("mutex:report") == 1  # As if it expired during a pause.
             with start() as successor:
                 output, errors = successor.communicate("new\n")
             assert successor.returncode == 0, errors
@@ -162,7 +162,7 @@ class TestZeroMQ(TransportContract):
 
 @pytest.mark.slow
 @pytest.mark.processes
-def test_zeromq_carries_a_cluster_through_the_death_of_its_leader(broker, open_transport, tmp_path):
+def test_a_cluster_on_zeromq_survives_the_death_of_its_leader(broker, open_transport, tmp_path):
     """It starts three nodes."""
     with ExitStack() as held:
         nodes = {

@@ -1,10 +1,10 @@
-"""Answers of actors, made by hand."""
+"""Synthetic status responses of actors."""
 
 MEMBERS = ["n1", "n2", "n3"]
 
 
 def answer(node="n1", kind="acceptor", **more):
-    """Return the answer of a node's only actor."""
+    """Return the response of a node's only actor."""
     return {
         "node": node,
         "kind": kind,
@@ -15,7 +15,7 @@ def answer(node="n1", kind="acceptor", **more):
 
 
 def answers(node, **more):
-    """Return the answers of a node with all roles in a cluster that n1 leads. The proposer's has these keys changed."""
+    """Return the responses of a node with all roles in a cluster that n1 leads. `more` overrides proposer keys."""
     both = {"actors": ["acceptor", "proposer"]}
     state = {
         "phase": "leading" if node == "n1" else "idle",

@@ -1,4 +1,4 @@
-"""The files to start from, held against the product: its options, variables, paths and ports."""
+"""The deployment templates, checked against the product's options, variables, paths and ports."""
 
 import configparser
 import json
@@ -24,7 +24,7 @@ DEPLOY = ROOT / "docs/deploy"
 KINDS = {found["kind"]: found for found in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())}
 POD = KINDS["StatefulSet"]["spec"]["template"]
 SERVICES = yaml.safe_load((ROOT / "docker/compose.yaml").read_text())["services"]
-# A stand-in for Docker, which has what its variables say. Its build prints the secret.
+# A fake Docker whose features are set by environment variables. Its build prints the secret.
 DOCKER = """#!/bin/sh
 case "$*" in
     "compose version"*) echo "$COMPOSE" ;;
@@ -36,9 +36,9 @@ esac
 
 
 def options_of(arguments, environment, monkeypatch):
-    """Return what `redpaxos node run` makes of a command line.
+    """Return the options that `redpaxos node run` parses from a command line.
 
-    Fails for an option or a variable that it does not know.
+    Fails for an unknown option or variable.
     """
     assert arguments[:2] == ["node", "run"]
     run = cli.commands["node"].commands["run"]
@@ -119,7 +119,7 @@ def test_the_unit_keeps_the_data_in_its_state_directory(tmp_path, monkeypatch):
     assert options_of(arguments, {}, monkeypatch)["data_dir"] == f"%S/{unit['Service']['StateDirectory']}"
 
 
-def test_the_panels_of_the_dashboard_do_not_cover_each_other():
+def test_the_panels_of_the_dashboard_do_not_overlap():
     places = [panel["gridPos"] for panel in json.loads((DEPLOY / "grafana.json").read_text())["panels"]]
     cells = [(place["x"] + x, place["y"] + y) for place in places for x in range(place["w"]) for y in range(place["h"])]
     assert len(cells) == len(set(cells))
@@ -127,7 +127,7 @@ def test_the_panels_of_the_dashboard_do_not_cover_each_other():
 
 
 @pytest.mark.needs("promtool")
-def test_prometheus_takes_the_alerts_and_the_queries_of_the_dashboard(tmp_path):
+def test_prometheus_accepts_the_alerts_and_the_queries_of_the_dashboard(tmp_path):
     queries = [
         target["expr"]
         for panel in json.loads((DEPLOY / "grafana.json").read_text())["panels"]
@@ -173,7 +173,7 @@ def test_prometheus_takes_the_alerts_and_the_queries_of_the_dashboard(tmp_path):
         "repaired before the first scrape",
     ],
 )
-def test_the_alerts_fire_for_what_the_verdict_names(tmp_path, third, alerts):
+def test_the_alerts_fire_for_the_problems_that_the_health_check_reports(tmp_path, third, alerts):
     well = {"is_leader": 1, "members": 3, "admitted": 1, "ready": 1, "state_bytes": 79, "quota_bytes": 100}
     series = [
         {"series": f'redpaxos_{name}{{job="redpaxos",instance="{node}"}}', "values": f"{value}x15"}
@@ -225,7 +225,7 @@ def test_make_up_publishes_the_addresses_of_the_manual_only_on_request(tmp_path)
     assert "publish.yaml" not in make_up(tmp_path).stdout
 
 
-def test_make_up_passes_mirror_and_authority_as_one_secret_and_leaves_no_copy(tmp_path):
+def test_make_up_passes_mirror_and_ca_certificate_as_one_secret_and_leaves_no_copy(tmp_path):
     (tmp_path / "our ca.pem").write_text("-----BEGIN CERTIFICATE-----\n")
     (tmp_path / "pip.conf").write_text(
         f"[global]\r\ncert = {tmp_path}/our ca.pem\r\nindex-url = https://mirror.example"

@@ -1,4 +1,4 @@
-"""Each node's round trip to Redis, and the advice to let a nearer node lead."""
+"""Each node's round trip to Redis, and the advice to let a closer node lead."""
 
 import json
 
@@ -68,7 +68,7 @@ def test_the_actor_that_is_least_busy_gives_the_round_trip():
     assert round_trip_lines([report]) == ["round trip to Redis: n1 0.25 ms"]
 
 
-def test_a_node_that_tells_no_round_trip_is_left_out():
+def test_a_node_that_reports_no_round_trip_is_omitted():
     health = Health(FAR_LEADER + answers("n2", servers=[OF_RELEASE_4]) + node("n3"))
     assert round_trip_lines(health.reports) == ["round trip to Redis: n1 2.00 ms"]
     assert health.nodes["n2"].as_json()["servers"][0]["round_trip_seconds"] is None

@@ -1,4 +1,4 @@
-"""A node says why each leader came, as far as it can tell."""
+"""A node reports the cause of each leader change, as far as it is known."""
 
 import pytest
 

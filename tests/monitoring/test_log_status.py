@@ -1,4 +1,4 @@
-"""What the verdict says about the nodes' logs and their background checks."""
+"""What the health check reports about the nodes' logs and their background checks."""
 
 import pytest
 
@@ -15,7 +15,7 @@ def health_with(**of_n2):
 @pytest.mark.parametrize(
     "revisions", [[[280, 329]], [[280, 331]], [[256, 301], [900, 1000]], [[281, 329]], [[100, 301]]]
 )
-def test_a_cluster_is_not_well_while_two_nodes_have_revisions_of_different_logs(revisions):
+def test_a_cluster_is_unhealthy_while_two_nodes_have_revisions_of_different_logs(revisions):
     health = health_with(slot_revisions=revisions)
     assert not health.healthy
     assert health.line.startswith("the logs differ: slot ")

@@ -43,7 +43,7 @@ class Machine:
         (self.process / "mountinfo").write_text(others + mounts)
 
     def group(self, path, limit, used, *, cache=0, tmpfs=0, **more):
-        """Make a cgroup. All sizes are in MB."""
+        """Create a cgroup. All sizes are in MB."""
         charged, half = (used + cache + tmpfs) * MB, cache * MB // 2
         if self.version == 1:
             counts = {"total_cache": (cache + tmpfs) * MB, "total_active_file": half, "total_inactive_file": half}
@@ -72,7 +72,7 @@ def test_page_cache_does_not_count_but_files_in_memory_do(machine):
 
 
 @pytest.mark.parametrize(("own", "nearest"), [(None, (1000, 900)), (500, (1000, 900)), (105, (105, 100))])
-def test_of_nested_limits_the_fullest_counts(machine, own, nearest):
+def test_the_fullest_of_nested_limits_counts(machine, own, nearest):
     machine.group("pod", 1000, 900)
     machine.group("pod/node", own, 100)
     machine.group("pod/neighbour", 800, 800)
@@ -87,13 +87,13 @@ def test_a_container_finds_its_cgroup_at_the_mount_point(machine, cgroup):
 
 
 @pytest.mark.parametrize(("cgroup", "root"), [("/../outside", "/"), ("/outside", "/docker/abc")])
-def test_a_mounted_cgroup_in_which_the_process_is_not_does_not_count(machine, cgroup, root):
+def test_a_mounted_cgroup_that_does_not_contain_the_process_does_not_count(machine, cgroup, root):
     machine.place(cgroup, root)
     machine.group("", 300, 200)
     assert machine.nearest() is None
 
 
-def test_version_1_tells_of_a_limit_that_a_container_does_not_see(tmp_path):
+def test_version_1_reports_a_limit_that_a_container_does_not_see(tmp_path):
     machine = Machine(tmp_path, 1)
     machine.group("pod/node", None, 100, hierarchical_memory_limit=400 * MB)
     assert machine.nearest() == (400, 100)

@@ -1,4 +1,4 @@
-"""Overload and a subscription that Redis cut show in the log, the metrics and `status`."""
+"""Overload and subscriptions closed by Redis appear in the log, the metrics and `status`."""
 
 import json
 
@@ -41,7 +41,7 @@ def test_only_a_node_that_reports_load_gets_a_note():
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_cut_subscription_is_in_the_log_the_metrics_and_status(cluster):
+def test_a_closed_subscription_is_in_the_log_the_metrics_and_status(cluster):
     assert "redpaxos_redis_subscriptions_cut_total 0.0" in ask(cluster, "n1", "/metrics")[1]
     cluster.server.overflow(f"redpaxos:{cluster.name}:propose")
     eventually(lambda: "subscription_cut" in {line["event"] for line in logged(cluster, "n1")})

@@ -1,4 +1,4 @@
-"""What the page and `status --watch` say about nodes that take no part, on real nodes."""
+"""What the status page and `status --watch` report about real nodes that are not participating."""
 
 import shutil
 

@@ -15,7 +15,7 @@ from tests.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.needs("strace", "mount namespaces")]
 
-# A node looks for troubles every five seconds, and a busy machine may spoil some looks.
+# A node checks for warnings every five seconds, and some checks may fail on a busy machine.
 DEADLINE_SECONDS = 120
 SMALL_DISK = 'mkdir "$0" && mount -t tmpfs -o size=320m disk "$0" && echo $$ >"$0.pid" && exec "$@"'
 SLOW_SYNCS = ("strace", "-D", "-f", "--seccomp-bpf", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_exit=60000")
@@ -29,7 +29,7 @@ pathlib.Path(__file__).with_name("clock is ahead").touch()
 
 @pytest.fixture(scope="module")
 def troubled(tmp_path_factory):
-    """The disk of n1 fills, and that of n2 is slow. The clock of n3 is ahead, and Redis cuts it off."""
+    """The disk of n1 fills, and that of n2 is slow. The clock of n3 is ahead, and Redis disconnects it."""
     directory = tmp_path_factory.mktemp("nodes")
     (directory / "sitecustomize.py").write_text(CLOCK_AHEAD)
     served = ("env", "REDPAXOS_HTTP=127.0.0.1:0", "REDPAXOS_LOG_FORMAT=json")
@@ -66,7 +66,7 @@ def status_warnings(cluster):
 @pytest.mark.parametrize(
     ("node", "kind"), [("n1", "disk_low"), ("n2", "sync_slow"), ("n3", "clock_apart"), ("n3", "redis_lost")]
 )
-def test_a_trouble_is_in_the_log_the_metrics_and_status(troubled, node, kind):
+def test_a_warning_is_in_the_log_the_metrics_and_status(troubled, node, kind):
     cluster = troubled
     eventually(lambda: kind in {line["event"] for line in logged(cluster, node)}, DEADLINE_SECONDS)
     eventually(lambda: f'redpaxos_warning{{kind="{kind}"}} 1.0' in ask(cluster, node, "/metrics")[1], DEADLINE_SECONDS)

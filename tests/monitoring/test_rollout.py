@@ -1,4 +1,4 @@
-"""Real nodes in trouble: `/ready`, `status`, `health`, the page and the metrics agree on it."""
+"""Real nodes with faults: `/ready`, `status`, `health`, the status page and the metrics agree on them."""
 
 import json
 import socket
@@ -19,7 +19,7 @@ from tests.monitoring.nodes import ask
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 HTTP = ("--http", "127.0.0.1:0")
-# The acceptor's syncs hang while a file `stalled` lies beside this module.
+# The acceptor's syncs hang while a file `stalled` exists next to this module.
 STALLING = """
 import os, pathlib, time
 def sync(descriptor, sync=os.fdatasync):
@@ -123,7 +123,7 @@ def test_a_member_whose_disk_stalls_is_named_although_its_proposer_answers(clust
     await_ready(cluster, "n3")
 
 
-def test_a_restore_that_is_not_finished_is_no_health(cluster):
+def test_a_cluster_with_an_unfinished_restore_is_unhealthy(cluster):
     with cluster.client() as client:
         client.kv.delete("nothing", timeout=20)
         eventually(lambda: f"runs as 0.{RELEASE}" in run(cluster, "status")[1])

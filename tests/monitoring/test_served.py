@@ -121,7 +121,7 @@ def test_only_known_paths_are_read(served, method, path, status):
 
 
 @pytest.mark.slow
-def test_page_and_terminal_show_a_lock_by_its_very_name(served):
+def test_page_and_terminal_show_a_lock_by_its_exact_name(served):
     """Starts `status --watch` as a program."""
     cluster, client = served
     name = "[red]<b>"
@@ -150,7 +150,7 @@ def test_a_wrong_address_is_refused_before_anything_is_stored(redis_server, tmp_
 
 
 def test_a_terminal_of_80_by_24_has_room_for_the_locks(served):
-    """Starts `status --watch` as a program, which takes its output for a terminal."""
+    """Starts `status --watch` as a program, which treats its output as a terminal."""
     cluster, client = served
     for node in MEMBERS * 2:
         eventually(lambda node=node: client.transfer_lead(node))

@@ -1,4 +1,4 @@
-"""The typed report and the verdict, from answers made by hand."""
+"""The typed report and the health assessment, from synthetic responses."""
 
 import pytest
 
@@ -11,7 +11,7 @@ ALL = [*answers("n1"), *answers("n2"), *answers("n3")]
 LEADERLESS = {"leader": "", "phase": "idle"}
 
 
-def test_a_report_of_another_release_reads_with_keys_unknown_or_missing():
+def test_a_report_of_another_release_is_parsed_despite_unknown_or_missing_keys():
     later = {
         "novelty": [1],
         "syncs": {"p99": 2},
@@ -29,7 +29,7 @@ def test_the_counts_of_a_nodes_actors_are_added():
     assert (report.refused, report.dropped) == ({"forged": 3, "group": 1}, 5)
 
 
-def test_a_whole_cluster_is_well_without_remarks():
+def test_a_complete_cluster_is_healthy_without_remarks():
     health = Health(ALL)
     assert (health.healthy, health.absences(), health.line) == (
         True,
@@ -84,7 +84,7 @@ def test_a_member_with_one_silent_actor_is_named(silent, named):
     assert node_row(health, "n3", ("state", "phase")) == ["stalled", "stalled"]
 
 
-def test_the_verdict_says_when_one_more_loss_would_stop_the_cluster():
+def test_the_health_summary_warns_when_one_more_failure_would_stop_the_cluster():
     assert Health(ALL[:4]).line.endswith("; one more failure would stop the cluster")
     assert (
         Health([*answers("n1"), answer("n2"), answer("n3")])
@@ -93,12 +93,12 @@ def test_the_verdict_says_when_one_more_loss_would_stop_the_cluster():
     )
 
 
-def test_the_foremost_replica_tells_whether_a_restore_is_finished():
+def test_the_most_up_to_date_replica_determines_whether_a_restore_is_finished():
     assert not Health([*answers("n1", slots=11, is_half_restored=True), *answers("n2")]).healthy
     assert Health([*answers("n1"), *answers("n2", slots=9, is_half_restored=True)]).healthy
 
 
-def test_a_first_start_names_the_member_that_is_no_acceptor():
+def test_bootstrap_names_the_member_that_is_not_an_acceptor():
     waiting = [
         answer(node, admitted=False, acquainted=[other], acquaintances_needed=2)
         for node, other in (("n1", "n2"), ("n2", "n1"))
@@ -120,14 +120,14 @@ NEW = {"release": 5, "highest_release": 5, "slots": 0, "promised": [0, ""]}
     ],
     ids=["a member is missing", "a member is no acceptor", "nobody proposes"],
 )
-def test_a_cluster_that_has_not_begun_names_no_release(reports):
+def test_a_cluster_that_has_not_bootstrapped_reports_no_release(reports):
     assert (
         Health(reports).release_line() == "the cluster has not been bootstrapped, according to the nodes that respond"
     )
 
 
 @pytest.mark.parametrize("past", [{"slots": 3}, {"promised": [1, "n1"]}])
-def test_an_upgraded_cluster_without_a_leader_promises_no_turn_in_a_moment(past):
+def test_an_upgraded_cluster_without_a_leader_does_not_promise_imminent_finalization(past):
     health = Health(answer(node, **NEW | past, admitted=True) for node in ("n1", "n2", "n3"))
     assert (
         health.release_line()

@@ -1,4 +1,4 @@
-"""Early warnings, readiness and folded log lines, from reports made by hand."""
+"""Early warnings, readiness and collapsed log lines, from synthetic reports."""
 
 import io
 import json
@@ -34,7 +34,7 @@ def monitor_of(report):
         ({"reconnected_lately": True}, ["redis_lost"]),
     ],
 )
-def test_only_the_node_in_trouble_is_named(vitals, kinds):
+def test_only_the_affected_node_is_named(vitals, kinds):
     reports = [answer("n1", **vitals), answer("n2", time=0), answer("n3", time=1)]
     assert [trouble[:2] for trouble in Health(reports).troubles()] == [("n1", kind) for kind in kinds]
 
@@ -87,19 +87,19 @@ def test_a_member_without_an_acceptor_is_logged_once(caplog):
 
 
 def wide_looks_after(nodes):
-    """Return the monitor, and which of the looks of ten minutes ask the others after these nodes have answered."""
+    """Return the monitor, and which checks in ten minutes query the other nodes after these have responded."""
     client = SimpleNamespace(reports=lambda: [each for node in nodes for each in answers(node)])
     monitor = Monitor("n1", "test", lambda: client)
     monitor.look_at_others()
     return monitor, list(filter(monitor.is_wide_look, range(1, 121)))
 
 
-def test_the_others_are_asked_at_the_start_and_then_rarely_while_all_is_well():
+def test_the_others_are_queried_at_startup_and_then_rarely_while_healthy():
     assert wide_looks_after(["n1", "n2", "n3"])[1] == [1, 2, 3, 4, 5, 6, 60, 120]
     assert wide_looks_after(["n2"])[1] == [1, 2, 3, 4, 5, *range(6, 121, 6)]
 
 
-def test_the_others_are_asked_at_the_next_look_after_the_clock_was_set(monkeypatch):
+def test_the_others_are_queried_at_the_next_check_after_the_clock_was_set(monkeypatch):
     monitor, _ = wide_looks_after(["n1", "n2", "n3"])
     later = SimpleNamespace(time=lambda: time.time() + 10, monotonic=time.monotonic)
     monkeypatch.setattr("redpaxos.node.monitor.time", later)
@@ -118,7 +118,7 @@ def test_a_malformed_log_call_does_not_raise_in_its_caller(capsys):
     assert "TypeError" in capsys.readouterr().err
 
 
-def test_a_burst_is_its_first_line_and_one_with_the_count():
+def test_a_burst_logs_its_first_line_and_one_line_with_the_count():
     stream = io.StringIO()
     handler = FoldingHandler(stream, JsonLines("n1", "test"))
     for text in (*["same\nagain"] * 1000, "other"):
@@ -132,7 +132,7 @@ def test_a_burst_is_its_first_line_and_one_with_the_count():
     ]
 
 
-def test_the_same_trouble_with_many_clients_is_one_burst():
+def test_the_same_warning_about_many_clients_is_one_burst():
     stream = io.StringIO()
     handler = FoldingHandler(stream)
     for sender in ("n2", "n3", *(f"client-{number:012x}" for number in range(50))):
@@ -142,7 +142,7 @@ def test_the_same_trouble_with_many_clients_is_one_burst():
     assert lines == ["n2", "n3", "client-000000000000", "client-000000000031 (repeated: 49)"]
 
 
-def test_a_lock_is_held_for_as_long_as_its_token_was_seen(monkeypatch):
+def test_the_age_of_a_lock_is_the_time_since_its_token_was_first_seen(monkeypatch):
     observer = Observer("test")
 
     def held_for(now, token):
@@ -153,7 +153,7 @@ def test_a_lock_is_held_for_as_long_as_its_token_was_seen(monkeypatch):
     assert [held_for(300, 3), held_for(301, 3), held_for(360, 3)] == ["", "", "≥ 60 s"]
 
 
-def test_a_monitor_connects_only_if_it_can_borrow_no_client_and_only_for_a_while():
+def test_a_monitor_connects_temporarily_and_only_if_it_cannot_borrow_a_client():
     events = []
     own = SimpleNamespace(reports=lambda: events.append("own") or [], close=lambda: events.append("closed"))
     lent = [None, SimpleNamespace(reports=lambda: events.append("borrowed") or [])]

@@ -1,4 +1,4 @@
-"""Take from this process what only Linux has. The simulations of macOS and Windows both begin with this."""
+"""Remove Linux-only features from this process. The macOS and Windows simulations both start with this."""
 
 import ctypes
 import errno
@@ -48,7 +48,7 @@ def _audit(event, arguments):
 
 
 sysconfig.get_config_vars()  # The name of their file depends on sys.platform, which the simulations change.
-ctypes.CDLL(None)  # So does the way in which ctypes loads.
+ctypes.CDLL(None)  # So does how ctypes loads libraries.
 remove(
     os, "fdatasync sched_[gs]et* eventfd* EFD_* pipe2 waitid pidfd_* memfd_* posix_fa* POSIX_FADV_* O_DIRECT O_TMPFILE"
 )

@@ -37,5 +37,5 @@ fcntl.fcntl = _fcntl
 # urllib imports this on macOS.
 sys.modules["_scproxy"] = ModuleType("_scproxy")
 vars(sys.modules["_scproxy"]).update(_get_proxies=dict, _get_proxy_settings=lambda: {"exclude_simple": False})
-# Its build for Linux does not load under another name. Those who use it can do without.
+# Its Linux build does not load under another platform name. It is optional for the packages that use it.
 sys.modules["psutil"] = None

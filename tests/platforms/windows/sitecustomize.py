@@ -17,7 +17,7 @@ from importlib import import_module
 from importlib.machinery import SourceFileLoader
 from types import ModuleType
 
-# These have an implementation of their own on Windows. Here they keep private copies of what they need.
+# These have their own implementation on Windows. Here they keep private copies of what they need.
 for _name in (
     "subprocess",
     "shutil",
