@@ -66,14 +66,14 @@ def changed_settings(settings: Settings) -> dict[str, Any]:
 def server_findings(address: Address, cluster: str, servers: object) -> dict[str, str]:
     """Return the `doctor` findings for one of the `servers`, including its version if it is usable."""
     findings = list(examine(address, cluster, node=""))
-    texts = {each.check: f"{each.verdict}: {without_login_command(each.text, servers)}" for each in findings}
+    texts = {each.check: f"{each.verdict}: {redact_credentials_command(each.text, servers)}" for each in findings}
     has_answered = "commands" in texts
     if has_answered:
         return {"version": server_version(address), **texts}
     return texts
 
 
-def without_login_command(text: str, servers: object) -> str:
+def redact_credentials_command(text: str, servers: object) -> str:
     """Remove the credentials command's first word from a message, since it may be a misplaced `PASSWORD=…`."""
     if isinstance(servers, WithLogin) and servers.command:
         return text.replace(f"the login command {servers.command[0]}", "the login command")
@@ -86,8 +86,8 @@ def cluster_status(answers: list[RawReport], waiting: Collection[str] = ()) -> d
     `waiting` names the nodes that are waiting to join.
     """
     health = Health(_harmless(answer) for answer in answers)
-    troubles = health.troubles() + waiting_warnings(health, waiting)
-    warnings = [f"{trouble.node}: {trouble.text}" for trouble in troubles]
+    node_warnings = health.troubles() + waiting_warnings(health, waiting)
+    warnings = [f"{warning.node}: {warning.text}" for warning in node_warnings]
     return {
         "healthy": health.healthy,
         "line": health.line,

@@ -43,7 +43,7 @@ _ADVICE = {
     "login": "check the user and password of the URL, or what --credentials-file or --credentials-command returns",
     "connection": "check the address, and that the server is running and reachable from this host",
 }
-_NOT_TOLD = "not reported by the server"
+_NOT_REPORTED = "not reported by the server"
 
 
 class Finding(NamedTuple):
@@ -92,7 +92,7 @@ def server_version(address: Address) -> str:
         if version := facts.get(f"{name}_version"):
             return f"{name} {version}"
     # A server that forbids INFO may allow HELLO.
-    return f"{facts.get('server', '')} {facts.get('version', '')}".strip() or _NOT_TOLD
+    return f"{facts.get('server', '')} {facts.get('version', '')}".strip() or _NOT_REPORTED
 
 
 def _failed_check(reason: str) -> str:
@@ -285,7 +285,7 @@ def _role(facts: dict[str, str]) -> Finding:
     if "cluster" in (facts.get("mode"), facts.get("redis_mode")):
         return Finding("role", "ok", "a node of a Redis Cluster; name two or three of its nodes")
     if "role" not in facts:
-        return Finding("role", "unknown", f"{_NOT_TOLD}; make sure that it is not a replica")
+        return Finding("role", "unknown", f"{_NOT_REPORTED}; make sure that it is not a replica")
     if facts["role"] in ("replica", "slave"):
         text = "a replica, so messages published here do not reach its primary; use the primary"
         return Finding("role", "failed", text)
@@ -298,7 +298,7 @@ def _connections(facts: dict[str, str]) -> Finding:
     used = _number(facts, "connected_clients")
     need = f"three nodes need {_CONNECTION_COUNT}, and each client 2"
     if limit is None or used is None:
-        return Finding("connections", "unknown", f"{_NOT_TOLD}; {need}")
+        return Finding("connections", "unknown", f"{_NOT_REPORTED}; {need}")
     free = limit - used + 1  # This check uses one connection itself.
     if free < _CONNECTION_COUNT + 2:  # Three nodes and one client.
         return Finding("connections", "warning", f"{free} of {limit} are free, but {need}; raise maxclients")
@@ -310,7 +310,7 @@ def _memory(facts: dict[str, str]) -> Finding:
     limit = _number(facts, "maxmemory")
     used = _number(facts, "used_memory")
     if limit is None or used is None:
-        return Finding("memory", "unknown", _NOT_TOLD)
+        return Finding("memory", "unknown", _NOT_REPORTED)
     limit_text = f"{limit / _MIB:.0f}" if limit else "no limit"
     text = f"{used / _MIB:.0f} MiB are used, of {limit_text}"
     if limit and used > limit * _FULL_SHARE:
@@ -324,7 +324,7 @@ def _buffer(facts: dict[str, str]) -> Finding:
     found = re.search(r"pubsub (\d+)", facts.get("client-output-buffer-limit", ""))
     need = f"client-output-buffer-limit for pubsub should be {_BUFFER_BYTES // _MIB} MiB or more"
     if found is None:
-        return Finding("buffer", "unknown", f"{_NOT_TOLD}; {need}")
+        return Finding("buffer", "unknown", f"{_NOT_REPORTED}; {need}")
     limit = int(found[1])
     if limit == 0:
         return Finding("buffer", "ok", "no limit for subscribers")

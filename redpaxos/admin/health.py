@@ -48,10 +48,10 @@ _FREE_BYTES = 256 * 1024 * 1024
 # A disk with this much free space is never reported as low, regardless of the fraction.
 _PLENTY_BYTES = 20 * 1024**3
 # A disk is slow if its median sync, or its longest, takes longer than this.
-_USUAL_SYNC_SECONDS = 0.05
+_MEDIAN_SYNC_SECONDS = 0.05
 _LONGEST_SYNC_SECONDS = 1.0
 # Clock skew above this limit gets a warning. The delay between the nodes' reports is smaller than this.
-_APART_SECONDS = 5.0
+_SKEW_SECONDS = 5.0
 # A warning names at most this many denied channels.
 _CHANNEL_COUNT = 3
 
@@ -84,9 +84,9 @@ class Health:
         self.leader = self.ballot[1] if self.ballot else ""
         # Use the node with the most learned slots, because a lagging node may still be replaying a restore that
         # finished long ago.
-        foremost = max(reports, key=lambda report: report.slots or 0, default=Report(""))
-        self.end_slot = foremost.slots or 0
-        self.is_half_restored = bool(foremost.is_half_restored)
+        most_advanced = max(reports, key=lambda report: report.slots or 0, default=Report(""))
+        self.end_slot = most_advanced.slots or 0
+        self.is_half_restored = bool(most_advanced.is_half_restored)
         self._acceptors = [report for report in reports if "acceptor" in report.answers and report.node in self.members]
         self._needed_count = len(self.members) // 2 + 1
         voters = [report for report in self._acceptors if not report.awaits_admission]
@@ -96,8 +96,8 @@ class Health:
         self.quorum = self._has_majority and not self._different_members()
         can_choose = self.quorum and bool(self.leader)
         self.log_conflict = _log_conflict(reports)
-        is_hindered = self.is_half_restored or bool(self._other_clusters() or self.log_conflict)
-        self.healthy = can_choose and not is_hindered
+        is_blocked = self.is_half_restored or bool(self._other_clusters() or self.log_conflict)
+        self.healthy = can_choose and not is_blocked
         self._usage = usage_in(reports)
         self.full_warning = self._usage.full_warning if self._usage else ""
         self.is_full = bool(self.full_warning)
@@ -115,7 +115,7 @@ class Health:
             "the cluster is full" if self.is_full else "",
             self.awaiting_admission(self.reports),
             _other_versions(self.reports),
-            self.last_reserve(),
+            self.redundancy_warning(),
         )
         conflict = self._other_clusters() or self._different_members() or self.log_conflict
         return conflict or "; ".join(filter(None, notes))
@@ -141,7 +141,7 @@ class Health:
             return HALF_RESTORED
         return f"{self.leader} is the leader with ballot {self.ballot[0]}.{self.leader}; {answers}, which is a quorum"
 
-    def last_reserve(self) -> str:
+    def redundancy_warning(self) -> str:
         """Return a warning if one more failure would stop a multi-member cluster, or an empty string."""
         if not self.healthy or len(self.members) == 1:
             return ""
@@ -157,14 +157,14 @@ class Health:
         A new client might connect to either cluster.
         """
         # A node without an id belongs to no cluster yet, so a cluster that it detects is not a second one.
-        heard = {
+        peers = {
             node: other for report in self.reports if report.cluster_id for node, other in report.other_clusters.items()
         }
-        others = _names(other for other in heard.values() if other != self.cluster_id)
+        others = _names(other for other in peers.values() if other != self.cluster_id)
         if not others:
             return ""
         return (
-            f"two clusters have this name: {self.cluster_id}, and {others} with {_names(heard)}; "
+            f"two clusters have this name: {self.cluster_id}, and {others} with {_names(peers)}; "
             "stop one, or give it another name"
         )
 
@@ -190,7 +190,7 @@ class Health:
         for report in unadmitted:
             if report.membership.number:
                 continue  # A member that joined later never bootstraps a cluster.
-            if reason := _why_not_founding(report):
+            if reason := _why_not_bootstrapping(report):
                 return f"bootstrap: {report.node} will not create a cluster, because {reason}"
         waiting: dict[str, list[str]] = {}
         for report in unadmitted:
@@ -230,7 +230,7 @@ class Health:
         # While nodes disagree on the members, it is unclear which of them finalization must wait for.
         if not later or self._different_members():
             return line
-        if conditions := self._conditions_of_turn():
+        if conditions := self._finalization_conditions():
             return f"{line}, and will finalize the upgrade to 0.{later} when {conditions}"
         if not (self.leader and self.quorum):
             return f"{line}, and will finalize the upgrade to 0.{later} when it has a leader and a quorum"
@@ -239,7 +239,7 @@ class Health:
         soon = "in a moment" if self.end_slot or gets_its_id else "after its first write"
         return f"{line}, and will finalize the upgrade to 0.{later} {soon}"
 
-    def _conditions_of_turn(self) -> str:
+    def _finalization_conditions(self) -> str:
         """Describe what each node must do before the upgrade can be finalized, or return an empty string."""
         # What each node still has to do. By default a member must come up; the lines below override this for nodes
         # about which more is known.
@@ -304,8 +304,8 @@ class Health:
             return f"it rejects messages from the leader {own.refused_leader}"
         # The leader is empty if the node's proposer knows of no leader, and None if the node has no proposer.
         if own.leader == "":
-            heard = {*own.members} - own.refused_members.keys()
-            if own.refused_members and len(heard) < self._needed_count:
+            peers = {*own.members} - own.refused_members.keys()
+            if own.refused_members and len(peers) < self._needed_count:
                 reason = max(own.refused_members.values())  # Any reason will do, and max() is deterministic.
                 return f"it has no quorum, because it rejects messages from {_names(own.refused_members)}: {reason}"
             if self.leader:
@@ -409,13 +409,15 @@ class Health:
 
     def troubles(self) -> list[Trouble]:
         """Return the early warnings: at most one of each kind for each node."""
-        usual_time = median([report.time for report in self.reports if report.time is not None] or [0.0])
+        median_time = median([report.time for report in self.reports if report.time is not None] or [0.0])
         of_nodes = [
-            Trouble(report.node, kind, text) for report in self.reports for kind, text in _troubles(report, usual_time)
+            Trouble(report.node, kind, text)
+            for report in self.reports
+            for kind, text in _node_warnings(report, median_time)
         ]
-        return of_nodes + self._quota_troubles()
+        return of_nodes + self._quota_warnings()
 
-    def _quota_troubles(self) -> list[Trouble]:
+    def _quota_warnings(self) -> list[Trouble]:
         """Return the quota warnings. All nodes have the same state, so one report is enough."""
         usage = self._usage
         if usage is None:
@@ -428,8 +430,8 @@ class Health:
 
 def without_superseded(troubles: list[Trouble]) -> list[Trouble]:
     """Return the warnings to display, omitting "nearly full" if the cluster is already full."""
-    is_full = any(trouble.kind == "quota_full" for trouble in troubles)
-    return [trouble for trouble in troubles if not (is_full and trouble.kind == "quota_near")]
+    is_full = any(warning.kind == "quota_full" for warning in troubles)
+    return [warning for warning in troubles if not (is_full and warning.kind == "quota_near")]
 
 
 def _log_conflict(reports: list[Report]) -> str:
@@ -466,10 +468,10 @@ def _awaited_by(report: Report) -> str:
     return _names(silent) if needed >= len(silent) else f"{needed} of {_names(silent)}"
 
 
-def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
-    """Yield the kind and the text of each early warning about a node. `usual_time` is the median of all clocks."""
-    ahead = 0.0 if report.time is None else report.time - usual_time
-    if abs(ahead) > _APART_SECONDS:
+def _node_warnings(report: Report, median_time: float) -> Iterator[tuple[str, str]]:
+    """Yield the kind and the text of each early warning about a node. `median_time` is the median of all clocks."""
+    ahead = 0.0 if report.time is None else report.time - median_time
+    if abs(ahead) > _SKEW_SECONDS:
         yield "clock_apart", f"its clock is {abs(ahead):.0f} s {'ahead' if ahead > 0 else 'behind'}: check NTP"
     free = report.disk_free_bytes
     wanted_bytes = max(_FREE_BYTES, (report.disk_bytes or 0) * _FREE_SHARE)
@@ -499,10 +501,10 @@ def _troubles(report: Report, usual_time: float) -> Iterator[tuple[str, str]]:
             for name, text in report.class_warnings.items()
         ]
         yield "class_change_unstored", "; ".join(texts)
-    usual = max((syncs.median_seconds for syncs in report.syncs.values()), default=0)
+    median_seconds = max((syncs.median_seconds for syncs in report.syncs.values()), default=0)
     longest = max((syncs.longest_seconds for syncs in report.syncs.values()), default=0)
-    if usual > _USUAL_SYNC_SECONDS or longest > _LONGEST_SYNC_SECONDS:
-        yield "sync_slow", f"its disk is slow: a sync takes {usual * 1000:.0f} ms, up to {longest * 1000:.0f}"
+    if median_seconds > _MEDIAN_SYNC_SECONDS or longest > _LONGEST_SYNC_SECONDS:
+        yield "sync_slow", f"its disk is slow: a sync takes {median_seconds * 1000:.0f} ms, up to {longest * 1000:.0f}"
 
 
 def why_disconnected(report: Report) -> str:
@@ -528,7 +530,7 @@ def _memory_warning(used_bytes: int, limit_bytes: int) -> str:
     )
 
 
-def _why_not_founding(report: Report) -> str:
+def _why_not_bootstrapping(report: Report) -> str:
     """Return why a node on a new disk will not bootstrap even if the members respond, or an empty string."""
     if report.given_cluster_id and not report.cluster_id:
         return f"no cluster with its id {report.given_cluster_id} responds: start that cluster, or omit --cluster-id"

@@ -85,7 +85,7 @@ class Observer:
         health = Health(client.reports(timeout=timeout))
         names = sorted({*health.members, *health.nodes})
         waiting = waiting_stores(client, _WAITING_SECONDS)
-        troubles = health.troubles() + waiting_warnings(health, waiting) + replica_warnings(health)
+        warnings = health.troubles() + waiting_warnings(health, waiting) + replica_warnings(health)
         figures: dict[str, float] = {}
         locks = _table("Locks", "Locks cannot be listed while the cluster is unavailable.", columns=(), rows=[])
         if health.healthy:
@@ -107,13 +107,13 @@ class Observer:
             "warnings": [
                 *health.absences(waiting),
                 *_unreachable(health.reports),
-                *(f"{trouble.node}: {trouble.text}" for trouble in without_superseded(troubles)),
+                *(f"{warning.node}: {warning.text}" for warning in without_superseded(warnings)),
             ],
             "nodes": [
                 {
                     "node": name,
                     "servers": to_builtins(list(health.nodes.get(name, Report(name)).servers)),
-                    "warnings": [trouble.kind for trouble in troubles if trouble.node == name],
+                    "warnings": [warning.kind for warning in warnings if warning.node == name],
                 }
                 for name in names
             ],
@@ -164,14 +164,14 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
     report = health.nodes.get(name)
     if report is None:
         return [name, "no answer", *[""] * (len(columns) - 2)]
-    hindrance = _hindrance(report)
+    blocking_state = _blocking_state(report)
     # Clients wait for the acceptor's syncs, which come first in a report.
     syncs = next(iter(report.syncs.values()), Syncs())
     cells = {
         "node": name,
         "actors": ",".join(report.actors),
-        "state": hindrance or _standing(health, report),
-        "phase": hindrance or report.phase,
+        "state": blocking_state or _leadership_state(health, report),
+        "phase": blocking_state or report.phase,
         "leader": "none" if report.leader == "" else report.leader,
         # A ballot is a round and a node. Round 0 means that the acceptor has promised nothing.
         "ballot": "{}.{}".format(*report.promised) if report.promised and report.promised[0] else None,
@@ -191,7 +191,7 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
     return [format(value, grouping) if isinstance(value, int) else value or blank for value in values]
 
 
-def _hindrance(report: Report) -> str:
+def _blocking_state(report: Report) -> str:
     """Return one word for what prevents a node from participating, or an empty string."""
     if report.stalled_actors:
         return "stalled"
@@ -204,7 +204,7 @@ def _hindrance(report: Report) -> str:
     return ""
 
 
-def _standing(health: Health, report: Report) -> str:
+def _leadership_state(health: Health, report: Report) -> str:
     """Return a node's leadership state."""
     if report.node == health.leader:
         return "leads"

@@ -359,13 +359,13 @@ _COMBINED: dict[str, Callable[..., Any]] = {
     "refused": lambda counts: dict(sum(map(Counter, counts), Counter[str]())),
     # The reason for a rejection may quote the rejected message.
     "refused_members": lambda reasons: {name: printable(reason) for name, reason in ChainMap(*reasons).items()},
-    "classes": lambda troubles: {name: printable(text) for name, text in ChainMap(*troubles).items()},
+    "classes": lambda problems: {name: printable(text) for name, text in ChainMap(*problems).items()},
     "class_warnings": lambda texts: {name: printable(text) for name, text in ChainMap(*texts).items()},
     "old_copies": lambda stores: {name: printable(store) for name, store in ChainMap(*stores).items()},
     "refused_leader": lambda reasons: printable(max(reasons)),
     "denied_channels": lambda lists: sorted({printable(channel) for channels in lists for channel in channels}),
     "loss": lambda reasons: printable(max(reasons)),
-    "other_clusters": lambda heard: {name: printable(other) for name, other in ChainMap(*heard).items()},
+    "other_clusters": lambda clusters: {name: printable(other) for name, other in ChainMap(*clusters).items()},
     "other_versions": lambda versions: dict(ChainMap(*versions)),
 }
 _COMBINED |= dict.fromkeys(("dropped", "reconnects", "subscriptions_cut", "store_bytes", "snapshot_bytes"), sum)

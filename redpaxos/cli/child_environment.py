@@ -28,9 +28,9 @@ def environment_of(cluster: Cluster) -> dict[str, str]:
     url = _RELATIVE_FILES.sub(lambda option: f"{option[1]}{quote(os.getcwd())}/", " ".join(cluster.redis))
     variables = {"REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": url}
     if cluster.secret:
-        variables["REDPAXOS_SECRET_FILE"] = _lasting_file(cluster.secret_file, cluster.secret)
+        variables["REDPAXOS_SECRET_FILE"] = _rereadable_file(cluster.secret_file, cluster.secret)
     if cluster.second_secret:
-        variables["REDPAXOS_SECOND_SECRET_FILE"] = _lasting_file(cluster.second_secret_file, cluster.second_secret)
+        variables["REDPAXOS_SECOND_SECRET_FILE"] = _rereadable_file(cluster.second_secret_file, cluster.second_secret)
     login = cluster.servers
     if isinstance(login, WithLogin):
         sources = {"credentials_file": login.file, "credentials_command": shlex.join(login.command)}
@@ -46,7 +46,7 @@ def environment_of(cluster: Cluster) -> dict[str, str]:
     return variables
 
 
-def _lasting_file(given: str, secret: bytes) -> str:
+def _rereadable_file(given: str, secret: bytes) -> str:
     """Return the path of a file from which the command can read the secret.
 
     A pipe can be read only once, so a secret from a pipe is copied to an in-memory file.

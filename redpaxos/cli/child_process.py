@@ -27,8 +27,8 @@ _SIGNAL_CODE = 128
 _POLL_SECONDS = 0.05
 _LONGEST_POLL_SECONDS = 0.5
 # A terminal sends these to its whole foreground process group, so they need not be forwarded.
-_TYPED_SIGNALS = available_signals("SIGINT", "SIGQUIT", "SIGBREAK")
-_STOP_SIGNALS = available_signals("SIGTERM", "SIGHUP") + _TYPED_SIGNALS
+_KEYBOARD_SIGNALS = available_signals("SIGINT", "SIGQUIT", "SIGBREAK")
+_STOP_SIGNALS = available_signals("SIGTERM", "SIGHUP") + _KEYBOARD_SIGNALS
 _USER_SIGNALS = available_signals("SIGUSR1", "SIGUSR2")
 # On Windows, SIGTERM already terminates a process unconditionally.
 _KILL_SIGNAL = getattr(signal, "SIGKILL", signal.SIGTERM)
@@ -58,24 +58,24 @@ class Supervised:
         # The lines that _say_once() has printed.
         self._printed: set[str] = set()
         # The previous handlers by signal, which are restored on exit.
-        self._former_handlers: dict[int, Any] = {}
+        self._previous_handlers: dict[int, Any] = {}
         # Children that this process had before it started the command.
         self._other_children: set[int] = set()
 
     def __enter__(self) -> Self:
         # An ignored signal stays ignored, for the command too: nohup and background jobs of scripts rely on it.
         handled = [number for number in (*_STOP_SIGNALS, *_USER_SIGNALS) if signal.getsignal(number) != signal.SIG_IGN]
-        self._former_handlers = {number: signal.signal(number, self._handle) for number in handled}
+        self._previous_handlers = {number: signal.signal(number, self._handle) for number in handled}
         # While SIGCHLD is ignored, the kernel keeps no exit codes of children.
         for number in available_signals("SIGCHLD"):
-            self._former_handlers[number] = signal.signal(number, signal.SIG_DFL)
+            self._previous_handlers[number] = signal.signal(number, signal.SIG_DFL)
         self._other_children = set(_children())
         _adopt_orphans(adopt=True)
         return self
 
     def __exit__(self, *error: object) -> None:
         _adopt_orphans(adopt=False)
-        for number, handler in self._former_handlers.items():
+        for number, handler in self._previous_handlers.items():
             signal.signal(number, handler)
 
     def start(self, **environment: str) -> None:
@@ -84,7 +84,8 @@ class Supervised:
         try:
             self._child = subprocess.Popen(
                 self._command,
-                # If that variable were set, _is_of_login() would mistake these processes for a credentials command.
+                # If that variable were set, _is_credentials_process() would mistake these processes for a credentials
+                # command.
                 env={name: value for name, value in (os.environ | environment).items() if name != SERVER_VARIABLE},
                 preexec_fn=die_with(os.getpid()),  # noqa: PLW1509 - two system calls, which take no lock.
             )
@@ -122,9 +123,9 @@ class Supervised:
         status = self._child.returncode
         return status if status >= 0 else _SIGNAL_CODE - status  # Popen reports a signal as its negative number.
 
-    def end(self, patience_seconds: float) -> None:
-        """Stop the command and its orphans, and kill whatever is still running after `patience_seconds`."""
-        deadline = time.monotonic() + patience_seconds
+    def end(self, grace_seconds: float) -> None:
+        """Stop the command and its orphans, and kill whatever is still running after `grace_seconds`."""
+        deadline = time.monotonic() + grace_seconds
         self._sent.clear()  # Send SIGTERM again even to processes that already received it.
         # Do not wait for processes that cannot be signalled, because they could run forever.
         while running := set(self._running()) - self._forbidden:
@@ -145,7 +146,7 @@ class Supervised:
 
     def _orphans(self, command_pid: int) -> set[int]:
         """Return the children of this process that it has adopted from the command."""
-        children = set(filterfalse(_is_of_login, _children()))
+        children = set(filterfalse(_is_credentials_process, _children()))
         return children - self._other_children - {command_pid}
 
     def _stop_all(self, running: Iterable[int]) -> None:
@@ -183,8 +184,8 @@ class Supervised:
         if self._child is None or self._child.returncode is not None:
             return False
         if not hasattr(os, "getpgrp"):  # A Windows console signals all its processes.
-            return number in _TYPED_SIGNALS
-        return number in _TYPED_SIGNALS and foreground_group() == os.getpgrp()
+            return number in _KEYBOARD_SIGNALS
+        return number in _KEYBOARD_SIGNALS and foreground_group() == os.getpgrp()
 
     def _forward(self, number: int) -> None:
         """Send a signal to the command. Before the command starts, a stop signal terminates this process."""
@@ -224,7 +225,7 @@ def _children() -> Iterator[int]:
                 yield int(path.parent.name)
 
 
-def _is_of_login(process: int) -> bool:
+def _is_credentials_process(process: int) -> bool:
     """Return whether a child is this process's --credentials-command, or an agent that it left running.
 
     Neither is related to the lock. Only these children have SERVER_VARIABLE in their environment.

@@ -15,7 +15,7 @@ from redpaxos.support.text import printable
 _LINE = "%(asctime)s %(levelname)s %(message)s"
 _BURST_SECONDS = 10.0
 # The maximum number of distinct warnings that are collapsed at a time. Further ones are always written.
-_TROUBLE_COUNT = 100
+_WARNING_COUNT = 100
 # Warnings are compared without clients' random names, or a thousand clients with a wrong secret would fill the log.
 _CLIENT_NAME = re.compile(r"client-[0-9a-f]+")
 
@@ -83,7 +83,7 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
             self._bursts[text] = (record, count + 1)
             return
         super().emit(record)
-        if record.levelno >= logging.WARNING and len(self._bursts) < _TROUBLE_COUNT:
+        if record.levelno >= logging.WARNING and len(self._bursts) < _WARNING_COUNT:
             # The first burst starts the one timer that ends all bursts.
             if not self._bursts:
                 timer = threading.Timer(_BURST_SECONDS, self.end_bursts)

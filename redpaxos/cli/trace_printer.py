@@ -65,7 +65,7 @@ def print_trace(
         say(f"tracing cluster {cluster.name}")
         events = _selected(listener, _Notices(cluster.name, transport, listener), selection, count)
         if form == "ladder":
-            _print_ladders(events, listener.decoder)
+            _print_diagrams(events, listener.decoder)
             return
         for event in filter(None, events):
             if form == "json":
@@ -85,16 +85,16 @@ def _selected(
             yield event
             taken_count += 1
             if taken_count == count:
-                notices.say_news()
+                notices.report_changes()
                 return
         if time.monotonic() >= check_at:
             check_at = time.monotonic() + _CHECK_SECONDS
             _check_reader()
-            notices.say_news()
+            notices.report_changes()
             yield None
 
 
-def _print_ladders(events: Iterator[ProtocolEvent | None], decoder: EventDecoder) -> None:
+def _print_diagrams(events: Iterator[ProtocolEvent | None], decoder: EventDecoder) -> None:
     """Collect events, and print a sequence diagram when it is full, at a pause, and at the end.
 
     A None among the events is only an opportunity to detect a pause.
@@ -143,31 +143,31 @@ class _Notices:
         self._transport = transport
         self._listener = listener
         self._began_at = time.monotonic()
-        self._said: set[str] = set()  # The kinds of problem that were present at the last call.
+        self._reported: set[str] = set()  # The kinds of problem that were present at the last call.
         self._dropped_count = 0
         self._gap_count = 0
 
-    def say_news(self) -> None:
+    def report_changes(self) -> None:
         """Report what has changed since the last call."""
         listener = self._listener
         stats = self._transport.stats()
         problems = {kind: f"skipping frames ({example}){_advice(kind)}" for kind, example in listener.refusals.items()}
         # The EVERYONE audience is the set of all nodes seen so far.
-        has_heard_nothing = not problems and not listener.decoder.audiences[EVERYONE]
+        has_received_nothing = not problems and not listener.decoder.audiences[EVERYONE]
         if not stats.connected:
             problems["connection"] = f"{stats.problem}; trying again"
-        elif has_heard_nothing and time.monotonic() > self._began_at + _SILENT_SECONDS:
+        elif has_received_nothing and time.monotonic() > self._began_at + _SILENT_SECONDS:
             problems["silence"] = (
                 f"no messages from cluster {self._cluster} yet; check that --cluster and --redis match the nodes"
             )
-        for kind in problems.keys() - self._said:
+        for kind in problems.keys() - self._reported:
             say(problems[kind])
         if stats.gaps > self._gap_count:  # Each resubscription counts as a gap.
             say("connected again; messages in between may be missing")
         dropped_count = listener.dropped_count
         if dropped_count > self._dropped_count:
             say(f"dropped {dropped_count - self._dropped_count} frames, which came faster than they were printed")
-        self._said = set(problems)
+        self._reported = set(problems)
         self._gap_count = stats.gaps
         self._dropped_count = dropped_count
 

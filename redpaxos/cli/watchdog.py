@@ -22,8 +22,8 @@ class Watchdog:
         self._file = ""
         self._touched_at = 0.0  # Wall-clock time; 0 before the first heartbeat.
         # The monotonic times of the command's last heartbeat, and of the last check of the file.
-        self._last_sign = 0.0
-        self._last_look = 0.0
+        self._last_heartbeat = 0.0
+        self._last_check = 0.0
 
     def __enter__(self) -> Self:
         if self.seconds < math.inf:
@@ -42,8 +42,8 @@ class Watchdog:
 
     def start(self) -> dict[str, str]:
         """Start the timer, and return the environment variable that the command needs."""
-        self._last_sign = time.monotonic()
-        self._last_look = self._last_sign
+        self._last_heartbeat = time.monotonic()
+        self._last_check = self._last_heartbeat
         return {"REDPAXOS_WATCHDOG_FILE": self._file} if self._file else {}
 
     def seconds_left(self) -> float:
@@ -55,7 +55,7 @@ class Watchdog:
                 # The file's mtime is wall-clock time, and the clock may have been changed since. Clamp the heartbeat to
                 # the interval between the last check and this one, in which it must have occurred.
                 age_seconds = time.time() - touched_at
-                self._last_sign = min(now, max(self._last_look, now - age_seconds))
+                self._last_heartbeat = min(now, max(self._last_check, now - age_seconds))
                 self._touched_at = touched_at
-        self._last_look = now
-        return self._last_sign + self.seconds - now
+        self._last_check = now
+        return self._last_heartbeat + self.seconds - now

@@ -123,12 +123,12 @@ def test_a_survivor_saves_learned_or_voted_values_and_names_omitted_machines(red
         stores.get,
         machines=machines,
     )
-    told = "(is_unconfirmed): 1\nredpaxos: custom state machines are not in the backup: mine"
+    reported = "(is_unconfirmed): 1\nredpaxos: custom state machines are not in the backup: mine"
     words = ("--timeout", "0.3", "--cluster", "alone", "--redis", redis_server.unix_url)
     allow = "--allow-missing-machines"
     node.start()
     try:
-        eventually(lambda: told in redpaxos("backup", unused(tmp_path / "file"), allow, *words).stderr)
+        eventually(lambda: reported in redpaxos("backup", unused(tmp_path / "file"), allow, *words).stderr)
         refused = redpaxos("backup", str(tmp_path / "partial"), *words)
         assert (refused.exit_code, (tmp_path / "partial").exists()) == (3, False)
         assert "it would lack these state machines: mine. Backups have them once" in refused.stderr

@@ -8,7 +8,7 @@ import pytest
 
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, KeyRecord
-from redpaxos.admin.backup.saving import shortcomings
+from redpaxos.admin.backup.saving import omission_warnings
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig, disk_stores
@@ -60,7 +60,7 @@ def test_a_restarted_survivor_saves_the_keys_and_entries_that_it_voted_for(survi
     assert [key.key for key in backup.records(KeyRecord)] == ["paid"]
     assert (backup.header.log_revision, backup.header.unconfirmed_slot_count) == (198, 199)
     assert data_in(backup) == data_in(backup_of(tmp_path / "n1"))
-    assert "--data-dir" not in "".join(shortcomings(backup.header, backup.summary))
+    assert "--data-dir" not in "".join(omission_warnings(backup.header, backup.summary))
 
 
 def test_two_survivors_of_five_contribute_their_highest_votes(survivors, tmp_path):
@@ -75,7 +75,7 @@ def test_two_survivors_of_five_contribute_their_highest_votes(survivors, tmp_pat
     assert [entry.id for entry in backup.records(EntryRecord)] == [RED.id, BLUE.id, GREEN.id]
     assert [(decree.name, decree.id) for decree in backup.records(DecreeRecord)] == [("a", RED.id), ("b", BLUE.id)]
     assert data_in(backup) == data_in(backup_of(tmp_path / "n1", tmp_path / "n2"))
-    assert "from nodes n1, n2 alone" in next(shortcomings(backup.header, backup.summary))
+    assert "from nodes n1, n2 alone" in next(omission_warnings(backup.header, backup.summary))
 
 
 @pytest.mark.parametrize(
@@ -90,4 +90,4 @@ def test_a_survivor_that_cannot_add_its_votes_points_to_the_offline_backup(survi
     with obstacle:
         backup = survivors(n1={"log": [learned(0, RED)], "acceptor": [voted(1, BLUE)]})
     assert [entry.id for entry in backup.records(EntryRecord)] == [RED.id]
-    assert "--data-dir" in "".join(shortcomings(backup.header, backup.summary))
+    assert "--data-dir" in "".join(omission_warnings(backup.header, backup.summary))

@@ -213,9 +213,9 @@ def test_a_proposal_from_redis_cli_is_announced_as_chosen_and_is_in_the_log(
         hearing.subscribe(f"redpaxos:{CLUSTER}:chosen")
         assert hearing.get_message(timeout=5)["type"] == "subscribe"
         client.publish(f"redpaxos:{CLUSTER}:propose", '{"value": {"hello": "Paxos"}, "id": "by-hand"}')
-        heard = hearing.get_message(timeout=10)["data"].decode()
-    assert json.loads(heard)["id"] == "by-hand"
-    assert heard in cluster("log", "show", "-o", "json").stdout.splitlines()
+        received = hearing.get_message(timeout=10)["data"].decode()
+    assert json.loads(received)["id"] == "by-hand"
+    assert received in cluster("log", "show", "-o", "json").stdout.splitlines()
 
 
 def test_control_characters_of_a_value_do_not_reach_the_terminal(cluster: Redpaxos) -> None:

@@ -60,10 +60,10 @@ def test_it_changes_nothing_and_a_cluster_receives_nothing(server, doctor):
         server.cli("CONFIG", "RESETSTAT")
         doctor(server.url, *NODE)
         client.publish("end", "")
-        heard = list(iter(lambda: listener.get_message(timeout=60)["channel"], b"end"))
-    assert heard
+        received = list(iter(lambda: listener.get_message(timeout=60)["channel"], b"end"))
+    assert received
     private = (b"redpaxos:heartbeat:", b"redpaxos:{demo.0}:client-", b"redpaxos:demo:reply:")
-    assert [name for name in heard if not name.startswith(private)] == []
+    assert [name for name in received if not name.startswith(private)] == []
     used = {name.removeprefix("cmdstat_") for name in server.cli("INFO", "commandstats")}
     own = {"config|resetstat", "client|setinfo", "client|maint_notifications", "punsubscribe"}
     assert used - own <= {"publish", "subscribe", "psubscribe", "client|reply", "info", "config|get", "hello"}

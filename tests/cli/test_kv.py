@@ -125,8 +125,8 @@ def test_a_transaction_reads_and_keeps_the_ttl_of_a_key(cluster: Redpaxos) -> No
     lines = cluster("kv", "txn", text).stdout.splitlines()
     assert lines[-3:] == ["600.000 s left: t/a", "no time to live: t/b", "there is no key t/c"]
     results = lines_of(cluster("kv", "txn", text, "-o", "json"))[0]["results"][-3:]
-    told = [(result["ttl"], [item["value"] for item in result["items"]]) for result in results]
-    assert told == [(600, ["2"]), (None, ["3"]), (None, [])]
+    reported = [(result["ttl"], [item["value"] for item in result["items"]]) for result in results]
+    assert reported == [(600, ["2"]), (None, ["3"]), (None, [])]
     for wrong in ({"ttl": True}, {"keep_ttl": 1}, {"keep_ttl": True, "ttl": 5}):
         assert cluster("kv", "txn", json.dumps({"then": [["put", "t/a", "4", wrong]]})).exit_code == 2
 

@@ -60,8 +60,8 @@ def test_waiting_processes_are_listed_and_can_give_up(cluster: Redpaxos, redis_s
             waited = b"redpaxos: waiting for lock busy, held by a\nredpaxos: lock busy was not free within 0.1 s\n"
             assert gives_up.communicate(timeout=20)[1] == waited
             assert gives_up.returncode == 4
-        at_once = cluster("lock", "run", "busy", "--wait", "0", "--", "true")
-        assert (at_once.exit_code, at_once.stderr) == (4, "redpaxos: lock busy is not free\n")
+        no_wait = cluster("lock", "run", "busy", "--wait", "0", "--", "true")
+        assert (no_wait.exit_code, no_wait.stderr) == (4, "redpaxos: lock busy is not free\n")
         with supervisor(redis_server, "busy", "--holder", "b", command=("true",)) as waits:
             eventually(lambda: "busy  b waits\n" in cluster("lock", "ls", "bu").stdout)
             held, waiting = lines_of(cluster("lock", "ls", "busy", "-o", "json"))
@@ -179,9 +179,9 @@ LOGS_SIGNALS = (
 def test_signals_are_forwarded_to_the_command(cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path) -> None:
     file = tmp_path / "signals"
     with supervisor(redis_server, "signals", command=("sh", "-c", LOGS_SIGNALS.format(file))) as process:
-        for number, heard in ((0, "up\n"), (signal.SIGUSR1, "up\nusr1\n"), (signal.SIGINT, "up\nusr1\nint\n")):
+        for number, received in ((0, "up\n"), (signal.SIGUSR1, "up\nusr1\n"), (signal.SIGINT, "up\nusr1\nint\n")):
             process.send_signal(number)
-            eventually(lambda heard=heard: file.exists() and file.read_text() == heard)  # type: ignore[misc]
+            eventually(lambda received=received: file.exists() and file.read_text() == received)  # type: ignore[misc]
         process.terminate()
         assert process.wait(20) == 3
 

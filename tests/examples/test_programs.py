@@ -93,10 +93,10 @@ def test_javascript_retries_until_the_nodes_respond_and_appends_once(redis_serve
         command = ("node", "propose.js", nodes.name, "order-42")
         for node in nodes.members:
             nodes.cut_off(node)
-        heard, listener = [], nodes.open_transport()
-        listener.subscribe(f"redpaxos:{nodes.name}:propose", lambda _, payload: heard.append(payload))
+        received, listener = [], nodes.open_transport()
+        listener.subscribe(f"redpaxos:{nodes.name}:propose", lambda _, payload: received.append(payload))
         with running(*command, '{"pizzas": 2}', redis_server.url) as first:
-            wait_until(lambda: heard, "the first proposal is lost", 120)
+            wait_until(lambda: received, "the first proposal is lost", 120)
             listener.close()
             for node in nodes.members:
                 nodes.reconnect(node)

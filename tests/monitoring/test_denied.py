@@ -47,12 +47,12 @@ def await_recovery(cluster):
 
 
 @pytest.mark.parametrize(
-    ("mistake", "why"),
+    ("bad_acl", "why"),
     [({"cluster": "old"}, DENIED), ({"password": "other"}, "invalid username-password")],
     ids=["publish", "password"],
 )
-def test_nodes_that_are_all_rejected_are_not_up_until_the_acl_is_corrected(cluster, mistake, why):
-    set_acl(cluster.server, **mistake)
+def test_nodes_that_are_all_rejected_are_not_up_until_the_acl_is_corrected(cluster, bad_acl, why):
+    set_acl(cluster.server, **bad_acl)
     cluster.start(options=HTTP)
     for node in MEMBERS:
         await_not_ready(cluster, node, why)
@@ -64,16 +64,16 @@ def test_nodes_that_are_all_rejected_are_not_up_until_the_acl_is_corrected(clust
 
 
 @pytest.mark.parametrize(
-    ("mistake", "why"),
+    ("bad_acl", "why"),
     [({"cluster": "old"}, DENIED), ({"subscribe": "&redpaxos:heartbeat:*"}, "refuses the subscription")],
     ids=["publish", "subscribe"],
 )
-def test_a_single_node_is_not_ready_while_a_changed_acl_rejects_it(cluster, mistake, why):
+def test_a_single_node_is_not_ready_while_a_changed_acl_rejects_it(cluster, bad_acl, why):
     set_acl(cluster.server)
     cluster.members = ("n1",)
     cluster.start(options=HTTP)
     await_recovery(cluster)
-    set_acl(cluster.server, **mistake)
+    set_acl(cluster.server, **bad_acl)
     await_not_ready(cluster, "n1", why)
     await_log(cluster, "n1", why)
     assert run(cluster, "health", "--timeout", "0.3")[0] == 4

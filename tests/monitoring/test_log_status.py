@@ -30,14 +30,14 @@ def test_nodes_at_different_slots_of_one_log_agree(revisions):
 
 @pytest.mark.parametrize(("release", "advice"), [(6, "finalize the upgrade"), (7, "start the other nodes")])
 def test_damaged_rows_are_a_warning(release, advice):
-    (trouble,) = health_with(damaged_rows=2, cluster_release=release).troubles()
-    assert (trouble.node, trouble.kind) == ("n2", "store_damaged")
-    assert advice in trouble.text
+    (warning,) = health_with(damaged_rows=2, cluster_release=release).troubles()
+    assert (warning.node, warning.kind) == ("n2", "store_damaged")
+    assert advice in warning.text
 
 
 def test_an_overdue_check_is_a_warning_and_a_repair_is_noted():
     health = health_with(is_scrub_overdue=True, repaired_rows=1)
-    assert [trouble.kind for trouble in health.troubles()] == ["scrub_overdue"]
+    assert [warning.kind for warning in health.troubles()] == ["scrub_overdue"]
     assert list(health.load_notes()) == ["n2 repaired damaged rows since startup: 1; check its disk"]
 
 
@@ -53,4 +53,4 @@ def test_the_check_of_a_node_is_as_old_as_that_of_its_slower_actor():
 def test_too_few_copies_of_deleted_votes_are_a_warning(has_deleted, has_state, kinds):
     acceptors = [answer(name, relies_on_replicas=has_deleted) for name in MEMBERS]
     replicas = [answer("p1", "proposer", has_state=True), answer("l1", "learner", has_state=has_state)]
-    assert [trouble.kind for trouble in replica_warnings(Health(acceptors + replicas))] == kinds
+    assert [warning.kind for warning in replica_warnings(Health(acceptors + replicas))] == kinds

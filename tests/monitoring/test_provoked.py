@@ -28,7 +28,7 @@ pathlib.Path(__file__).with_name("clock is ahead").touch()
 
 
 @pytest.fixture(scope="module")
-def troubled(tmp_path_factory):
+def faulty_cluster(tmp_path_factory):
     """The disk of n1 fills, and that of n2 is slow. The clock of n3 is ahead, and Redis disconnects it."""
     directory = tmp_path_factory.mktemp("nodes")
     (directory / "sitecustomize.py").write_text(CLOCK_AHEAD)
@@ -66,8 +66,8 @@ def status_warnings(cluster):
 @pytest.mark.parametrize(
     ("node", "kind"), [("n1", "disk_low"), ("n2", "sync_slow"), ("n3", "clock_apart"), ("n3", "redis_lost")]
 )
-def test_a_warning_is_in_the_log_the_metrics_and_status(troubled, node, kind):
-    cluster = troubled
+def test_a_warning_is_in_the_log_the_metrics_and_status(faulty_cluster, node, kind):
+    cluster = faulty_cluster
     eventually(lambda: kind in {line["event"] for line in logged(cluster, node)}, DEADLINE_SECONDS)
     eventually(lambda: f'redpaxos_warning{{kind="{kind}"}} 1.0' in ask(cluster, node, "/metrics")[1], DEADLINE_SECONDS)
     eventually(lambda: (node, kind) in status_warnings(cluster), DEADLINE_SECONDS)

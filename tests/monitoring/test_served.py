@@ -139,13 +139,13 @@ def test_page_and_terminal_show_a_lock_by_its_exact_name(served):
             watch.kill()
 
 
-@pytest.mark.parametrize(("address", "told"), [("9400", "is not HOST:PORT"), ("127.0.0.1:99999", "cannot listen")])
-def test_a_wrong_address_is_refused_before_anything_is_stored(redis_server, tmp_path, monkeypatch, address, told):
+@pytest.mark.parametrize(("address", "reported"), [("9400", "is not HOST:PORT"), ("127.0.0.1:99999", "cannot listen")])
+def test_a_wrong_address_is_refused_before_anything_is_stored(redis_server, tmp_path, monkeypatch, address, reported):
     monkeypatch.setenv("REDPAXOS_HTTP", address)
     with Cluster(redis_server, tmp_path, name="wrong") as cluster:
         cluster.start("n1")
         assert cluster.exit_code("n1") == 2
-        assert told in cluster.log("n1").read_text()
+        assert reported in cluster.log("n1").read_text()
         assert not (tmp_path / "n1").exists()
 
 

@@ -88,7 +88,7 @@ def test_the_health_summary_warns_when_one_more_failure_would_stop_the_cluster()
     assert Health(ALL[:4]).line.endswith("; one more failure would stop the cluster")
     assert (
         Health([*answers("n1"), answer("n2"), answer("n3")])
-        .last_reserve()
+        .redundancy_warning()
         .startswith("the loss of n1 would stop the cluster")
     )
 
@@ -159,6 +159,6 @@ def test_a_cluster_without_space_for_any_key_is_full_before_the_first_rejection(
 def test_failing_trial_connections_of_one_actor_are_a_warning():
     acceptor, proposer = answers("n1", servers=[{"address": "a:1"}])
     health = Health([acceptor | {"servers": [{"address": "a:1", "connect_problem": "expired"}]}, proposer])
-    (trouble,) = health.troubles()
-    assert (trouble.kind, trouble.text.endswith("a:1: expired")) == ("redis_connect_failing", True)
+    (warning,) = health.troubles()
+    assert (warning.kind, warning.text.endswith("a:1: expired")) == ("redis_connect_failing", True)
     assert not health.why_not_ready("n1")

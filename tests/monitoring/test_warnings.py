@@ -36,12 +36,12 @@ def monitor_of(report):
 )
 def test_only_the_affected_node_is_named(vitals, kinds):
     reports = [answer("n1", **vitals), answer("n2", time=0), answer("n3", time=1)]
-    assert [trouble[:2] for trouble in Health(reports).troubles()] == [("n1", kind) for kind in kinds]
+    assert [warning[:2] for warning in Health(reports).troubles()] == [("n1", kind) for kind in kinds]
 
 
 def test_a_lost_connection_is_reported_with_its_own_cause():
-    [trouble] = Health([answer(reconnected_lately=True, loss="its login\x1b expired")]).troubles()
-    assert trouble.text == r"it recently lost a connection to Redis: its login\x1b expired"
+    [warning] = Health([answer(reconnected_lately=True, loss="its login\x1b expired")]).troubles()
+    assert warning.text == r"it recently lost a connection to Redis: its login\x1b expired"
 
 
 def test_a_warning_is_logged_when_it_begins_and_when_it_ends(caplog):

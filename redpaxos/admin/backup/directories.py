@@ -272,7 +272,7 @@ def _recover(copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, mac
     replica.executor = recovery.replay(log, snapshot)
     recovery.roll_forward(replica, log)
     _check_nothing_dropped(replica.next_slot, snapshots)
-    lacking = recovery.users_machines - dict(machines).keys()
+    lacking = recovery.user_machines - dict(machines).keys()
     if lacking and replica.executor.release >= QUOTA_RELEASE:
         # The names are known only now. These machines may have filled the quota, so replay the log again.
         replica.executor = recovery.replay(log, snapshot, stand_ins=lacking)
@@ -282,7 +282,7 @@ def _recover(copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, mac
     handler = BackupHandler(NodeContext(newest.node, no_voters, machines=machines), log, replica)
     state = _RecoveredState(newest.node, cluster_id, handler, copies)
     state.unconfirmed_slot_count = recovery.unconfirmed_slot_count
-    state.moment = replace(state.moment, machines=tuple(sorted(recovery.users_machines)))
+    state.moment = replace(state.moment, machines=tuple(sorted(recovery.user_machines)))
     return state
 
 
@@ -297,7 +297,7 @@ class _Recovery:
         self.unconfirmed_slot_count = 0
 
     @property
-    def users_machines(self) -> set[str]:
+    def user_machines(self) -> set[str]:
         """The names of the user state machines seen so far, including those not available in this process."""
         # The loader is a built-in machine that restores the others. Keep-alives use the empty name.
         return self._machines - {KEY_VALUE, LOADER, ""}
@@ -315,7 +315,7 @@ class _Recovery:
         while page := log.learned(LOG, slot, _PAGE_BYTES):
             for learned in page:
                 batch = unchecked_batch(learned.value)
-                self._note_machines(batch)
+                self._record_machines(batch)
                 executor.execute(learned.slot, batch, is_replay=True)
             slot = page[-1].slot + 1
         return executor
@@ -325,7 +325,7 @@ class _Recovery:
         while found := self._value_of(replica.next_slot):
             if isinstance(found, Voted):
                 self.unconfirmed_slot_count += 1
-            self._note_machines(decode_batch(found.value))
+            self._record_machines(decode_batch(found.value))
             # The records go into the copy of the log, from which the backup reads the entries.
             log.write(execute_as_chosen(replica, found).persist, sync=False)
             replica.flush()  # Notifies the replica that its records are stored.
@@ -339,7 +339,7 @@ class _Recovery:
         votes = (vote for copy in self._copies for vote in copy.acceptor.votes(LOG, slot, slot, limit_bytes=0))
         return next(iter(highest_votes(votes, slot)), None)
 
-    def _note_machines(self, batch: Batch) -> None:
+    def _record_machines(self, batch: Batch) -> None:
         """Record the state machines that a batch uses."""
         runs = [action for action in batch.actions if isinstance(action, Operations)]
         runs += [action.call for action in batch.actions if isinstance(action, ClassChange)]

@@ -305,7 +305,7 @@ def _more_decrees(file: BinaryIO, summary: Summary) -> str:
     return f"it is newer: it has {then} decrees, and the new backup only {now}" if then > now else ""
 
 
-def shortcomings(header: Header, summary: Summary) -> Iterator[str]:
+def omission_warnings(header: Header, summary: Summary) -> Iterator[str]:
     """Yield a warning for everything that a backup lacks or may lack."""
     nodes = ", ".join(header.stopped_nodes or sorted({header.node, *header.voters}))
     if not header.has_quorum:

@@ -23,7 +23,7 @@ Found = TypeVar("Found")
 _PAUSE_SECONDS = 0.1
 _STATUS_SECONDS = 0.5
 # How long the command waits before it reports the reason to the operator.
-_TELL_SECONDS = 1.0
+_NOTIFY_SECONDS = 1.0
 
 
 class MemberCommand:
@@ -34,18 +34,18 @@ class MemberCommand:
         client: Client,
         timeout: float,
         *,
-        insists: bool = False,
-        tell: Callable[[str], None] = lambda reason: None,
+        force: bool = False,
+        on_delay: Callable[[str], None] = lambda reason: None,
     ) -> None:
         """Create a command that has `timeout` seconds for all its changes.
 
-        With `insists`, an even number of members is allowed. `tell` is called once with each reason that delays the
+        With `force`, an even number of members is allowed. `on_delay` is called once with each reason that delays the
         command noticeably; the default ignores them.
         """
-        self._tell = tell
+        self._on_delay = on_delay
         self._client = client
         self._deadline = time.monotonic() + timeout
-        self._insists = insists
+        self._force = force
         # Whether a change was decided, or may have been.
         self._has_begun = False
         # The nodes' latest reports.
@@ -73,7 +73,7 @@ class MemberCommand:
         if self._is_replaced(members, lost, name):
             return members
         # Only the names are checked here, so the store and the number of the change do not matter.
-        _refuse_impossible(partial(members.joined, name, store_id="", number=0, lost=lost))
+        _validate_change(partial(members.joined, name, store_id="", number=0, lost=lost))
         if lost in voters(self.reports):
             raise RejectedError(f"{lost} is running: only a permanently lost node can be replaced")
         store_id = self._retry(partial(self._store_of, name))
@@ -87,7 +87,7 @@ class MemberCommand:
         # Skip members that an earlier run removed. A name that was never a member is kept, and rejected below.
         leaving = [name for name in dict.fromkeys(names) if name in members.members or name not in members.former]
         for name in leaving:
-            left = _refuse_impossible(partial(left.without, name, number=0))
+            left = _validate_change(partial(left.without, name, number=0))
         self._check_count(members, len(left.members), "remove one more, or replace a lost member")
         voting = voters(self.reports)
         for name in sorted(leaving, key=lambda name: name in voting):
@@ -114,7 +114,7 @@ class MemberCommand:
     def _check_count(self, members: Membership, count: int, advice: str) -> None:
         """Raise RejectedError if the number of members would change to an even `count`, unless that is forced."""
         becomes_even = count % 2 == 0 and count != len(members.members)
-        if becomes_even and not self._insists:
+        if becomes_even and not self._force:
             reason = f"{count} members are no safer than {count - 1}, since both survive the loss of {count // 2 - 1}"
             raise RejectedError(f"this would leave {count} members, and {reason}: {advice}, or override with --force")
 
@@ -136,7 +136,7 @@ class MemberCommand:
         expected = (voters(self.reports) & {*members.members}) | newcomers
         # The change is committed, so a timeout while the nodes apply it is not a failure.
         with suppress(OutcomeUnknownError):
-            self._retry(partial(self._require_settled, members, expected), tells=False)
+            self._retry(partial(self._require_settled, members, expected), notifies=False)
         return members
 
     def _require_settled(self, members: Membership, expected: set[str]) -> None:
@@ -159,15 +159,15 @@ class MemberCommand:
         if not any(report.leads and report.membership.number >= members.number for report in self.reports):
             raise NotDoneError("there is no leader yet")
 
-    def _retry(self, attempt: Callable[[], Found], *, tells: bool = True) -> Found:
+    def _retry(self, attempt: Callable[[], Found], *, notifies: bool = True) -> Found:
         """Retry `attempt` until it succeeds or the command's deadline passes.
 
         Attempts fail for a while, because nodes restart after each change, and a new node may still be starting. Once a
-        change may have been made, every failure becomes OutcomeUnknownError. With `tells`, the reason for each delay is
-        reported to the operator.
+        change may have been made, every failure becomes OutcomeUnknownError. With `notifies`, the reason for each delay
+        is reported to the operator.
         """
-        tell_at = time.monotonic() + _TELL_SECONDS
-        told: set[str] = set()
+        notify_at = time.monotonic() + _NOTIFY_SECONDS
+        notified: set[str] = set()
         while True:
             try:
                 return attempt()
@@ -185,14 +185,14 @@ class MemberCommand:
                         advice = "see member list, and repeat the command"
                         raise OutcomeUnknownError(f"{error}; it may be partly done: {advice}", request_id="") from error
                     raise
-                is_time_to_tell = tells and time.monotonic() > tell_at
-                if is_time_to_tell and str(error) not in told:
-                    told.add(str(error))
-                    self._tell(str(error))
+                should_notify = notifies and time.monotonic() > notify_at
+                if should_notify and str(error) not in notified:
+                    notified.add(str(error))
+                    self._on_delay(str(error))
                 time.sleep(_PAUSE_SECONDS)
 
 
-def _refuse_impossible(change: Callable[[], Membership]) -> Membership:
+def _validate_change(change: Callable[[], Membership]) -> Membership:
     """Compute a change without proposing it, and return the result. Raises RejectedError if it is impossible."""
     try:
         return change()

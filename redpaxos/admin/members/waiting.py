@@ -69,12 +69,12 @@ def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str
 def waiting_warnings(health: Health, waiting: Collection[str]) -> list[Trouble]:
     """Warn about waiting nodes that have a running member's name, or for which no bootstrapped cluster responds."""
     running = [report.node for report in health.reports if report.has_acceptor]
-    namesake = (
+    duplicate = (
         "another node is waiting under its name, and takes its place only after member replace: stop that node, or "
         "give it another --cluster"
     )
-    troubles = [Trouble(name, "namesake_waits", namesake) for name in waiting if name in running]
+    warnings = [Trouble(name, "namesake_waits", duplicate) for name in waiting if name in running]
     if not any(report.admitted for report in health.reports):
         stranded = f"it is waiting for an unresponsive cluster, and will not bootstrap another: {RESET_ADVICE}"
-        troubles += [Trouble(name, "cluster_awaited", stranded) for name in waiting if name not in running]
-    return troubles
+        warnings += [Trouble(name, "cluster_awaited", stranded) for name in waiting if name not in running]
+    return warnings

@@ -317,9 +317,9 @@ def _report(outcome: str, header: "Header", summary: "Summary", *more_warnings: 
     """Print a backup's summary, and warnings about its omissions."""
     from msgspec.structs import asdict
 
-    from redpaxos.admin.backup.saving import shortcomings
+    from redpaxos.admin.backup.saving import omission_warnings
 
-    warnings = [*shortcomings(header, summary), *more_warnings]
+    warnings = [*omission_warnings(header, summary), *more_warnings]
     for warning in warnings:
         say(warning)
     if as_json:

@@ -52,7 +52,7 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
         is_healthy = seconds is not None and not (verdict.is_half_restored or verdict.log_conflict)
         # If the read failed although the reports show no fault, the read's error is the only explanation.
         if is_healthy or verdict.healthy:
-            notes = (verdict.full_warning, line, *verdict.absences(), verdict.last_reserve())
+            notes = (verdict.full_warning, line, *verdict.absences(), verdict.redundancy_warning())
             line = "; ".join(filter(None, notes))
         else:
             # The nodes' reports explain more than the read's error.
@@ -181,14 +181,14 @@ def _options_of(cluster: Cluster) -> dict[str, Any]:
 
 def _status(cluster: Cluster, timeout: float) -> dict[str, Any]:
     """Return the state of the nodes, or the reason why they cannot be queried."""
-    from redpaxos.admin.bug_report import cluster_status, without_login_command
+    from redpaxos.admin.bug_report import cluster_status, redact_credentials_command
     from redpaxos.admin.members.waiting import waiting_stores
 
     try:
         with cluster.connect() as client:
             return cluster_status(client.status(timeout=timeout), waiting_stores(client))
     except NotDoneError as error:  # There is no connection to Redis.
-        return {"healthy": False, "line": without_login_command(str(error), cluster.servers)}
+        return {"healthy": False, "line": redact_credentials_command(str(error), cluster.servers)}
 
 
 def _print_outline(parts: dict[str, Any], indent: str = "") -> None:

@@ -34,11 +34,11 @@ if TYPE_CHECKING:
 # The pause between attempts to reach the cluster, before the command runs.
 _PAUSE_SECONDS = 1.0
 # The maximum timeout for one check that the lock is still held.
-_PATIENCE_SECONDS = 2.0
+_CHECK_TIMEOUT_SECONDS = 2.0
 # The grace period before a hung command is killed.
-_END_SECONDS = 5.0
+_GRACE_SECONDS = 5.0
 # Fractions of the lock's TTL, measured from the cluster's last confirmation of the lock.
-_ASK_SHARE = 1 / 3  # Check the lock again.
+_CHECK_SHARE = 1 / 3  # Check the lock again.
 _STOP_SHARE = 2 / 3  # Without a confirmation by then, signal the command to stop.
 _KILL_SHARE = 0.9  # Kill the command, shortly before the lock can expire.
 # These look like subcommands. If accepted as lock names, they would run the next word as a program.
@@ -173,21 +173,21 @@ def run(
         raise click.BadParameter(reason, param_hint="COMMAND")
     write_in_background()  # A stalled output reader must not cause the lock to be lost.
     environment = environment_of(cluster)
-    patience = math.inf if wait is None else wait
-    deadline = time.monotonic() + patience
+    wait_seconds = math.inf if wait is None else wait
+    deadline = time.monotonic() + wait_seconds
     reported = ""  # The last error printed, so that it is not repeated on every retry.
-    with Supervised(command) as supervised, Watchdog(watchdog) as life_signs:
+    with Supervised(command) as supervised, Watchdog(watchdog) as heartbeats:
         while True:
             try:
                 with cluster.connect() as client:
                     held = client.lock(name, holder=holder, ttl=ttl)
-                    if not _acquire(held, patience, timeout):
+                    if not _acquire(held, wait_seconds, timeout):
                         say(f"lock {name} was not free within {wait} s" if wait else f"lock {name} is not free")
                         return ExitCode.NOT_DONE
                     # The command may use the cluster too, and its token is valid only in this cluster.
                     if client.cluster_id:
                         environment["REDPAXOS_CLUSTER_ID"] = client.cluster_id
-                    code, was_held_to_the_end = run_held(held, ttl, supervised, life_signs, **environment)
+                    code, was_held_to_the_end = run_held(held, ttl, supervised, heartbeats, **environment)
                     try:
                         held.release(timeout=timeout)
                     except OutcomeUnknownError:
@@ -204,7 +204,7 @@ def run(
                     reported = str(error)
                     say(f"{reported}; trying again")
                 time.sleep(_PAUSE_SECONDS)
-                patience = max(0.0, deadline - time.monotonic())
+                wait_seconds = max(0.0, deadline - time.monotonic())
 
 
 def _acquire(held: "Lock", wait: float, timeout: float) -> bool:
@@ -230,7 +230,7 @@ def run_held(
     watchdog = watchdog or Watchdog()  # A watchdog without a timeout never stops the command.
     # The send time of the last request that confirmed the lock. The lock cannot expire within `ttl` of that time.
     confirmed_at = time.monotonic()
-    if not held.holds(timeout=ttl * _ASK_SHARE):
+    if not held.holds(timeout=ttl * _CHECK_SHARE):
         raise NotDoneError(f"lock {held.name!r} was lost before the command was started")
     try:
         command.start(REDPAXOS_LOCK=held.name, REDPAXOS_LOCK_TOKEN=str(held.token), **watchdog.start(), **environment)
@@ -241,21 +241,21 @@ def run_held(
     reason = ""
     try:
         while True:
-            ask_at = confirmed_at + ttl * _ASK_SHARE
+            check_at = confirmed_at + ttl * _CHECK_SHARE
             stop_at = confirmed_at + ttl * _STOP_SHARE
             kill_at = confirmed_at + ttl * _KILL_SHARE
             # Wait until the command exits, the next check is due, or the watchdog expires.
-            code = command.wait(min(ask_at - time.monotonic(), watchdog.seconds_left()))
+            code = command.wait(min(check_at - time.monotonic(), watchdog.seconds_left()))
             if code is not None:
                 break
             if watchdog.seconds_left() <= 0:
                 say(f"stopping the command: no watchdog heartbeat for {watchdog.seconds:g} s")
-                command.end(min(_END_SECONDS, kill_at - time.monotonic()))
+                command.end(min(_GRACE_SECONDS, kill_at - time.monotonic()))
                 code = ExitCode.UNKNOWN
                 break
-            asked_at = time.monotonic()
+            checked_at = time.monotonic()
             try:
-                is_held = held.holds(timeout=min(ttl * _ASK_SHARE, _PATIENCE_SECONDS))
+                is_held = held.holds(timeout=min(ttl * _CHECK_SHARE, _CHECK_TIMEOUT_SECONDS))
                 is_lost = not is_held
                 reason = "another holder may have it"
             except NotDoneError as error:
@@ -271,7 +271,7 @@ def run_held(
                 # The next holder of a lost lock may already be running, so there is no time for a graceful stop.
                 command.end(0.0 if is_lost else kill_at - time.monotonic())
                 raise LockLostError(f"the command was stopped, because lock {held.name!r} could not be kept: {reason}")
-            confirmed_at = asked_at
+            confirmed_at = checked_at
     finally:
         command.end(0.0)  # Always kill any remaining processes immediately, so that none outlives the lock.
     was_held_to_the_end = not is_lost and time.monotonic() < confirmed_at + ttl

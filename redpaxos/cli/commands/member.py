@@ -75,7 +75,7 @@ def add(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: float
     First start each node on an empty data directory with `redpaxos node run --waits`. Adds the nodes one at a time, and
     prints the new membership once they vote.
     """
-    _carry_out(lambda command: command.add(names), names, cluster, timeout, insists=force, as_json=as_json)
+    _execute_change(lambda command: command.add(names), names, cluster, timeout, force=force, as_json=as_json)
 
 
 @member.command(cls=CheckedCommand)
@@ -88,7 +88,7 @@ def remove(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: fl
     Removes them one at a time, and prints the new membership. A member may be running, leading or lost. A removed node
     stops.
     """
-    _carry_out(lambda command: command.remove(names), names, cluster, timeout, insists=force, as_json=as_json)
+    _execute_change(lambda command: command.remove(names), names, cluster, timeout, force=force, as_json=as_json)
 
 
 @member.command(cls=CheckedCommand)
@@ -103,13 +103,15 @@ def replace(*, old: str, new: str | None, cluster: Cluster, timeout: float, as_j
     """
     successor = new or old
     names = (old, successor)
-    _carry_out(lambda command: command.replace(old, successor), names, cluster, timeout, insists=False, as_json=as_json)
+    _execute_change(
+        lambda command: command.replace(old, successor), names, cluster, timeout, force=False, as_json=as_json
+    )
 
 
-def _carry_out(
-    change: "Change", names: tuple[str, ...], cluster: Cluster, timeout: float, *, insists: bool, as_json: bool
+def _execute_change(
+    change: "Change", names: tuple[str, ...], cluster: Cluster, timeout: float, *, force: bool, as_json: bool
 ) -> None:
-    """Validate the node `names`, make the change, and print the new membership. `insists` is --force."""
+    """Validate the node `names`, make the change, and print the new membership. `force` is --force."""
     from redpaxos.admin.members.changes import member_states
     from redpaxos.admin.members.steps import MemberCommand
     from redpaxos.channels.names import check_name
@@ -118,7 +120,7 @@ def _carry_out(
         check_name("node", name)
     with cluster.connect() as client:
         command = MemberCommand(
-            client, timeout, insists=insists, tell=lambda reason: say(f"trying for up to {timeout:g} s: {reason}")
+            client, timeout, force=force, on_delay=lambda reason: say(f"trying for up to {timeout:g} s: {reason}")
         )
         members = change(command)
     states = member_states(members, command.reports)

@@ -108,7 +108,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             "silent": [name for name in health.members if name not in health.nodes],
             "missing": health.missing(waiting),
             "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
-            "warnings": [trouble._asdict() for trouble in health.troubles() + of_cluster],
+            "warnings": [warning._asdict() for warning in health.troubles() + of_cluster],
             "advice": advice,
             "release": health.release if health.has_begun else None,
             "nodes": [report.as_json() for report in health.reports],
@@ -179,11 +179,11 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
     return ExitCode.NOT_DONE if problem else ExitCode.DONE
 
 
-def _print_warnings(troubles: "list[Trouble]") -> None:
+def _print_warnings(warnings: "list[Trouble]") -> None:
     from redpaxos.admin.health import without_superseded
 
-    for trouble in without_superseded(troubles):
-        print_line((f"warning: {trouble.node}: {trouble.text}", "yellow"), err=True)
+    for warning in without_superseded(warnings):
+        print_line((f"warning: {warning.node}: {warning.text}", "yellow"), err=True)
 
 
 def _print_rows(columns: tuple[str, ...], rows: list[list[str]]) -> None:

@@ -33,7 +33,7 @@ def run(*, in_process: bool, keep: bool) -> int:
     narrator = Narrator()
     try:
         with _make_stage(in_process=in_process) as stage:
-            Story(stage, narrator).tell()
+            Story(stage, narrator).play()
             if keep:
                 _keep(stage, narrator)
                 return 0

@@ -144,11 +144,11 @@ def start_child(
     )
 
 
-def end_child(process: "subprocess.Popen[bytes]", patience_seconds: float) -> int:
-    """Terminate a process, kill it if it is still running after `patience_seconds`, and return its exit status."""
+def end_child(process: "subprocess.Popen[bytes]", grace_seconds: float) -> int:
+    """Terminate a process, kill it if it is still running after `grace_seconds`, and return its exit status."""
     process.terminate()
     try:
-        return process.wait(patience_seconds)
+        return process.wait(grace_seconds)
     except subprocess.TimeoutExpired:
         process.kill()
         return process.wait()

@@ -47,10 +47,10 @@ class Story:
         # Ids of all values proposed for the log so far.
         self._proposed: list[str] = []
         # The messages received on the channels `chosen` and `rejected`.
-        self._heard: list[Message] = []
+        self._announcements: list[Message] = []
         self._rejections: list[str] = []
 
-    def tell(self) -> None:
+    def play(self) -> None:
         """Run all chapters. Raises DemoError if a check fails."""
         began = time.monotonic()
         self._narrator.title(
@@ -61,7 +61,7 @@ class Story:
             self._narrator.about("redis", f"{server}: pub/sub only, stores no data")
         self._client = self._stage.enter_context(Client(open_transport(self._stage.servers), CLUSTER))
         listener = self._stage.enter_context(closing(open_transport(self._stage.servers)))
-        listener.subscribe(_CHOSEN, lambda _, payload: self._heard.append(json.loads(payload)))
+        listener.subscribe(_CHOSEN, lambda _, payload: self._announcements.append(json.loads(payload)))
         listener.subscribe(_REJECTED, lambda _, payload: self._rejections.append(payload.decode(errors="replace")))
         self._start_nodes()
         winner = self._decide_colour()
@@ -94,20 +94,20 @@ class Story:
         self._narrator.say(f"Both publish to {_PROPOSE}, as any Redis client can:")
         proposed = {"alice": "blue", "bob": "red"}
         proposals = {person: [{"decree": _DECREE, "value": value}] for person, value in proposed.items()}
-        heard = self._publish_until(
-            proposals, lambda: [message for message in self._heard if message.get("decree") == _DECREE]
+        announced = self._publish_until(
+            proposals, lambda: [message for message in self._announcements if message.get("decree") == _DECREE]
         )
         self._narrator.say(f"The cluster announces the chosen value on {_CHOSEN}:")
-        self._narrator.decided(heard[0])
+        self._narrator.decided(announced[0])
         for person, value in proposed.items():
             answer = self._client.decide(_DECREE, value)
             # The announcement came as JSON, in which a ballot is a list.
-            if (answer.value, list(answer.ballot)) != (heard[0]["value"], heard[0]["ballot"]):
+            if (answer.value, list(answer.ballot)) != (announced[0]["value"], announced[0]["ballot"]):
                 raise DemoError(
-                    f"{person} got {answer.value!r} for {_DECREE}, but the cluster announced {heard[0]['value']!r}"
+                    f"{person} got {answer.value!r} for {_DECREE}, but the cluster announced {announced[0]['value']!r}"
                 )
             self._narrator.about(person, f"proposes {value} again and gets the chosen value: {answer.value}")
-        return heard[0]
+        return announced[0]
 
     def _fill_log(self) -> None:
         self._narrator.chapter("Both clients append to the log concurrently")
@@ -193,7 +193,9 @@ class Story:
         def chosen() -> list[Message]:
             """Return the announcements of all these values in the log's order, or [] if any is missing."""
             found = {
-                message["id"]: message for message in self._heard if message["group"] == LOG and message["id"] in ids
+                message["id"]: message
+                for message in self._announcements
+                if message["group"] == LOG and message["id"] in ids
             }
             if len(found) < len(ids):
                 return []
@@ -215,8 +217,8 @@ class Story:
             with ThreadPoolExecutor(len(proposals)) as people:
                 # Each client publishes on its own thread, and the barrier starts them together.
                 people.map(partial(self._publish, threading.Barrier(len(proposals))), proposals.values())
-            if heard := self._poll(look, _AGAIN_SECONDS):
-                return heard
+            if announced := self._poll(look, _AGAIN_SECONDS):
+                return announced
             self._narrator.say(
                 "Some results are missing, so all proposals are published again. Each is executed only once."
             )
