@@ -13,7 +13,7 @@ For users
     kv             the key-value store
     locks/         locks with fencing tokens, and leaders
     recipes/       a semaphore, a read-write lock, a queue, counters, a barrier, a party
-    machine        calls a custom state machine
+    machine        client of a custom state machine
     asyncio/       the same for asyncio
     redis/         a drop-in replacement for redis-py's lock
     celery/        schedulers for Celery's beat, and a task that runs once
@@ -192,12 +192,12 @@ def connect(
     return target.connect(transport)
 
 
-_OWN_CONNECT = connect  # Programs' tests replace `connect`, and `once` then has to use theirs.
+_OWN_CONNECT = connect  # Users' tests may patch `connect`, and `once` must then call the replacement.
 
-if not TYPE_CHECKING:  # A type checker would take every misspelled name for a lazy one.
+if not TYPE_CHECKING:  # A type checker would accept any misspelled name as a lazy one.
 
     def __getattr__(name: str) -> object:
-        """Import a name when it is first used, so that `redpaxos --help` stays quick."""
+        """Import a name on first use, so that `redpaxos --help` starts quickly."""
         if name not in _LAZY:
             raise AttributeError(f"module 'redpaxos' has no attribute {name!r}")
         return getattr(import_module(_LAZY[name]), name)

@@ -1,4 +1,4 @@
-"""Run the program `redpaxos`, also as `python -m redpaxos`."""
+"""Entry point of the `redpaxos` command and of `python -m redpaxos`."""
 
 import gc
 import os
@@ -7,17 +7,17 @@ import sys
 
 
 def main() -> None:
-    """Run the command line. Ctrl-C ends it quietly, also while it is still being imported."""
-    if os.getpid() == 1:  # A container's first process gets only the signals that it handles.
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # As a shell reports it.
+    """Run the command line. Ctrl-C exits quietly, even during the import."""
+    if os.getpid() == 1:  # PID 1 in a container receives only the signals that it handles.
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # The shell's convention.
     try:
         from redpaxos.cli import main as run
 
         run()
     except KeyboardInterrupt:
-        sys.exit(130)  # As a shell reports Ctrl-C: 128 plus SIGINT.
+        sys.exit(130)  # The shell's exit status for Ctrl-C: 128 plus SIGINT.
     finally:
-        # Python would search all modules for garbage as it ends, which is a quarter of a short command's time.
+        # Skip the garbage collection at exit, which takes a quarter of a short command's run time.
         gc.freeze()
 
 

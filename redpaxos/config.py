@@ -11,8 +11,8 @@ option names, with dashes or underscores, and a table of settings.
     heartbeat_seconds = "200ms"    # Or 0.2.
     snapshot_bytes = "32MiB"       # Or 33554432.
 
-One file serves nodes and clients, which take only the keys that concern them. An unknown key is an error, because it is
-usually misspelled.
+One file serves nodes and clients, and each reads only the keys that apply to it. An unknown key is an error, because it
+is usually misspelled.
 """
 
 import errno
@@ -48,13 +48,13 @@ from redpaxos.transport.open import Servers
 from redpaxos.transport.passwords import in_utf8, warn_of_spaces
 from redpaxos.variables import warn_of_unknown_variables
 
-# The words for a flag in a variable, which are those of click.
+# The spellings of a boolean in an environment variable, the same as click's.
 _FLAGS = {
     **dict.fromkeys(("1", "true", "t", "yes", "y", "on"), True),
     **dict.fromkeys(("0", "false", "f", "no", "n", "off"), False),
 }
 
-# A larger file is something else, and parsing it could fill the memory.
+# A larger file is not a configuration file, and parsing it could exhaust memory.
 _CONFIG_BYTES = 1024 * 1024
 # The unit of each key that is a duration, by the last word of its name.
 _DURATION_UNITS = {"timeout": "s", "seconds": "s", "days": "d"}
@@ -65,7 +65,7 @@ _log = logging.getLogger("redpaxos")
 
 
 class ConfigFile(Struct, frozen=True, kw_only=True):
-    """The keys that the file may have. None is required."""
+    """The schema of the configuration file. Every key is optional."""
 
     name: str | UnsetType = UNSET
     cluster: str | UnsetType = UNSET
@@ -114,21 +114,21 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
 
 
 def read_options(file: str | None = None) -> dict[str, Any]:
-    """Return the options in the environment, and else in this file or the one that it names.
+    """Return the options from the environment, falling back to `file` or the file that REDPAXOS_CONFIG names.
 
-    An empty variable counts as not set.
+    An empty variable counts as unset.
     """
     file = file or os.environ.get(variable_of("config"))
     try:
         config = read_config(Path(expand_home(file))) if file else ConfigFile()
     except ConfigurationError as error:
         raise AddressError(str(error)) from error
-    # No variable sets the settings, so the file's come last.
+    # Settings have no environment variables, so they always come from the file.
     return config.options() | read_variables() | {"settings": config.settings}
 
 
 def read_variables() -> dict[str, Any]:
-    """Return the options that environment variables set, and warn once of each unknown variable."""
+    """Return the options from environment variables, and warn once about each unknown variable."""
     warn_of_unknown_variables()
     options = ConfigFile.__struct_fields__
     names = [*options, *(alias for alias, name in ALIASES.items() if name in options)]
@@ -148,9 +148,9 @@ def given_arguments(arguments: dict[str, Any]) -> dict[str, Any]:
 
 
 def with_arguments(options: dict[str, Any], arguments: dict[str, Any]) -> dict[str, Any]:
-    """Return the options with a function's arguments over them.
+    """Return the options, overridden by a function's arguments.
 
-    None counts as left out, and one source of a login replaces the other.
+    None counts as omitted. Passing one source of credentials disables the other.
     """
     given = {name: value for name, value in arguments.items() if value is not None}
     if given.keys() & CREDENTIALS_OPTIONS:
@@ -164,16 +164,16 @@ def variable_of(option: str) -> str:
 
 
 def parsed_option(key: str, value: Any) -> Any:
-    """Return the list or the flag that the text of the option `key` stands for. Any other value stays as it is."""
+    """Parse the string value of a list or boolean option. Any other value is returned unchanged."""
     if isinstance(value, str) and key in ("members", "roles"):
         return [name.strip() for name in value.split(",")]
     if isinstance(value, str) and key in ("joins", "waits", "rejoins"):
-        return _FLAGS.get(value.strip().lower(), value)  # An unknown word stays, for the check of types to refuse.
+        return _FLAGS.get(value.strip().lower(), value)  # The type check rejects an unknown word later.
     return value
 
 
 def secret_in(options: dict[str, Any]) -> Secret:
-    """Return the secret that the options give as bytes or else as a file, with the second one if there is one."""
+    """Return the secret from the options, given as bytes or as a file, together with the second secret if any."""
     first = _key_in(options, "secret")
     second = _key_in(options, "second_secret")
     if second and not first:
@@ -199,9 +199,9 @@ def _key_in(options: dict[str, Any], name: str) -> bytes:
 
 
 def servers_in(options: dict[str, Any], servers: "Servers") -> "Servers":
-    """Return the servers, with the source of their login if the options name one.
+    """Return the servers, with their source of credentials if the options specify one.
 
-    Its paths hold from any working directory.
+    Paths are made absolute, so that they work from any working directory.
     """
     file, command = (options.get(name) for name in CREDENTIALS_OPTIONS)
     if file and command:
@@ -214,7 +214,7 @@ def servers_in(options: dict[str, Any], servers: "Servers") -> "Servers":
 
 
 def _words_of(command: Any) -> tuple[str, ...]:
-    """Return a program and its arguments. No error repeats them, because one may be a secret."""
+    """Split a command into its program and arguments. Errors never quote them, because one may be a secret."""
     try:
         program, *arguments = shlex.split(command) if isinstance(command, str) else map(os.fsdecode, command)
     except (ValueError, TypeError):
@@ -222,13 +222,13 @@ def _words_of(command: Any) -> tuple[str, ...]:
             "--credentials-command must be a program and its arguments: "
             "a string with balanced quotes, or a list of strings"
         ) from None
-    if os.sep in program:  # A path has to hold from any working directory. A bare name is looked up in PATH.
+    if os.sep in program:  # A path must work from any working directory. A bare name is looked up in PATH.
         program = os.path.abspath(os.path.expanduser(program))
     return program, *arguments
 
 
 def timeout_in(options: dict[str, Any], default_seconds: float) -> float:
-    """Return the time limit that the options give. Raises ConfigurationError unless it is a duration above 0."""
+    """Return the timeout from the options. Raises ConfigurationError unless it is a positive duration."""
     given = options.get("timeout", default_seconds)
     seconds = parse_duration(given)
     if not 0 < seconds < math.inf:
@@ -240,9 +240,9 @@ def timeout_in(options: dict[str, Any], default_seconds: float) -> float:
 
 
 def read_config(path: Path) -> ConfigFile:
-    """Return the content of the file.
+    """Parse and validate the configuration file.
 
-    Raises ConfigurationError, with a message of one line, if anything is wrong with it.
+    Raises ConfigurationError with a one-line message if the file is invalid.
     """
     table = _with_underscores(f"{path}: ", read_toml(path, "configuration file", limit_bytes=_CONFIG_BYTES))
     settings = table.get("settings", {})
@@ -265,13 +265,13 @@ def read_config(path: Path) -> ConfigFile:
 def read_toml(path: str | Path, noun: str, *, limit_bytes: int | None = None) -> dict[str, Any]:
     """Return the table in a TOML file, which may have a byte order mark, be UTF-16, and use any line endings.
 
-    Raises ConfigurationError, which calls the file `noun` and quotes none of its values.
+    Raises ConfigurationError, which refers to the file as `noun` and never quotes its values.
     """
     try:
         content = read_file(path)
         if limit_bytes is not None and len(content) > limit_bytes:
             raise OSError(errno.EFBIG, f"it is larger than {limit_bytes >> 20} MiB")
-        # TOML does not allow a lone carriage return, with which some editors end lines.
+        # TOML does not allow a bare carriage return, which some editors use as a line ending.
         return _parse_toml(decode_text(content).replace("\r\n", "\n").replace("\r", "\n"))
     except OSError as error:
         raise ConfigurationError(f"cannot read the {noun} {path}: {error.strerror}") from error
@@ -280,7 +280,7 @@ def read_toml(path: str | Path, noun: str, *, limit_bytes: int | None = None) ->
 
 
 def _parse_toml(text: str) -> dict[str, Any]:
-    """Return the table. Raises ValueError, which names the character at fault if an editor may not show it."""
+    """Parse TOML. Raises ValueError, which names the offending character if it is invisible."""
     try:
         return tomllib.loads(text)
     except RecursionError:
@@ -298,9 +298,10 @@ def _parse_toml(text: str) -> dict[str, Any]:
 
 
 def expand_home(given: str | os.PathLike[str]) -> str:
-    """Return the path with the home directory in place of ~.
+    """Expand a leading ~ to the home directory.
 
-    Release 1 took ~ for a directory's name. If a file or a store is in such a directory, that path stays in use.
+    Release 1 treated ~ as a literal directory name. If a file or store exists under such a directory, that path is
+    kept.
     """
     path = os.fspath(given)
     expanded = os.path.expanduser(path)
@@ -315,7 +316,7 @@ def expand_home(given: str | os.PathLike[str]) -> str:
 
 
 def read_secret(file: str) -> bytes:
-    """Return the key in the file, without the line end that editors add. A byte order mark stays, as in release 1."""
+    """Return the key in the file, without trailing newlines. A byte order mark is kept, as in release 1."""
     try:
         content = read_file(file)
     except OSError as error:
@@ -336,7 +337,7 @@ def read_secret(file: str) -> bytes:
 
 
 def _with_underscores(where: str, table: dict[str, Any]) -> dict[str, Any]:
-    """Return the table with the keys that this package uses: `data-dir`, as on the command line, is `data_dir`."""
+    """Return the table with dashes in its keys replaced by underscores: `data-dir` becomes `data_dir`."""
     names = [key.replace("-", "_") for key in table]
     if twice := [name for name in names if names.count(name) > 1]:
         raise ConfigurationError(f"{where}{twice[0]} is set twice, once with a dash")
@@ -369,7 +370,7 @@ def _with_sizes(where: str, table: dict[str, Any]) -> dict[str, Any]:
 
 
 def _checked(where: str, table: dict[str, Any], kind: type[ConfigFile] | type[Settings]) -> dict[str, Any]:
-    """Return the table without aliases.
+    """Validate the table, and return it with aliases resolved.
 
     Raises ConfigurationError for the first key that is unknown, has a value of the wrong type or contradicts its alias.
     """
@@ -381,10 +382,10 @@ def _checked(where: str, table: dict[str, Any], kind: type[ConfigFile] | type[Se
         if table.get(name, value) != value and name != key:
             raise ConfigurationError(f"{where}{alias_conflict(key, name)}")
         if reason := why_invalid(key, value, kind.__annotations__[name]):
-            # A list of URLs or of a command's arguments may have passwords.
+            # A list of URLs or command arguments may contain passwords.
             if name in ("redis", "credentials_command") and isinstance(value, list | dict):
                 raise ConfigurationError(f"{where}{key} = …: {key} must be text, or a list of texts")
-            # The message shows the value at its beginning, so the reason's own "found …" is cut off.
+            # The message already starts with the value, so drop the reason's "found …" suffix.
             expectation, _, _found = reason.rpartition(", found ")
             raise ConfigurationError(f"{where}{key} = {value!r}: {expectation}")
     return resolve_aliases(table)

@@ -13,9 +13,10 @@ class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True)
 
     - `json` is the text that was proposed, and `value` is read from it.
     - `ballot` is the round and the node of the ballot at which it was proposed.
-    - `revision` is its place in the log's order: 1, 2, 3 and so on.
-    - `mine` is whether this request proposed the value; always False for what was only read. Test it to find the
-      winner: the decision itself is always true.
+    - `revision` is its position in the log: 1, 2, 3 and so on.
+    - `mine` is whether this request proposed the value; always False for a decision that was only read. Test it to find
+      the
+      winner: the decision itself is always truthy.
     - `count` is the number of entries in a batch, on its first entry, which alone has the `id`; otherwise 0. It is
       ignored when decisions are compared.
 

@@ -32,9 +32,9 @@ if TYPE_CHECKING:
     from redpaxos.decisions import Decision
 
 CHECK_NAME_AND_SECRET = "compare the cluster's name, Redis and secret with those of the nodes"
-"""Ends messages about missing answers, because nodes ignore clients with another cluster name or secret.
+"""The advice appended to errors about missing responses: nodes ignore clients with another cluster name or secret.
 
-Releases may be mixed.
+It does not mention releases, because they may be mixed.
 """
 
 CLOSED = "the client is closed"
@@ -114,8 +114,8 @@ class NotAwaitedError(RejectedError, AttributeError):
 class NotDoneError(RedpaxosError):
     """The request was not executed, and never will be.
 
-    An earlier request with the same id may still have been done. If this client has made one whose outcome is unknown,
-    it raises OutcomeUnknownError instead. A client of a restarted program knows of none.
+    An earlier request with the same id may still have been executed. If this client sent one whose outcome is unknown,
+    it raises OutcomeUnknownError instead. The client of a restarted program has no record of such requests.
     """
 
 
@@ -135,8 +135,8 @@ class OtherClusterError(NotDoneError):
 class OutcomeUnknownError(RedpaxosError):
     """The request may have been executed, or may be later.
 
-    Retry it with `request_id` as its `id` to find out; it is not done twice. `request_id` is empty if the request takes
-    no id.
+    Retry it with `request_id` as its `id` to find out; it is never executed twice. `request_id` is empty if the request
+    takes no id.
     """
 
     def __init__(self, message: str, request_id: str) -> None:
@@ -150,7 +150,7 @@ class OutcomeUnknownError(RedpaxosError):
 class CommandRaisedError(RedpaxosError):
     """Your state machine raised an exception for this command.
 
-    The command ran once, and what it changed until then stays.
+    The command ran once, and the changes that it made before the exception are kept.
 
     `type_name` is the name of the exception's class, such as "ValueError". `text` is its message, truncated to 1,000
     characters.

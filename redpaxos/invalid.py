@@ -1,4 +1,4 @@
-"""Say in plain words why msgspec has refused a value: the field, what it must be, and what was found."""
+"""Explain in plain words why msgspec rejected a value: the field, the expected type, and the actual value."""
 
 import reprlib
 from collections.abc import Callable, Mapping
@@ -26,7 +26,7 @@ _LIMITS = {"gt": "above {}", "ge": "from {} on", "le": "up to {}", "max_length":
 
 
 def why_invalid(name: str, value: Any, kind: Any, *, strict: bool = True) -> str:
-    """Return the first reason why the value is not of this type, or the empty text if it is.
+    """Return the first reason why the value is not of this type, or an empty string if it is.
 
     A reason reads like "members[1] must be text, found 2". A mapping may stand for a struct that is not encoded as an
     array.
@@ -47,15 +47,15 @@ def why_invalid(name: str, value: Any, kind: Any, *, strict: bool = True) -> str
 
 
 def struct_from_json(content: bytes, kind: type[S], dec_hook: Callable[[type, Any], Any] | None = None) -> S:
-    """Return the struct that the JSON describes.
+    """Decode JSON into a struct.
 
-    Raise ValueError, which names the place or the field, if it describes none.
+    Raises ValueError, which names the position or the field, if the JSON is invalid or does not match the struct.
     """
     try:
         return msgspec.json.decode(content, type=kind, dec_hook=dec_hook)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        # The first reason counts: bad syntax, the error of the struct's own __post_init__, which msgspec gives as the
-        # cause, or else a wrong field.
+        # Report the first that applies: bad syntax, the error of the struct's own __post_init__, which msgspec gives as
+        # the cause, or else a wrong field.
         reason = why_not_json(content) or error.__cause__ or _why_no_struct(content, kind, dec_hook)
         raise ValueError(reason) from error
 
@@ -95,7 +95,7 @@ def _is_struct(kind: Any) -> bool:
 
 
 def _parts(name: str, value: Any, kind: Any) -> list[tuple[str, Any, Any]] | None:
-    """Return the name, value and type of each field or element; None if the value is no struct or list of this kind."""
+    """Return the name, value and type of each field or element; None unless the value is such a struct or list."""
     if get_origin(kind) is Annotated:
         kind, limits = get_args(kind)[:2]
         has_limit = isinstance(value, list | tuple) and limits.max_length
@@ -122,7 +122,7 @@ def _converts(value: Any, kind: Any, strict: bool) -> bool:
     try:
         # Without `builtin_types`, text would pass for bytes, as base64.
         msgspec.convert(value, kind, strict=strict, builtin_types=(bytes,))
-        msgspec.msgpack.encode(value)  # Fails for a number beyond 64 bits, and for text that is no UTF-8.
+        msgspec.msgpack.encode(value)  # Fails for integers beyond 64 bits, and for invalid Unicode.
     except (msgspec.MsgspecError, TypeError, OverflowError, UnicodeError):
         return False
     return True

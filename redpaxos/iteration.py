@@ -1,10 +1,10 @@
-"""Let any thread stop an iteration, and keep an iteration from ending in silence after an exception.
+"""Generators that any thread can stop, and that never end silently after an exception.
 
-An exception that passes through `next()`, such as Ctrl-C or a time limit, ends a generator. Each later `next()` then
-says that there are no more items, so a watch would seem to have missed nothing. The iteration cannot just go on either,
-because the exception may have come while an item was on its way to the caller.
+An exception that passes through `next()`, such as Ctrl-C or a timeout, finishes a generator. Each later `next()` then
+reports no more items, so a watch would appear to have missed nothing. The iteration cannot simply continue either,
+because the exception may have interrupted the delivery of an item.
 
-During a `next()`, every wait for the cluster also waits for the stop, and then unwinds the generator.
+During a `next()`, every wait for the cluster also waits for a stop, which unwinds the generator.
 """
 
 import inspect
@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 
 def never_ends_silently(generate: Callable[P, Iterator[T]]) -> "Callable[P, Iteration[T]]":
-    """Let the generators of this function raise RejectedError at each `next()` after an exception has ended them."""
+    """Decorate a generator function so that `next()` raises RejectedError after an exception has ended it."""
 
     @wraps(generate)
     def iterate(*args: P.args, **kwargs: P.kwargs) -> Iteration[T]:
@@ -54,7 +54,7 @@ class Iteration(Generator[T, None, None]):
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
-        """Pass inspect.isgenerator(), by which frameworks recognise a stream."""
+        """Satisfy inspect.isgenerator(), which frameworks use to recognize a stream."""
         return GeneratorType
 
     def __getattr__(self, name: str) -> Any:
@@ -85,14 +85,14 @@ class Iteration(Generator[T, None, None]):
     def stop(self) -> None:
         """End the iteration without an error; idempotent. Any thread or signal handler may call this.
 
-        It does not wait. A `next()` that waits ends immediately, and one that has its item already still returns it.
+        It does not block. A blocked `next()` ends immediately; one that already has its item still returns it.
         """
         self._stopped.finish()
 
     def close(self) -> None:
         """Stop the iteration as stop() does, and free the generator."""
         self.stop()
-        with suppress(ValueError):  # A `next()` is running, which the stop ends.
+        with suppress(ValueError):  # A `next()` is running, and the stop will end it.
             self._items.close()
 
     def send(self, value: None) -> T:
@@ -100,7 +100,7 @@ class Iteration(Generator[T, None, None]):
         return next(self)
 
     def throw(self, *error: Any) -> T:
-        """End the iteration on purpose, and raise the exception."""
+        """Raise an exception in the generator. This does not count as an interruption."""
         self._ended_by = ""
         return self._items.throw(*error)
 
@@ -130,9 +130,9 @@ def _wait_unless_stopped(
 
 
 def _is_called_by_iteration() -> bool:
-    """Return whether only code of redpaxos lies between the caller and the nearest `next()`.
+    """Return whether the call stack up to the nearest `next()` contains only redpaxos frames.
 
-    A signal handler or finalizer runs inside the `next()` that it interrupts, and a stop must not end its calls.
+    A signal handler or finalizer runs inside the `next()` that it interrupts, and a stop must not abort its calls.
     """
     frame = inspect.currentframe()
     while frame is not None and frame.f_globals.get("__name__", "").startswith("redpaxos."):

@@ -109,10 +109,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 R = TypeVar("R", bound=Reply[Any])
 
 _LAST_QUERY_SECONDS = 3.0
-"""The time limit of the read that ends a watch, and the least for the read that begins one."""
+"""The timeout of a watch's final read, and the minimum timeout of its initial read."""
 _SUBJECTS = tuple(Subject)
 
-# What to write in place of the methods and arguments that people bring from redis-py and etcd.
+# Suggested replacements for the method and argument names that users know from redis-py and etcd.
 _METHODS = {
     "set": "put(key, value), with ttl=SECONDS if the key is to expire",
     "setex": "put(key, value, ttl=SECONDS)",
@@ -139,7 +139,7 @@ _ARGUMENTS = {
 
 
 def _advising(method: F) -> F:
-    """Make a method answer an unknown argument with an error that says what to write instead."""
+    """Make a method reject redis-py and etcd arguments with an error that suggests the equivalent."""
 
     @wraps(method)
     def call(*args: Any, **kwargs: Any) -> Any:
@@ -152,7 +152,7 @@ def _advising(method: F) -> F:
 
 
 class AdvisesOnNames:
-    """Makes the stores for threads and for asyncio answer an unknown method with advice on what to write instead."""
+    """A mixin for the sync and asyncio stores that suggests the equivalent of an unknown method."""
 
     if not TYPE_CHECKING:  # A type checker would accept every name.
 
@@ -170,8 +170,8 @@ class Swap(Struct, frozen=True):
     """
 
     succeeded: bool
-    revision: int  # Of the write; 0 if the comparison failed.
-    current: Item | None  # What the key has instead, if the comparison failed; None if it does not exist.
+    revision: int  # The revision of the write; 0 if the comparison failed.
+    current: Item | None  # The key's current item if the comparison failed; None if it does not exist.
 
     def __bool__(self) -> bool:
         return self.succeeded
@@ -186,8 +186,8 @@ class KeyValueStore(AdvisesOnNames, Described):
     """
 
     def __init__(self, session: SessionHandle, questions: QueryClient) -> None:
-        self.session = session  # The ephemeral keys end with it.
-        self.seconds = session.thread.seconds  # Returns a call's time limit: its own `timeout`, or else the client's.
+        self.session = session  # Ephemeral keys are deleted when it ends.
+        self.seconds = session.thread.seconds  # Returns a call's timeout: its own, or else the client's.
         self._query_client = questions
 
     def _describe(self) -> str:
@@ -211,8 +211,8 @@ class KeyValueStore(AdvisesOnNames, Described):
 
         With `previous`, the result also includes the key's previous item.
 
-        An `ephemeral` key is removed when the client that wrote it last is closed, or has not been heard from for a
-        minute; `client.on_ephemeral_lost` reports that.
+        An `ephemeral` key is removed when the client that wrote it last is closed, or has been silent for a minute;
+        `client.on_ephemeral_lost` reports that.
 
         With `ttl` the key is removed after that many seconds, and never earlier. Each write replaces the key's TTL, or
         clears it, unless it has `keep_ttl`. Each election can delay the expiry by up to a tenth of the TTL or a second,
@@ -259,7 +259,7 @@ class KeyValueStore(AdvisesOnNames, Described):
             timed = with_kept_ttl(command, ttl, keep_ttl)
         elif ttl is not None:
             timed = with_ttl(command, ttl)
-        # The store answers Refused if the comparison fails, and otherwise as it does for a put or a delete.
+        # The store returns Refused if the comparison fails, and otherwise the result of a put or a delete.
         match self.call(timed, timeout):
             case Refused(current):
                 return Swap(succeeded=False, revision=0, current=current)
@@ -314,19 +314,19 @@ class KeyValueStore(AdvisesOnNames, Described):
         return self._start(command, seconds, InterruptibleFuture())
 
     def hand_in(self, command: KeyValueCommand, reply: InterruptibleFuture[KeyValueResult], *, timeout: float) -> None:
-        """Start a command that has no timeout, as submit() does, and finish `reply` with its outcome."""
+        """Start a command without a timeout, otherwise like submit(), and complete `reply` with its outcome."""
         self.session.await_room(timeout)
         self._start(command, FOREVER_SECONDS, reply)
 
     def give_back(self, command: CompareAndSet | Delete, *, is_awaited: bool = False) -> "Future[KeyValueResult]":
-        """Start a command that has no timeout. Unlike submit(), never wait because too many commands are in flight.
+        """Start a command without a timeout. Unlike submit(), this never blocks, however many commands are in flight.
 
-        `is_awaited` has no effect. It stays for programs that were written against an earlier release.
+        `is_awaited` has no effect. It is kept for backward compatibility.
         """
         return self._start(command, FOREVER_SECONDS, InterruptibleFuture())
 
     def keep_alive(self, *, timeout: float) -> "Future[None]":
-        """Tell the cluster that this client is alive.
+        """Send a keep-alive for this client's session.
 
         Its ephemeral keys then live for their full TTL, counted from this call.
         """
@@ -343,11 +343,11 @@ class KeyValueStore(AdvisesOnNames, Described):
 
     @property
     def release(self) -> int:
-        """Return the release that the cluster ran as at its last answer, such as 5 for 0.5; 1 before any answer."""
+        """Return the cluster version as of the last response, such as 5 for 0.5; 1 before any response."""
         return self.session.thread.engine.connection.release
 
     def why_silent(self, advice: str) -> str:
-        """Return why there is no answer: the error of the connection, or the advice if there is none."""
+        """Return the likely reason for a missing response: the last connection error, or else `advice`."""
         return self.session.thread.engine.connection.last_error or advice
 
     # ---- reading -----------------------------------------------------------------------------------------------------
@@ -362,7 +362,7 @@ class KeyValueStore(AdvisesOnNames, Described):
     ) -> Item | None:
         """Return a key's value and revisions, or None if the key does not exist.
 
-        By default the result reflects every write that was done before the call, whether the leader answers or `node`;
+        By default the result reflects every write completed before the call, whether the leader or `node` serves it;
         see Consistency.
         """
         found = expect(self._ask(Get(checked_key(key)), consistency, node, timeout), Found)
@@ -376,7 +376,7 @@ class KeyValueStore(AdvisesOnNames, Described):
         return self._time_left(key, timeout).ttl
 
     def _time_left(self, key: str, timeout: float | timedelta) -> TimeLeft:
-        """Read a key's item and its time left at the leader, which alone knows the log's clock between two slots."""
+        """Read a key's item and remaining TTL at the leader, which alone knows the log's clock between slots."""
         question = GetTtl(checked_key(key))
         seconds = self._await_release(traits_of(question).feature, self.seconds(timeout))
         return expect(self._ask(question, "linearizable", "", seconds), TimeLeft)
@@ -425,7 +425,7 @@ class KeyValueStore(AdvisesOnNames, Described):
     ) -> Iterator[Item]:
         """Yield every key that begins with `prefix`, in code point order.
 
-        They are read in pages, each as of its own moment.
+        The keys are read in pages, so the result is not an atomic snapshot.
         """
         after: str | None = None
         while True:
@@ -446,7 +446,7 @@ class KeyValueStore(AdvisesOnNames, Described):
         """Yield every change to keys that begin with `prefix`, in order, without gaps or duplicates.
 
         - It begins at `from_revision`, or with the first change after the call.
-        - It waits for further changes, forever or until there was none for `timeout` seconds.
+        - It waits for further changes, forever or until none has arrived for `timeout` seconds.
         - Without `timeout` it survives any outage once it has begun. Without `from_revision`, this call itself reads
           the revision, for which it waits the client's timeout, or with `timeout=math.inf` forever.
         - `stop()` of the result ends it from any thread, perhaps between two changes of one revision.
@@ -471,19 +471,19 @@ class KeyValueStore(AdvisesOnNames, Described):
 
     @never_ends_silently
     def _watch(self, prefix: str, revision: int, node: str, timeout: float | None) -> Iterator[Change]:
-        """Yield the changes from this revision on, until there was none for `timeout` seconds."""
+        """Yield the changes starting at this revision, until none has arrived for `timeout` seconds."""
         position = Changes(prefix, revision)
         patience_ends = time.monotonic() + (FOREVER_SECONDS if timeout is None else timeout)
         while True:
             left = patience_ends - time.monotonic()
             is_time_over = left <= 0
             if is_time_over:
-                # Silence may mean that no node could answer. So a last read has to confirm that nothing has changed.
+                # Silence may mean that no node could respond, so a final read must confirm that nothing changed.
                 page = expect(self._ask(position, "linearizable", node, _LAST_QUERY_SECONDS), Changed)
             else:
                 body = self._query_client.watch(KEY_VALUE, encode_query(position), node=node, timeout=left)
                 if not body:
-                    continue  # The time is over, so the last read follows.
+                    continue  # Timed out, so the final read follows.
                 page = expect(decode_answer(body), Changed)
             if page.lost:
                 problem = f"changes of revision {position.first_revision} are no longer kept"
@@ -505,7 +505,7 @@ class KeyValueStore(AdvisesOnNames, Described):
         return self.session.thread.result_of(reply)
 
     def _start(self, command: KeyValueCommand, seconds: float, reply: R) -> R:
-        """Start a command, whose outcome `reply` gets. First wait until the cluster runs a version that has it."""
+        """Start a command that completes `reply`. First wait until the cluster version supports the command."""
         body, traits = encode_command(command)
         if traits.feature.release > self.session.thread.engine.connection.release:
             seconds = self._await_release(traits.feature, seconds)
@@ -516,7 +516,7 @@ class KeyValueStore(AdvisesOnNames, Described):
         return reply
 
     def _await_release(self, feature: Feature, seconds: float) -> float:
-        """Wait until the cluster runs as a release that has the feature, and return what is left of the seconds."""
+        """Wait until the cluster version supports the feature, and return the remaining seconds."""
         if feature.release <= self.release:
             return seconds
         began = time.monotonic()

@@ -133,9 +133,9 @@ class MachineClient(Described):
         node: str = "",
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> bytes:
-        """Query the state machine, and return its answer.
+        """Query the state machine, and return the result.
 
-        By default it reflects every call that was done before; see Consistency.
+        By default the result reflects every call that completed earlier; see Consistency.
         """
         return self._query_client.ask(self._name, _bytes(question), consistency, node=node, timeout=timeout)
 
@@ -161,7 +161,7 @@ class MachineClient(Described):
         """
 
         def call(method: Method, command: bytes) -> bytes:
-            # Until the cluster has turned to that release, an exception of a method would stop every node.
+            # Until the upgrade to that release is finalized, a method's exception would stop every node.
             thread = self._session.thread
             thread.require_release(RAISED_RELEASE, "a replicated class", thread.seconds(timeout))
             # Before release 5 the log carries the call itself. It then needs its defaults, or a replay with a later
@@ -225,7 +225,7 @@ class Proxy:
 
 
 class _Caller:
-    """Sends the calls of one proxy, and makes results and exceptions of the answers."""
+    """Sends one proxy's calls, and converts the responses to results or exceptions."""
 
     def __init__(
         self,
@@ -238,16 +238,16 @@ class _Caller:
         self._ask = ask
         self._ask_leader = ask_leader
         self._call = call
-        # The commands that a node has said it knows.
+        # The methods that a node has confirmed it supports.
         self._known: set[str] = set()
 
     def __call__(self, method: Method, body: bytes) -> object:
-        """Have the nodes run the method with the encoded arguments in `body`, and return its result."""
+        """Call the method on the nodes with the encoded arguments in `body`, and return its result."""
         if method.is_read:
             return self._result(method, self._ask(asking_for_details(body)))
         if method.name not in self._known:
-            # Sent as a question, a command is only checked. While replicas run the calls, one that they refuse must
-            # stay out of the log, because a later version of the class would execute it in a replay.
+            # A command that is sent as a query is only validated. While replicas run the calls, one that they refuse
+            # must stay out of the log, because a later version of the class would execute it in a replay.
             self._encoded_result(method, self._ask_leader(body))
             self._known.add(method.name)
         try:
@@ -260,7 +260,7 @@ class _Caller:
         return self._result(method, answer)
 
     def _result(self, method: Method, answer: bytes) -> object:
-        """Return the method's result in the nodes' answer, as the type that the method's annotation names."""
+        """Decode the method's result from the response, using its return annotation."""
         encoded = self._encoded_result(method, answer)
         try:
             return method.result.decode(encoded)
@@ -272,12 +272,12 @@ class _Caller:
             raise also(TypeError, CommandRaisedError(message, "TypeError", str(error))) from None
 
     def _encoded_result(self, method: Method, encoded: bytes) -> bytes:
-        """Return the result in the nodes' answer, still encoded. Raises RejectedError if the answer has no result.
+        """Extract the encoded result from a response. Raises RejectedError if the response has no result.
 
-        Raises CommandRaisedError instead if a command has raised, since what it has changed stays.
-        If the method has raised, the error is also an instance of the exception's class.
+        Raises CommandRaisedError instead if a command raised, because its changes are kept. If the method raised, the
+        error is also an instance of the exception's class.
         """
-        # This stays the answer if the bytes cannot be decoded as one.
+        # The fallback if the bytes cannot be decoded.
         answer: Answer = NoResult("the state machine with this name is not a replicated class")
         with suppress(msgspec.MsgspecError, UnicodeDecodeError):
             answer = _decode_answer(encoded)
@@ -295,7 +295,7 @@ _decode_answer: Callable[[bytes], Answer] = msgspec.msgpack.Decoder(Answer).deco
 
 
 def _warn(text: str) -> None:
-    """Warn at the line that has called the proxy."""
+    """Issue a warning that points at the proxy's caller."""
     try:
         warnings.warn(text, RuntimeWarning, stacklevel=4)
     except RuntimeWarning:
@@ -304,7 +304,7 @@ def _warn(text: str) -> None:
 
 
 def _is_rejection(encoded: bytes) -> bool:
-    """Return whether an answer has neither a result nor an exception of the method."""
+    """Return whether a response has neither a result nor an exception from the method."""
     with suppress(msgspec.MsgspecError, UnicodeDecodeError):
         answer = _decode_answer(encoded)
         return isinstance(answer, NoResult) and answer.raised is None

@@ -1,6 +1,6 @@
-"""Make the caller's copy of an exception that a method of a replicated class has raised.
+"""Reconstruct, in the caller's process, an exception that a method of a replicated class raised.
 
-The copy is an instance of two classes: the exception's own, and the error of redpaxos that says whether the call ran.
+The copy is an instance of two classes: the exception's own, and the redpaxos error that says whether the call ran.
 It has the text, the `args` and the attributes of the original (paxos/machines/classes/exceptions.py). No module is
 imported for it, and no constructor is called.
 """
@@ -15,28 +15,28 @@ from redpaxos.errors import RedpaxosError
 from redpaxos.paxos.machines.classes.exceptions import ARGUMENTS, Details, attribute_of
 from redpaxos.paxos.machines.raised import Raised
 
-# These would end a loop or a generator of the caller in silence, or tell another outcome than the call had.
+# These would silently end the caller's loop or generator, or misreport the outcome of the call.
 _NEVER_MATCHED = (RedpaxosError, StopIteration, StopAsyncIteration)
 
 # A copy keeps these two in its `__dict__`: its text, and the names of the attributes that did not arrive.
 _TEXT = "_redpaxos_text"
 _LOST = "_redpaxos_lost"
-# A copy also keeps the error of redpaxos alone, which is what pickle gives to another process.
+# A copy also keeps the plain redpaxos error, which is pickled in its place.
 _PLAIN = "_redpaxos_plain"
 
 
 def also(kind: type[Exception], error: RedpaxosError) -> RedpaxosError:
-    """Return an error of redpaxos as one that `except kind` catches too."""
+    """Return a copy of a redpaxos error that `except kind` also catches."""
     both = _joined(kind, error, str(error), [])
     return error if both is None else both
 
 
 def copy_of(raised: Raised, details: Details | None, error: RedpaxosError, replicated: type) -> RedpaxosError:
-    """Return the exception of a method of the class `replicated`, as one that is also the `error` of redpaxos.
+    """Reconstruct an exception from a method of `replicated`, as an instance of both its class and `error`'s.
 
-    Return `error` alone if this process knows no class of the exception. Nodes of release 4 send no details.
+    Return just `error` if this process has none of the exception's classes. Nodes of release 4 send no details.
     """
-    # Every copy takes over the error's attributes, so these two always arrive.
+    # Every copy inherits the error's attributes, so these two are always present.
     vars(error).update(type_name=raised.type_name, text=raised.text)
     members = [_member(member, error, replicated) for member in details.members] if details else []
     for kind in _known_classes(raised, details, replicated):
@@ -53,17 +53,17 @@ def copy_of(raised: Raised, details: Details | None, error: RedpaxosError, repli
 
 def _member(details: Details, group_error: RedpaxosError, replicated: type) -> RedpaxosError:
     """Return the copy of one member of an exception group."""
-    # The member gets its own error of redpaxos: like the group's, but with a message that names the member.
+    # The member gets its own redpaxos error, like the group's but with a message that names the member.
     error = type(group_error).__new__(type(group_error))
     error.args = (f"{group_error}, with {details.raised}", *group_error.args[1:])
     return copy_of(details.raised, details, error, replicated)
 
 
 def _known_classes(raised: Raised, details: Details | None, replicated: type) -> list[type[Exception]]:
-    """Return the classes that this process has for an exception, the best first.
+    """Return the candidate classes for an exception in this process, best match first.
 
-    The best has the same module and name. Next is one of that name near the replicated class, whose module may have
-    another name on the nodes. The bases come last.
+    The best match has the same module and name. Next is a class of that name in or next to the replicated class, whose
+    module may have another name on the nodes. The exception's base classes come last.
     """
     classes = [_loaded(module, name) for module, name in details.classes] if details else []
     bases = replicated.__mro__
@@ -76,7 +76,7 @@ def _known_classes(raised: Raised, details: Details | None, replicated: type) ->
 
 
 def _loaded(module: str, qualified_name: str) -> object:
-    """Return what a module has under this name, or None if the module is not imported or lacks it."""
+    """Look up a name in a module. Return None if the module is not imported or lacks the name."""
     found: object = sys.modules.get(module)
     for name in qualified_name.split("."):
         found = getattr(found, "__dict__", {}).get(name)
@@ -95,7 +95,7 @@ def _joined(kind: type, error: RedpaxosError, text: str, members: list[RedpaxosE
 
 
 def _new(joined: Any, text: str, members: list[RedpaxosError]) -> Any:
-    """Return an instance without calling its constructor. A group and an OSError need room for fields of their own."""
+    """Create an instance without calling its constructor. Groups and OSError need their own `__new__`."""
     if issubclass(joined, BaseExceptionGroup):
         # The text of a group is its message, and the number of its members in brackets.
         return BaseExceptionGroup.__new__(joined, text.rpartition(" (")[0], members)
@@ -106,7 +106,7 @@ def _new(joined: Any, text: str, members: list[RedpaxosError]) -> Any:
 
 
 def _fill(copy: RedpaxosError, kind: type, details: Details) -> None:
-    """Give a copy the `args` and attributes of the original, and note those that did not arrive."""
+    """Copy the original's `args` and attributes, and record the attributes that were lost in transit."""
     if details.arguments is not None:
         copy.args = ARGUMENTS.decode(details.arguments)
     lost = set(details.attributes)
@@ -117,7 +117,7 @@ def _fill(copy: RedpaxosError, kind: type, details: Details) -> None:
         with suppress(Exception):
             setattr(copy, name, attribute_of(kind, name).decode(encoded))
             lost.remove(name)
-    # These never count as lost: the error of redpaxos always has `type_name` and `text`, and Python reads the notes.
+    # These never count as lost: the redpaxos error always has `type_name` and `text`, and Python reads the notes.
     vars(copy)[_LOST] = lost - {"type_name", "text", "__notes__"}
 
 
@@ -125,7 +125,7 @@ class _Copy(Exception):  # noqa: N818 - it is never raised under this name.
     """The first base of every copy, whose methods therefore replace those of the exception's own class."""
 
     def __getattribute__(self, name: str) -> Any:
-        # A default in the class must not pass for a value that did not arrive.
+        # A class-level default must not be mistaken for a value that was lost in transit.
         if name in super().__getattribute__("__dict__").get(_LOST, ()):
             raise AttributeError(name)
         return super().__getattribute__(name)
@@ -149,7 +149,7 @@ class _Copy(Exception):  # noqa: N818 - it is never raised under this name.
 
 @cache
 def _subclass(ours: type, theirs: type) -> Any:
-    """Return a class that inherits from an error of redpaxos and from a program's exception, whose name it takes."""
+    """Return a class that inherits from a redpaxos error and a user's exception, and has the latter's name."""
     members = {
         "__module__": theirs.__module__,
         # A frozen dataclass would refuse its attributes.

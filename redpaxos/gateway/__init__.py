@@ -1,9 +1,10 @@
-"""The gateway: a client of the cluster that answers as a Redis server does. `redpaxos gateway run` is its only user.
+"""The gateway: a cluster client that serves the Redis protocol. Only `redpaxos gateway run` uses it.
 
 No name in this folder is public. Only the cluster keeps state, so any number of gateways may run and be killed.
 
-The gateway implements no data command and no Lua. It guesses what a command's keys contain, has a private Redis compute
-the result, and commits that in one transaction, on the condition that the guess was right (data/commits.py).
+The gateway implements neither data commands nor Lua. It uses optimistic concurrency: it runs a command in an embedded
+Redis on cached values of its keys (*guesses*), and commits the result in one transaction if those were current
+(data/commits.py). The embedded Redis runs the *computed* commands, and the gateway handles the others itself.
 
     serving/     listens, and takes each connection's commands in order
     data/        what commands do in the cluster: keys, scripts, messages and locks

@@ -1,7 +1,7 @@
-"""Which commands the gateway has, where their keys are, and why it refuses the others.
+"""The command table: the supported commands, their key positions, and the reasons for rejecting the others.
 
-The embedded Redis computes the *computed* commands, and the gateway answers its *own*. A command's *arity* is the
-number of its words, with the name. A negative arity is the least number, as in the reply to Redis's COMMAND.
+The embedded Redis runs the *computed* commands, and the gateway handles the others itself. A command's *arity* is its
+number of arguments, including the name. A negative arity is a minimum, as in the reply to Redis's COMMAND.
 
 These differences from Redis are in addition to those in docs/gateway.md:
 
@@ -24,12 +24,12 @@ _KeyFinder: TypeAlias = Callable[[list[bytes]], list[bytes]]
 
 
 def _at(first: int, end: int | None = None, step: int = 1) -> _KeyFinder:
-    """The keys are these words."""
+    """Return a key finder that takes this slice of the arguments."""
     return lambda words: words[first:end:step]
 
 
 def _counted(place: int, *, has_destination: bool = False) -> _KeyFinder:
-    """The word at this place says how many keys follow it. The embedded Redis refuses a count that is no number."""
+    """Return a key finder for a command with a key count at `place`. The embedded Redis rejects an invalid count."""
 
     def find(words: list[bytes]) -> list[bytes]:
         is_number = words[place].isdigit() and len(words[place]) < 10
@@ -41,7 +41,7 @@ def _counted(place: int, *, has_destination: bool = False) -> _KeyFinder:
 
 
 def _arities(text: str) -> dict[bytes, int]:
-    """Read a table such as "GET:2 SET:-3"."""
+    """Parse a table such as "GET:2 SET:-3"."""
     entries = (entry.split(":") for entry in text.split())
     return {name.encode(): int(arity) for name, arity in entries}
 
@@ -106,20 +106,23 @@ READS = frozenset(
     b"SINTERCARD ZCARD ZCOUNT ZLEXCOUNT ZSCORE ZMSCORE ZRANK ZREVRANK ZSCAN ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZREVRANGE "
     b"ZREVRANGEBYLEX ZREVRANGEBYSCORE ZDIFF ZINTER ZUNION ZINTERCARD EVAL_RO EVALSHA_RO".split()
 )
-"""The computed commands that never change anything."""
+"""The read-only computed commands."""
 IN_SCRIPTS = sorted(KEY_FINDERS.keys() - SCRIPT_COMMANDS)
 """The commands that a script may call."""
 _REASONS = {name.encode(): reason for reason, names in _REFUSED.items() for name in names.split()}
 
 
 def checked_command(words: list[bytes]) -> bytes:
-    """Return a request's command in capitals. Raises RefusalError if the gateway lacks it, or its arity is wrong."""
+    """Return a request's command name in upper case.
+
+    Raises RefusalError if it is unsupported or has the wrong arity.
+    """
     command = words[0].upper()
     arity = ARITIES.get(command)
     if arity is None:
         if command in _REASONS:
             raise RefusalError(f"the gateway refuses {command.decode()}: {_REASONS[command]}")
-        # Libraries know these first words, and then do without the command.
+        # Client libraries recognize this prefix, and fall back to other commands.
         scope = "the gateway supports commands for strings, hashes, sets and sorted sets"
         raise RefusalError(f"unknown command {shown(words[0])}: {scope}")
     fits = len(words) == arity if arity > 0 else len(words) >= -arity
@@ -129,15 +132,15 @@ def checked_command(words: list[bytes]) -> bytes:
 
 
 def wrong_arity(command: bytes) -> RefusalError:
-    """Return the error for a command with too few or too many words."""
+    """Return the error for a command with the wrong number of arguments."""
     return RefusalError(f"wrong number of arguments for '{command.decode().lower()}' command")
 
 
 def checked_name(noun: str, name: bytes) -> str:
-    """Return the name of a key, channel or lock as text. Raises RefusalError if the store cannot have it."""
+    """Decode the name of a key, channel or lock. Raises RefusalError if the store cannot hold it."""
     if len(name) > limits.NAME_BYTES:
         raise RefusalError(f"a {noun} name may have at most {limits.NAME_BYTES} bytes, found {len(name)}")
-    # The embedded Redis's ACL cannot tell a zero byte from a space.
+    # The embedded Redis's ACL cannot distinguish a zero byte from a space.
     if b"\0" in name:
         raise RefusalError(f"a {noun} name must not contain a zero byte, found {shown(name)}")
     try:

@@ -1,14 +1,14 @@
-"""How a key's contents are stored. Users keep these values, so every later release has to read them.
+"""The storage format of Redis values. These values are persistent, so every later release must be able to read them.
 
-A string is stored as it is. Any other value begins with the mark, the name of its type and a colon:
+A string is stored verbatim. Any other value begins with a magic prefix, the name of its type and a colon:
 
-    string  the rest is a string that itself begins with the mark
+    string  the rest is a string that itself begins with the prefix
     hash    MessagePack: an array of [field, value]
     set     MessagePack: an array of members
     zset    MessagePack: an array of [member, score], with each score as a 64-bit float
 
-Arrays are sorted by the bytes of the field or member, so equal contents are equal values, whichever server has computed
-them. No text in UTF-8 begins with the mark.
+Arrays are sorted by the bytes of the field or member, so equal contents have equal encodings, whichever server computed
+them. Valid UTF-8 never begins with the prefix.
 """
 
 import math
@@ -35,10 +35,10 @@ _DECODERS: dict[bytes, msgpack.Decoder[Any]] = {
 
 
 class Contents(NamedTuple):
-    """What a key contains, in the words of Redis."""
+    """A key's type and contents, as Redis represents them."""
 
-    kind: bytes  # What TYPE answers.
-    words: list[bytes]  # A string; a set's members; or in turn a field and its value, or a member and its score.
+    kind: bytes  # The reply to TYPE.
+    words: list[bytes]  # A string; a set's members; or alternating fields and values, or members and scores.
 
     def names(self) -> list[bytes]:
         """Return the string, the fields or the members."""
@@ -46,7 +46,7 @@ class Contents(NamedTuple):
 
 
 def to_value(contents: Contents) -> bytes:
-    """Return the value under which these contents are stored. Raises RefusalError if they are too large."""
+    """Encode the contents for the store. Raises RefusalError if they are too large."""
     kind, words = contents
     if kind == STRING:
         if len(words[0]) > limits.READ_BYTES:
@@ -68,7 +68,7 @@ def to_value(contents: Contents) -> bytes:
 
 
 def from_value(value: bytes) -> Contents:
-    """Return the contents in a stored value. Any value that no gateway has written counts as a string."""
+    """Decode a stored value. A value that was not written by a gateway is treated as a string."""
     as_it_is = Contents(STRING, [value])
     if not value.startswith(_MARK):
         return as_it_is

@@ -1,6 +1,7 @@
-"""Make and check the hashes of passwords: `scrypt:COST:SALT:DIGEST`, with salt and digest in hexadecimal digits.
+"""Create and verify password hashes: `scrypt:COST:SALT:DIGEST`, with the salt and digest in hexadecimal.
 
-COST is the logarithm of scrypt's N. A hash names it, so that a later release can raise it and still check older hashes.
+COST is the logarithm of scrypt's N. Each hash records it, so that a later release can raise it and still verify older
+hashes.
 """
 
 import hashlib
@@ -10,11 +11,11 @@ import secrets
 
 _FORM = re.compile(r"scrypt:(1[0-7]):([0-9a-f]{32}):([0-9a-f]{64})")
 _COST = 14
-"""A check then takes 16 MiB, and about a twentieth of a second."""
+"""At this cost, a verification takes 16 MiB and about 50 ms."""
 _MEMORY_BYTES = 256 * 1024 * 1024
 
 DECOY = f"scrypt:{_COST}:{'0' * 32}:{'0' * 64}"
-"""The hash of no password. A login of an unknown user is checked against it, and so takes as long as any other."""
+"""A hash that matches no password. Unknown users are checked against it, so their logins take as long as any other."""
 
 
 def make_hash(password: bytes, cost: int = _COST) -> str:
@@ -29,7 +30,7 @@ def is_hash(text: str) -> bool:
 
 
 def has_hash(password: bytes, hashed: str) -> bool:
-    """Return whether the hash is one of this password. The time that this takes says nothing about the password."""
+    """Return whether the password matches the hash. The comparison takes constant time."""
     _, cost, salt, digest = hashed.split(":")
     return hmac.compare_digest(_digest(password, bytes.fromhex(salt), int(cost)), bytes.fromhex(digest))
 

@@ -1,18 +1,18 @@
-"""Match names against the patterns of Redis: `*`, `?`, `[a-c]`, `[^a]`, and a backslash before a plain byte."""
+"""Match names against Redis glob patterns: `*`, `?`, `[a-c]`, `[^a]`, and backslash escapes."""
 
 import re
 
 from redpaxos.gateway import limits
 from redpaxos.gateway.refusals import RefusalError
 
-# A class in brackets ends with the pattern at the latest. As in Redis, even `]` may be the end of a range.
+# An unclosed character class ends with the pattern. As in Redis, even `]` may be the end of a range.
 _PART = re.compile(rb"\\.|\[\^?(?:\\.|[^\]]-.|[^\]])*+\]?|.", re.DOTALL)
 _CLASS_PART = re.compile(rb"\\(.)|([^\]])-(.)|([^\]])", re.DOTALL)
 _LITERAL = re.compile(rb"[^*?\[\\]*")
 
 
 class Glob:
-    """One pattern. A match takes at most the pattern's length times the name's, however many stars there are."""
+    """A compiled glob pattern. Matching takes O(pattern length * name length), however many stars there are."""
 
     def __init__(self, pattern: bytes) -> None:
         if len(pattern) > limits.NAME_BYTES:
@@ -27,7 +27,7 @@ class Glob:
 
 def _translated(pattern: bytes) -> bytes:
     """Return a pattern as a regular expression."""
-    pieces = [b""]  # What stands between the stars.
+    pieces = [b""]  # The parts between the stars.
     for part in _PART.findall(pattern):
         if part == b"*":
             pieces.append(b"")
@@ -40,7 +40,7 @@ def _translated(pattern: bytes) -> bytes:
     if len(pieces) == 1:
         return pieces[0]
     first, *middle, last = pieces
-    # The earliest place of a piece leaves the most for the others, so an atomic group never tries a later one.
+    # A piece's earliest match leaves the most room for the others, so an atomic group never needs to backtrack.
     return first + b"".join(b"(?>.*?%b)" % piece for piece in middle) + b".*" + last
 
 

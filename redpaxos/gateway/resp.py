@@ -14,14 +14,14 @@ OK = b"+OK\r\n"
 
 _END = b"\r\n"
 _HEADER_BYTES = 16
-"""The longest line that announces a count or a length, with its end."""
+"""The maximum length of a count or length header, including its terminator."""
 _SKIPPED_BYTES = 512 * 1024 * 1024
-"""Redis itself takes no longer word, so a client that announces one is broken."""
+"""Redis itself accepts no longer argument, so a client that announces one is broken."""
 _WORD_OVERHEAD_BYTES = 6
-"""The least that the protocol adds to a word."""
+"""The minimum protocol overhead for each word."""
 _SHORT_LENGTH = re.compile(rb"\$([0-9]{1,8})\r\n")
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
-# The first byte of a reply says its type.
+# The first byte of a reply gives its type.
 _WITH_LENGTH = b"$=!"
 _WITH_ELEMENTS = b"*~>"
 _MAP = ord("%")
@@ -36,13 +36,13 @@ class ProtocolError(RefusalError):
 
 
 class RequestParser:
-    """Splits the bytes of one connection into requests. It looks at each byte once, however the bytes are cut."""
+    """Splits one connection's bytes into requests. It examines each byte once, however the input is fragmented."""
 
     def __init__(self, *, most_bytes: int, skips: bool) -> None:
-        self.most_bytes = most_bytes  # Of one request.
+        self.most_bytes = most_bytes  # The maximum size of one request.
         self.skips = skips  # Whether a larger request is skipped, instead of being a ProtocolError.
-        self.buffer = bytearray()  # The owner appends what arrives.
-        # Of the request that is being read:
+        self.buffer = bytearray()  # The owner appends received bytes.
+        # The state of the request being parsed:
         self._words: list[bytes] = []
         self._missing_count = 0
         self._size_bytes = 0
@@ -57,7 +57,7 @@ class RequestParser:
     def next_request(self) -> list[bytes] | None:
         """Return the next request, or None if it is not complete yet.
 
-        Raises RefusalError after it has skipped a request that is too large. After a ProtocolError it cannot go on.
+        Raises RefusalError after it has skipped a request that is too large. A ProtocolError is unrecoverable.
         """
         while not (self._missing_count or self._is_too_large):
             if not self.buffer:
@@ -67,7 +67,7 @@ class RequestParser:
                     return None
                 continue
             words = self._read_line()
-            if words is None or words:  # An empty line is no request.
+            if words is None or words:  # An empty line is not a request.
                 return words
         if not self._is_too_large:
             self._read_words()
@@ -91,7 +91,7 @@ class RequestParser:
         return True
 
     def _read_words(self) -> None:
-        """Take the words that are complete, until the request is, or turns out to be too large."""
+        """Consume complete words until the request is complete or turns out to be too large."""
         buffer = self.buffer
         while self._missing_count:
             header = _SHORT_LENGTH.match(buffer)  # The fast path.
@@ -116,9 +116,9 @@ class RequestParser:
         self._words = []
 
     def _skip_words(self) -> None:
-        """Drop what has come of a request that is too large, and raise RefusalError at its end.
+        """Discard the received part of an oversized request, and raise RefusalError at its end.
 
-        To close the connection instead would make the client send the same request again.
+        Closing the connection instead would make the client resend the same request.
         """
         while self._unskipped_bytes or self._missing_count:
             if not self._unskipped_bytes:
@@ -136,7 +136,7 @@ class RequestParser:
         raise RefusalError(f"a command may have at most {self.most_bytes} bytes and {limits.WORD_COUNT} arguments")
 
     def _read_header(self, mark: bytes) -> tuple[int, int]:
-        """Return the number behind the mark that begins the buffer, and where its line ends; 0, 0 if it has not."""
+        """Parse the header that starts with `mark`. Return its number and end offset, or 0, 0 if it is incomplete."""
         buffer = self.buffer
         if buffer and buffer[0] != mark[0]:
             raise ProtocolError(f"expected {shown(mark)}, got {shown(bytes(buffer[:1]))}")
@@ -160,7 +160,7 @@ class RequestParser:
         del self.buffer[: end + 1]
         if b'"' in line or b"'" in line:
             raise ProtocolError("quotes are not supported in inline commands: use redis-cli")
-        # A web page can make a browser send its text to the loopback, and the lines of that text would be commands.
+        # A web page can make a browser send text to the loopback address, and its lines would run as commands.
         if line[:5].upper() in (b"POST ", b"HOST:"):
             raise ProtocolError("this is not an HTTP server")
         return line.split()
@@ -172,10 +172,10 @@ class ReplySplitter:
     def __init__(self) -> None:
         self._buffer = b""
         self._position = 0  # The buffer begins with a reply, which has been read up to here.
-        self._missing_count = 1  # The values that this reply still lacks, at any depth.
+        self._missing_count = 1  # How many values this reply still lacks, at any depth.
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Take more bytes, and return the replies that they complete. Raises ProtocolError if they are none."""
+        """Consume more bytes, and return the replies that they complete. Raises ProtocolError on invalid input."""
         buffer = self._buffer + data
         position = self._position
         missing_count = self._missing_count
@@ -209,7 +209,7 @@ class ReplySplitter:
 
 
 def words_in(reply: bytes) -> list[bytes]:
-    """Return the words of a whole reply that is a flat list of them."""
+    """Decode a complete reply that is a flat array of bulk strings."""
     words = []
     position = reply.index(_END) + len(_END)
     while position < len(reply):
@@ -222,7 +222,7 @@ def words_in(reply: bytes) -> list[bytes]:
 
 
 def integer_in(word: bytes) -> int:
-    """Return the number in a word. Raises RefusalError with the words of Redis if it has none."""
+    """Parse an integer argument. Raises RefusalError with Redis's error text if it is invalid."""
     if not _INTEGER.fullmatch(word) or not -(2**63) <= int(word) < 2**63:
         raise RefusalError("value is not an integer or out of range")
     return int(word)
@@ -234,7 +234,7 @@ def word_list(words: Sequence[bytes]) -> bytes:
 
 
 def bulk(word: bytes) -> bytes:
-    """Encode a word."""
+    """Encode a bulk string."""
     return b"$%d\r\n%b\r\n" % (len(word), word)
 
 
@@ -244,12 +244,12 @@ def integer(number: int) -> bytes:
 
 
 def nil(protocol: int) -> bytes:
-    """Encode a missing word or number."""
+    """Encode a null string or number."""
     return b"_\r\n" if protocol == 3 else b"$-1\r\n"
 
 
 def nil_array(protocol: int) -> bytes:
-    """Encode a missing list."""
+    """Encode a null array."""
     return b"_\r\n" if protocol == 3 else b"*-1\r\n"
 
 
@@ -264,6 +264,6 @@ def push(protocol: int, replies: Sequence[bytes]) -> bytes:
 
 
 def mapping(protocol: int, fields: dict[bytes, bytes]) -> bytes:
-    """Encode replies by their names."""
+    """Encode a map of names to replies."""
     pairs = b"".join(bulk(name) + reply for name, reply in fields.items())
     return b"%%%d\r\n%b" % (len(fields), pairs) if protocol == 3 else b"*%d\r\n%b" % (2 * len(fields), pairs)

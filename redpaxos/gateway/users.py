@@ -1,4 +1,4 @@
-"""Who may log in, and which names each user may use. The users file is TOML:
+"""Users, authentication and permissions. The users file is TOML:
 
 [users.shop]
 password = "scrypt:14:…"    # From `redpaxos gateway hash`.
@@ -24,7 +24,7 @@ from redpaxos.gateway.refusals import RefusalError, shown
 from redpaxos.paxos.errors import ConfigurationError
 
 DEFAULT_USER = b"default"
-"""The user of a login that names none."""
+"""The user for an AUTH without a username."""
 _NOTIFICATIONS = ("__keyspace@", "__keyevent@")
 
 
@@ -37,18 +37,18 @@ class User(Struct, frozen=True, forbid_unknown_fields=True):
     locks: tuple[str, ...] = ()
 
     def key(self, name: bytes) -> str:
-        """Return a key's name as text. Raises RefusalError if it is invalid, or not for this user."""
+        """Decode a key's name. Raises RefusalError if it is invalid or denied to this user."""
         return _allowed("key", name, self.keys)
 
     def channel(self, name: bytes) -> str:
-        """Return a channel's name as text, as key() does."""
+        """Decode and check a channel's name, like key()."""
         text = _allowed("channel", name, self.channels)
         if text.startswith(_NOTIFICATIONS):
             raise RefusalError(f"the gateway has no keyspace notifications, so it refuses the channel {shown(name)}")
         return text
 
     def lock(self, name: bytes) -> str:
-        """Return a lock's name as text, as key() does."""
+        """Decode and check a lock's name, like key()."""
         return _allowed("lock", name, self.locks)
 
 
@@ -73,7 +73,7 @@ def read_users(path: str) -> dict[bytes, User]:
 
 
 def _why_invalid(fields: object) -> str:
-    """Return what is wrong with a user's table, or the empty string. Any value may be a password, so none is quoted."""
+    """Return the problem with a user's table, or an empty string. Values may be passwords, so none is quoted."""
     if not isinstance(fields, dict):
         return "expected a table [users.NAME] with a password"
     for key, value in fields.items():
@@ -89,10 +89,10 @@ def _why_invalid(fields: object) -> str:
 
 
 class Logins:
-    """Checks logins against the present users.
+    """Authenticates users against the current users file.
 
-    A hash is slow on purpose, and PHP logs in for each request. So a password that was right is recognised from then
-    on by a quick signature, whose key only this process has.
+    Password hashing is deliberately slow, and PHP authenticates for every request. A verified password is therefore
+    cached as a fast HMAC, whose key only this process knows.
     """
 
     def __init__(self, users: dict[bytes, User]) -> None:
@@ -103,7 +103,7 @@ class Logins:
         self._checker = ThreadPoolExecutor(1, "redpaxos-passwords")
 
     async def user_for(self, name: bytes, password: bytes, deadline: float) -> User | None:
-        """Return the user, or None if name or password is wrong. Raises NotDoneError if too many logins wait."""
+        """Return the user, or None for a wrong name or password. Raises NotDoneError if too many logins are queued."""
         hashed = self._hash_of(name)
         signature = hmac.digest(self._key, password, "sha256")
         if not self._is_known(hashed, signature):
@@ -114,7 +114,7 @@ class Logins:
         return self.users[name] if self._hash_of(name) == hashed else None
 
     def close(self) -> None:
-        """Let the thread end."""
+        """Shut down the hashing thread."""
         self._checker.shutdown(wait=False, cancel_futures=True)
 
     def _hash_of(self, name: bytes) -> str:

@@ -1,4 +1,4 @@
-"""The configuration of one node, and its checks."""
+"""A node's configuration and its validation."""
 
 from collections.abc import Mapping
 from datetime import timedelta
@@ -20,9 +20,9 @@ from redpaxos.support.durations import to_seconds
 
 ROLES = ("acceptor", "proposer", "learner")
 STORAGES: dict[str, type[SqliteStorage]] = {"journal": JournalStorage, "sqlite": SqliteStorage}
-"""The kinds of stores on disk: an SQLite database with a journal in front of it, or without one."""
+"""The on-disk storage engines: an SQLite database with or without a journal in front of it."""
 
-_PRIORITY_END = 1000  # Priorities are below this.
+_PRIORITY_END = 1000  # The exclusive upper bound.
 _PORT_END = 65536
 
 
@@ -36,22 +36,22 @@ class NodeConfig(Struct, frozen=True):
 
     name: str
     cluster: str
-    members: tuple[str, ...]  # The nodes whose acceptors vote, at first or by now; the same on every node.
+    members: tuple[str, ...]  # The initial or current voting members; the same on every node.
     roles: tuple[str, ...] = ROLES
-    # Signs every frame, unless it is empty; the same on every node and client. Of a pair, the second is only accepted.
+    # Signs every frame unless empty; the same on all nodes and clients. In a pair, the second only verifies.
     secret: Secret = b""
     storage: str = "journal"  # A key of STORAGES. A store of the other kind is converted when it is opened.
     settings: Settings = Settings()
-    # Of the nodes that could lead, the one with the highest priority does. With 0 this one never leads.
+    # The eligible node with the highest priority leads. A node with 0 never leads.
     priority: int = 1
-    is_newcomer: bool = False  # Whether the node may have become a member later, and is missing in `members`.
-    # What the node does if its disk has no seat among the members; see the options of `redpaxos node run`.
+    is_newcomer: bool = False  # Whether the node may have joined later, and so be missing from `members`.
+    # What the node does if its store does not belong to a member; see the options of `redpaxos node run`.
     replaces: str = ""
     joins: bool = False
     waits: bool = False
     rejoins: bool = False
     http: str = ""  # HOST:PORT for the page, the metrics and the probes; empty for none.
-    # The id that `status` shows. With it, the node takes part in no other cluster, and founds none.
+    # The id that `status` shows. If it is set, the node neither joins nor bootstraps any other cluster.
     cluster_id: str = ""
 
     def __repr__(self) -> str:
@@ -67,7 +67,7 @@ class NodeConfig(Struct, frozen=True):
         """Return whether the node may have to request membership, or wait for it, before it starts."""
         asks = bool(self.replaces) or self.joins
         may_wait = self.waits or self.rejoins
-        return asks or (may_wait and "acceptor" in self.roles)  # Only an acceptor has a seat to wait for.
+        return asks or (may_wait and "acceptor" in self.roles)  # Only an acceptor can be a member.
 
     def checked(self) -> "NodeConfig":
         """Return this configuration. Raises ConfigurationError, with a one-line message, if it is invalid."""
@@ -112,9 +112,9 @@ class NodeConfig(Struct, frozen=True):
 
 
 def with_standard_machines(machines: Machines) -> Machines:
-    """Return the machines and the key-value store, unless one of the machines has that store's name.
+    """Return the machines plus the key-value store, unless one of them has its name and so replaces it.
 
-    Raises ConfigurationError if two have the same name.
+    Raises ConfigurationError if two machines have the same name.
     """
     names = [name for name, _ in machines]
     if len(set(names)) < len(names):
@@ -123,7 +123,7 @@ def with_standard_machines(machines: Machines) -> Machines:
 
 
 def settings_as_numbers(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings, with each timedelta in the unit that ends the setting's name."""
+    """Return the settings, with each timedelta converted to the unit in the setting's name."""
     numbers = dict(settings)
     for name, value in settings.items():
         if name.endswith("_seconds"):

@@ -1,12 +1,14 @@
-"""Find a node's seat among the members before it starts: `--joins`, `--replaces`, `--waits` and `--rejoins`.
+"""Make a node a member before it starts: `--joins`, `--replaces`, `--waits` and `--rejoins`.
 
-The members that bootstrapped the cluster need not ask for their seats.
+The members that bootstrapped the cluster do not need to join.
 
-A node that waits does no harm. It writes down two things before it acts on them, so both rules outlast its restarts:
+A waiting node is harmless. It persists two facts before it acts on them, so both rules survive its restarts:
 
-1. A node that has heard a founded cluster founds no other (paxos/membership/admission.py holds that for every node).
-2. A node that has heard a namesake takes the seat only when an operator asks, with `member replace` or `--replaces`.
-   The one exception is a namesake that falls silent within a moment: that was the node's own former process.
+1. A node that has seen a bootstrapped cluster never bootstraps another (paxos/membership/admission.py enforces this
+   for every node).
+2. A node that has seen a duplicate node takes over its membership only on an operator's request, by `member replace`
+   or `--replaces`. The one exception is a duplicate that goes silent within a short grace period, because that was
+   the node's own previous process.
 """
 
 import logging
@@ -40,36 +42,36 @@ _ASK_SECONDS = 1.0
 _QUERY_SECONDS = 3.0
 # How long the members may be silent while they restart after a change.
 _RESTART_SECONDS = 3.0
-# How long a node's former process may still answer after the new one has heard it, as when a pod is created again.
+# How long a node's previous process may still respond after the new one first sees it, as when a pod is recreated.
 _MOMENT_SECONDS = 4.0
-# How a node fails that has started as a first member, while the others know another store under its name.
+# The errors of a node that started as an initial member while the others know a different store under its name.
 _REFUSALS = (NotAMemberError, PeerStoreMismatchError, StaleStoreError, BannedStoreError)
 
 
 class Namesake:
-    """Tells a node's former process, which ends within a moment, from a member that runs."""
+    """Distinguishes a node's previous process, which exits shortly, from a running member with the same name."""
 
     def __init__(self, *, was_heard: bool = False) -> None:
-        """`was_heard` says whether an earlier run of the node has heard a namesake."""
-        # When the namesake first answered, in seconds; None if it never has.
+        """The flag is true if an earlier run of the node saw a duplicate node."""
+        # When the duplicate first responded, in seconds; None if it never has.
         self._first_heard_at = -math.inf if was_heard else None
-        # Whether the seat is taken to be the namesake's, also while that is silent.
+        # Whether the duplicate is assumed to be the real member, even while it is silent.
         self.has_member_id = was_heard
 
     def note_answer(self, now: float) -> None:
-        """Note that a namesake has answered."""
+        """Record that a duplicate node has responded."""
         self.has_member_id = True
         if self._first_heard_at is None:
             self._first_heard_at = now
 
     def note_silence(self, asked_at: float) -> None:
-        """Note that members have answered a question, and no namesake has."""
+        """Record that members responded to a status query, and no duplicate node did."""
         if self._first_heard_at is not None and asked_at - self._first_heard_at <= _MOMENT_SECONDS:
             self.has_member_id = False
 
 
 class Joiner:
-    """Gets one node a seat, as its configuration wishes."""
+    """Makes one node a member of the cluster, as its configuration specifies."""
 
     def __init__(
         self,
@@ -82,22 +84,22 @@ class Joiner:
         self._open_store = open_store
         self._connect = connect
         self._open_transport = open_transport
-        # Whether the node asks for a seat at once. Such a node is never a first member.
+        # Whether the node requests membership immediately. Such a node is never an initial member.
         self._asks_itself = bool(config.replaces) or config.joins
         # Whether the node waits where it would otherwise be refused.
         self._may_wait = config.seeks_seat and (config.waits or config.rejoins)
-        self.was_refused = False  # Once the members have refused the node, it never starts as a first member.
-        self._has_heard_cluster = False  # Whether the acceptor's store has on disk that it has heard a founded cluster.
+        self.was_refused = False  # Once the members have refused the node, it never starts as an initial member.
+        self._has_heard_cluster = False  # Whether the acceptor's store records that it has seen a bootstrapped cluster.
         self._namesake = Namesake()
         self._client: Client | None = None
         self._stopped = threading.Event()
-        self._is_asked = threading.Event()  # Ends the pause of a node that waits.
+        self._is_asked = threading.Event()  # Wakes a waiting node.
 
     def find(self) -> Membership | None:
-        """Wait until the node may start, or stop().
+        """Block until the node may start, or until stop().
 
-        Return the members that name the node's store. Return None if its own stores know all that it needs, or after
-        stop().
+        Return the membership that includes the node's store. Return None if the node's own stores have all that it
+        needs, or after stop().
         """
         name = self._config.name
         if not self._config.seeks_seat:
@@ -109,12 +111,12 @@ class Joiner:
         is_admitted = facts.is_admitted
         self._has_heard_cluster = facts.has_seen_cluster
         self._namesake = Namesake(was_heard=facts.has_seen_duplicate_name)
-        # A store that votes, but has no seat from a later change of members, belongs to a first member.
+        # A voting store that did not join through a membership change belongs to an initial member.
         is_first_member = is_admitted and seat is None
         wants_new_seat = self._asks_itself and self._config.replaces != name
         if is_first_member and wants_new_seat:
             raise RejectedError(f"{name} was a member on this directory: joining as a new member requires an empty one")
-        # A store may have recorded its seat, and not vote yet. That seat counts until the members refuse the store.
+        # A store may have recorded its membership but not vote yet. That holds until the members refuse the store.
         has_valid_seat = seat is not None and not self.was_refused
         if is_admitted or has_valid_seat:
             return seat
@@ -129,48 +131,48 @@ class Joiner:
             self._disconnect()
 
     def stop(self) -> None:
-        """Let find() return at once; any thread may call this."""
+        """Make find() return immediately. Any thread may call this."""
         self._stopped.set()
         self._is_asked.set()
         self._disconnect()
 
     def may_wait_after(self, error: Exception) -> bool:
-        """Return whether the members have refused a node that may wait for a seat."""
+        """Return whether the error is a refusal by the members, after which this node may wait to join."""
         cause = error.__cause__ or error  # An actor's failure comes wrapped in a NodeFailedError.
         return self._may_wait and isinstance(cause, _REFUSALS)
 
     def is_behind(self, error: Exception) -> bool:
-        """Return whether the node has failed on an old copy of a store, and may go on with empty stores."""
+        """Return whether the node failed because of a stale store, and may continue with empty stores."""
         if not self._is_stale_store(error):
             return False
         facts = self._facts()
         if self._config.rejoins and facts.is_admitted and facts.has_seen_duplicate_name:
-            # New stores would not know of the namesake, and would take its seat.
+            # New stores would have no record of the duplicate node, and would take over its membership.
             does = "keeps its stores in spite of --rejoins"
             self._warn("waiting", does, "another node has run under its name; if that is gone, empty this directory")
             return False
         return True
 
     def _is_stale_store(self, error: Exception) -> bool:
-        """Return whether the error shows that one of the node's stores is an old copy.
+        """Return whether the error shows that one of the node's stores is stale.
 
-        An emptied log store beside an acceptor that votes counts as one, because it has forgotten its ballots too.
+        An emptied log store next to a voting acceptor counts as stale, because it has lost its ballots too.
         """
         cause = error.__cause__ or error
         if isinstance(cause, ReplacedMemberError):
-            # The store is older than this name's last replacement. If a node runs on the later disk, this node is a
-            # twin, and must not go on as after a lost disk.
+            # The store predates this member's last replacement. If a node is running on the newer disk, this node is a
+            # clone, and must not continue as if its disk were lost.
             return not self._is_name_in_use()
-        if isinstance(cause, StoreBehindError | BannedStoreError):  # This run, or an earlier one, has found the copy.
+        if isinstance(cause, StoreBehindError | BannedStoreError):  # This or an earlier run found it stale.
             return True
         # StaleStoreError concerns only the log store. If the acceptor does not vote either, the disk is merely new.
         return isinstance(cause, StaleStoreError) and self._facts().is_admitted
 
     def note_refusal(self, error: Exception) -> None:
-        """Let find() wait from now on. Call this only while the stores are closed.
+        """Make find() wait from now on. Call this only while the stores are closed.
 
-        Raises the error if the acceptor's store has voted, because only an empty store can get a new seat. Raises it
-        also if a twin runs, which has the seat rightly.
+        Re-raises the error if the acceptor's store has voted, because only an empty store can join. Also re-raises it
+        if a clone is running, because the clone is the rightful member.
         """
         self.was_refused = True
         cause = error.__cause__ or error
@@ -179,18 +181,18 @@ class Joiner:
             self._remember(StoreFacts.note_duplicate_name)
         if self._facts().is_admitted or isinstance(cause, CloneRunsError):
             raise error
-        # The actors have written down the refusing cluster, unless their store was set aside since.
+        # The actors have already recorded the refusing cluster, unless their store has since been set aside.
         self._remember_cluster("")
 
     def _stays_name_in_use(self) -> bool:
-        """Return whether a running node answers under this node's name, now and again after a moment."""
+        """Return whether another node responds under this node's name, both now and after the grace period."""
         if not self._is_name_in_use():
             return False
-        # A node that is stopped meanwhile is in doubt, and so leaves the seat alone.
+        # A node that is stopped meanwhile cannot be sure, so it assumes that the name is in use.
         return self._stopped.wait(_MOMENT_SECONDS) or self._is_name_in_use()
 
     def _is_name_in_use(self) -> bool:
-        """Return whether a running node answers under this node's name. Return False if Redis cannot be asked."""
+        """Return whether another node responds under this node's name; False if Redis is unreachable."""
         try:
             return any(self._connected().reports(node=self._config.name, timeout=_QUERY_SECONDS))
         except NotDoneError:
@@ -210,12 +212,12 @@ class Joiner:
                 acceptor.write((fact,), sync=True)
 
     def _remember_cluster(self, cluster_id: str) -> None:
-        """Write down that the node has heard a founded cluster, whose id may be empty."""
+        """Persist that the node has seen a bootstrapped cluster. `cluster_id` may be empty."""
         self._remember(lambda facts: facts.record_seen_cluster(cluster_id))
         self._has_heard_cluster = True
 
     def _connected(self) -> Client:
-        """Return the client, and connect it first if there is none. After stop() it is closed, so that calls end."""
+        """Return the client, connecting if necessary. After stop() the client is closed, so that calls fail fast."""
         client = self._client or self._connect()
         self._client = client
         if self._stopped.is_set():
@@ -229,14 +231,18 @@ class Joiner:
             client.close()
 
     def _warn(self, event: str, does: str, error: Exception | str) -> None:
-        """Log what the node `does` because of the error. After stop(), the error only comes from the closed client."""
+        """Log what the node `does` because of the error.
+
+        Errors after stop() come from the closed client, so skip them.
+        """
         if not self._stopped.is_set():
             _log.warning("node %s %s: %s", self._config.name, does, error, extra={"event": event})
 
     def _join(self, store_id: str) -> Membership | None:
-        """Ask for a seat.
+        """Request membership.
 
-        If that is refused, a node that may wait returns None: it may have joined before, on a disk that is lost.
+        If the request is rejected, a node that may wait returns None: it may have joined before, on a disk that is
+        lost.
         """
         while True:
             try:
@@ -260,7 +266,7 @@ class Joiner:
                 self._remember_cluster(client.cluster_id)
 
     def _wait(self, store_id: str, waiting: WaitingNode) -> Membership | None:
-        """Look at the cluster again and again, until the node may start or is stopped. Log each new reason to wait."""
+        """Poll the cluster until the node may start or is stopped. Log each new reason for waiting."""
         logged_reason = ""
         # From now on stop() sets the event that the pause below waits for.
         self._is_asked = waiting.is_asked
@@ -276,24 +282,24 @@ class Joiner:
         return None
 
     def _look(self, client: Client, store_id: str, waiting: WaitingNode) -> Membership | None:
-        """Return what find() does, or raise an error that says what the node waits for."""
+        """Check the cluster once. Return find()'s result, or raise an error that explains what the node waits for."""
         name = self._config.name
         is_asked = waiting.is_asked.is_set()
         waiting.is_asked.clear()
         reports = self._ask(client, store_id, _ASK_SECONDS)
         if self._may_be_first_member(reports, store_id):
             return None
-        # All members restart at a change of members, and are silent for a moment.
+        # All members restart after a membership change, and are briefly silent.
         reports = reports or self._ask(client, store_id, _RESTART_SECONDS)
         if self._has_heard_cluster and not _has_members(reports):
             raise NotDoneError(
                 f"the cluster that it detected is unresponsive, and it will not bootstrap another: {RESET_ADVICE}"
             )
         members = reported_members(reports)
-        # An operator's command asks the waiting nodes, so a change may just have been decided.
+        # An operator's command queries the waiting nodes, so a change may just have been decided.
         awaits_seat = is_asked and members.store_of(name) != store_id
         if awaits_seat and any(report.release < MEMBER_ID_RELEASE for report in reports):
-            # Nodes of earlier releases count new members only when they hear from one.
+            # Nodes of earlier releases count new members only after they receive a message from one.
             members = decided_members(client, reports, time.monotonic() + _QUERY_SECONDS)
         if members.store_of(name) == store_id:
             return members
@@ -310,16 +316,16 @@ class Joiner:
                 "another node has run under its name; if that node's disk is permanently lost, run member replace "
                 f"{name}, which needs a running majority"
             )
-        # With `--rejoins`, the node has itself put in the place of its lost disk.
+        # With `--rejoins`, the node requests the replacement of its own lost disk.
         return join(client, name, store_id, lost=name)
 
     def _ask(self, client: Client, store_id: str, timeout_seconds: float) -> Reports:
-        """Return the nodes' reports, after writing down a founded cluster or a namesake that they show."""
+        """Return the nodes' reports, after persisting any bootstrapped cluster or duplicate node that they show."""
         name = self._config.name
         asked_at = time.monotonic()
         reports = read_reports(client.status(timeout=timeout_seconds))
         cluster_id = max((report.cluster_id for report in reports), default="")
-        # Without an id, only a cluster that has no place for this store is known not to be at its first start.
+        # Without an id, the cluster is known to be bootstrapped only if its members exclude this store.
         is_founded = bool(cluster_id) or (_has_members(reports) and _rule_out(reports, name, store_id))
         if is_founded and not self._has_heard_cluster:
             self._remember_cluster(cluster_id)
@@ -332,7 +338,7 @@ class Joiner:
         return reports
 
     def _may_be_first_member(self, reports: Reports, store_id: str) -> bool:
-        """Return whether the node may start as a first member: of a new cluster, or late, of the one that answers."""
+        """Return whether the node may start as an initial member: of a new cluster, or late, of the running one."""
         name = self._config.name
         is_listed = name in self._config.members and not self.was_refused
         awaits_cluster = self._has_heard_cluster and not _has_members(reports)
@@ -340,14 +346,14 @@ class Joiner:
 
 
 def _has_members(reports: Reports) -> bool:
-    """Return whether a node answers that votes, or has a seat from a change of the members."""
+    """Return whether any responding node votes, or has joined through a membership change."""
     return any(report.admitted or report.membership.number > 0 for report in reports)
 
 
 def _rule_out(reports: Reports, name: str, store_id: str) -> bool:
-    """Return whether the reports show that this store cannot be admitted as a first member's."""
+    """Return whether the reports show that this store cannot be admitted as an initial member."""
     for report in reports:
-        # The first members have the number 0. After a change, a new store needs a seat from a further change.
+        # The initial membership has number 0. After a change, a new store can join only through a further change.
         have_members_changed = report.membership.number > 0
         is_left_out = report.admitted and name not in report.members
         # `stores` has the ids that the reporting node has recorded for others. It may have none for this name.

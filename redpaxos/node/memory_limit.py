@@ -1,6 +1,6 @@
 """Find how much memory the cgroups of this process allow, and how much of it is in use.
 
-Linux ends a process at the limit of its own cgroup, or of any cgroup above it. It first reclaims the page cache, which
+Linux kills a process at the limit of its own cgroup, or of any cgroup above it. It first reclaims the page cache, which
 a node fills with its own files. So that cache does not count as used.
 """
 
@@ -12,13 +12,13 @@ from typing import NamedTuple
 
 # Version 1 of cgroups shows a missing limit as a number near 2^63.
 _NO_LIMIT_BYTES = 1 << 62
-# What the kernel can reclaim, by the names in memory.stat. Files on a tmpfs are not among these.
+# The reclaimable memory counters in memory.stat. Files on a tmpfs are not included.
 _RECLAIMABLE_1: tuple[str, ...] = ("total_inactive_file", "total_active_file")
 _RECLAIMABLE_2: tuple[str, ...] = ("inactive_file", "active_file", "slab_reclaimable")
 
 
 class MemoryLimit(NamedTuple):
-    """The limit of one cgroup, and what all its processes use of it."""
+    """The memory limit of one cgroup, and the total usage of its processes."""
 
     limit_bytes: int
     used_bytes: int
@@ -30,7 +30,7 @@ class MemoryLimit(NamedTuple):
 
 
 def nearest_limit(process: Path = Path("/proc/self")) -> MemoryLimit | None:
-    """Return the limit of which the largest share is used; None if there is none, or the system does not tell."""
+    """Return the limit that is closest to being reached; None if there is none, or it cannot be read."""
     limits: list[MemoryLimit] = []
     with suppress(OSError, ValueError):
         for directory in _cgroups(process):
@@ -58,7 +58,7 @@ def _cgroups(process: Path) -> Iterator[Path]:
 
 
 def _own_cgroups(process: Path) -> dict[str, PurePosixPath]:
-    """Return the process's cgroup for memory in each version, by the name of that version's file system."""
+    """Return the process's memory cgroup for each cgroup version, keyed by file system type."""
     own: dict[str, PurePosixPath] = {}
     for line in _lines(process / "cgroup"):
         _, controllers, path = line.split(":", 2)
@@ -73,7 +73,7 @@ def _limit_of(directory: Path) -> MemoryLimit:
     """Return the limit of one cgroup of either version."""
     counts = {name: int(count) for name, count in map(str.split, _lines(directory / "memory.stat"))}
     if (directory / "memory.max").exists():
-        # Beyond memory.high the kernel stalls the process, which is as bad for a node as its end.
+        # Beyond memory.high the kernel throttles the process, which is as bad for a node as being killed.
         limit_bytes = min(_bytes_in(directory / "memory.max"), _bytes_in(directory / "memory.high"))
         charged_bytes = _bytes_in(directory / "memory.current")
         reclaimable = _RECLAIMABLE_2
@@ -98,5 +98,5 @@ def _lines(file: Path) -> list[str]:
 
 
 def _unescaped(path: str) -> str:
-    """Return a path of mountinfo, which has spaces and the like as a backslash and three octal digits."""
+    """Unescape a mountinfo path, in which spaces and similar characters are octal escapes."""
     return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), path)

@@ -1,4 +1,4 @@
-"""Turn the report of one node into metrics for Prometheus."""
+"""Convert a node's status report to Prometheus metrics."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate
@@ -86,7 +86,7 @@ class NodeMetrics(Collector):
         yield from PROCESS_COLLECTOR.collect()
         yield from _memory_limit()
         yield _family("ready", not stalled and not self._monitor.why_not_ready(health))
-        if health.reports:  # The defaults of the empty report would pass for measured values.
+        if health.reports:  # The empty report's defaults would look like measured values.
             yield from (_family(name, value) for name, value in _plain(health, report) if value is not None)
         elif not stalled:
             yield _family("admitted", 0)

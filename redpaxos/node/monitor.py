@@ -1,4 +1,4 @@
-"""Watch this process's node through all its restarts: log early warnings, and say whether it lives and is ready."""
+"""Monitor this process's node across its restarts: log early warnings, and report its liveness and readiness."""
 
 import logging
 import math
@@ -17,18 +17,18 @@ from redpaxos.support.threads import make_thread
 
 _log = logging.getLogger("redpaxos")
 
-# The time between two looks, at each of which the monitor checks the node for early warnings.
+# The interval between checks for early warnings.
 _LOOK_SECONDS = 5.0
-# The other nodes are asked at each of so many first looks, while they may still start, and then once in so many.
+# The other nodes are queried at each of the first N checks, while they may be starting, and then at every Nth.
 _WIDE_LOOK_COUNT = 6
-# While all is well they are asked only once in so many, because their reports are large and clocks drift slowly.
+# A healthy cluster is queried only at every Nth check, because reports are large and clocks drift slowly.
 _WELL_LOOK_COUNT = 60
-# They are asked at once when this machine's clock has jumped by more than this.
+# The other nodes are queried immediately if this machine's clock jumps by more than this.
 _JUMP_SECONDS = 1.0
 _ANSWER_SECONDS = 3.0
-# However many browsers show the page, the cluster is asked at most this often.
+# However many browsers show the page, the cluster is queried at most this often.
 _OVERVIEW_SECONDS = 1.0
-# The monitor's own client is closed when the page was not shown for so long.
+# The monitor closes its own client when the page has not been requested for this long.
 _IDLE_SECONDS = 10.0
 _STOP_SECONDS = 0.5
 
@@ -42,14 +42,14 @@ class ActorStalledError(TimeoutError):
     """An actor has not reported in time."""
 
     def __init__(self, reports: list[RawReport], disk_wait_seconds: dict[str, float]) -> None:
-        """Take the other actors' reports, and how long each stalled actor has been in a disk write; 0 if it is not."""
+        """Takes the other actors' reports, and how long each stalled actor has been in a disk write (0 if it is not)."""
         super().__init__(f"no report from the {' and the '.join(disk_wait_seconds)} in time")
         self.reports = reports
         self.disk_wait_seconds = disk_wait_seconds
 
 
 class Watched(Protocol):
-    """What the monitor needs of a node."""
+    """The part of a node that the monitor uses."""
 
     @property
     def is_ready(self) -> bool: ...
@@ -63,24 +63,24 @@ class Monitor:
     def __init__(
         self, name: str, cluster: str, connect: Callable[[], Client], borrow: Callable[[], Client | None] = lambda: None
     ) -> None:
-        """`connect` opens a client of the monitor's own. `borrow` returns one on the node's connections, or None.
+        """`connect` opens a dedicated client. `borrow` returns a client on the node's connections, or None.
 
-        The monitor prefers a borrowed client, which needs no new connection. The default never has one.
+        The monitor prefers a borrowed client, which needs no new connection. By default there is none.
         """
         self.name = name
         self.node: Watched | None = None  # The node sets this to itself.
         self._observer = Observer(cluster)
         self._connect = connect
         self._borrow = borrow
-        # Guards the overview and its client. That has its own connections, so that the page works while an actor hangs.
+        # Guards the overview and its client, which has its own connections so that the page works if an actor hangs.
         self._lock = threading.Lock()
         self._client: Client | None = None
         self._overview: dict[str, Any] = {}
         self._overview_at = -math.inf
         self._clock_troubles: list[Trouble] = []
         self._unstored_text = ""
-        self._compared_offset_seconds = _clock_offset_seconds()  # As it was when the clocks were last compared.
-        self._was_well = False  # Whether the last look at the others found nothing wrong.
+        self._compared_offset_seconds = _clock_offset_seconds()  # As of the last clock comparison.
+        self._was_well = False  # Whether the last check of the other nodes found no problem.
         # The kinds of warning that were logged and have not ended. Each is logged once, and again when it ends.
         self._logged_kinds: set[str] = set()
         self._without_acceptor = ""  # The last finding about members without an acceptor, which is logged once.
@@ -88,11 +88,11 @@ class Monitor:
         self._thread = make_thread("redpaxos-monitor", self._watch)
 
     def start(self) -> None:
-        """Look for troubles from now on."""
+        """Start the monitoring thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Stop looking, and close the client. A look that is under way gets a moment to end."""
+        """Stop monitoring, and close the client. Waits briefly for a check that is in progress."""
         self._stopped.set()
         client = self._client
         if client is not None:
@@ -101,7 +101,7 @@ class Monitor:
             self._thread.join(_STOP_SECONDS)
 
     def health(self) -> Health:
-        """Return the verdict on this node's own report, which is missing while it starts.
+        """Return this node's health, based on its own report. There is no report while it starts.
 
         Raises TimeoutError if an actor hangs.
         """
@@ -112,7 +112,7 @@ class Monitor:
         return health.troubles() + self._clock_troubles
 
     def why_not_ready(self, health: Health) -> str:
-        """Say what the node lacks; empty if nothing."""
+        """Return why the node is not ready, or an empty string if it is."""
         node = self.node
         if node is None or not health.reports:
             return "it is starting, or waiting to join"
@@ -136,7 +136,7 @@ class Monitor:
         if not health.reports:
             return  # The node is starting, which does not show that a warning has ended.
         texts = {trouble.kind: trouble.text for trouble in self.troubles(health)}
-        # This warning lasts, and its text grows by each further attribute.
+        # This warning persists, and its text grows with each further attribute.
         if texts.get("class_change_unstored", self._unstored_text) != self._unstored_text:
             self._unstored_text = texts["class_change_unstored"]
             self._logged_kinds.discard("class_change_unstored")
@@ -147,9 +147,9 @@ class Monitor:
         self._logged_kinds = set(texts)
 
     def look_at_others(self) -> None:
-        """Compare the clocks, and log the members that run without an acceptor.
+        """Compare the nodes' clocks, and log the members that run without an acceptor.
 
-        A first start would wait for those members for ever.
+        A bootstrap would wait for those members forever.
         """
         with self._lock:
             health = Health((self._borrow() or self._connected()).reports())
@@ -164,34 +164,34 @@ class Monitor:
         self._was_well = health.healthy and not found and not self._clock_troubles
 
     def is_wide_look(self, look_count: int) -> bool:
-        """Return whether the look with this number asks the other nodes too."""
+        """Return whether the check with this number also queries the other nodes."""
         has_clock_jumped = abs(_clock_offset_seconds() - self._compared_offset_seconds) > _JUMP_SECONDS
         if has_clock_jumped or look_count <= _WIDE_LOOK_COUNT:
             return True
         return look_count % (_WELL_LOOK_COUNT if self._was_well else _WIDE_LOOK_COUNT) == 0
 
     def _connected(self) -> Client:
-        """Return the monitor's own client, and connect it first if there is none."""
+        """Return the monitor's own client, connecting if necessary."""
         self._client = self._client or self._connect()
         if self._stopped.is_set():
-            # stop() may have come while the client connected.
+            # stop() may have been called while the client was connecting.
             self._client.close()
         return self._client
 
     def disconnect_if_idle(self) -> None:
-        """Close the monitor's own client, unless the page was just shown. A small server has few connections."""
+        """Close the monitor's client unless the page was requested recently. A small Redis allows few connections."""
         with self._lock:
             if self._client is not None and time.monotonic() - self._overview_at > _IDLE_SECONDS:
                 self._client.close()
                 self._client = None
 
     def _watch(self) -> None:
-        """Be the monitor's thread: look for early warnings every few seconds, until stop()."""
+        """The monitor's thread: check for early warnings every few seconds, until stop()."""
         look_count = 0
         while not self._stopped.wait(_LOOK_SECONDS):
             look_count += 1
             try:
-                # If the node is busy or cut off, a later look tries again.
+                # If the node is busy or disconnected, a later check retries.
                 if self.is_wide_look(look_count):
                     with suppress(RedpaxosError):
                         self.look_at_others()

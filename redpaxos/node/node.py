@@ -1,9 +1,10 @@
-"""Run one node for as long as it lives: take its directory, find its seat, and start one incarnation after the other.
+"""A node's lifecycle: lock its directory, join the cluster, and run one incarnation after another.
 
-An incarnation ends when the members change, or when the node has got its state from others. The node's own thread
-starts the next one.
+An incarnation ends when the membership changes, or when the node has downloaded its state from other nodes. The node's
+own thread then starts the next one.
 
-A node that fails gives up its place and all that it has in memory. If it tries again, it starts as a new process would.
+A failed node releases its directory and port, and drops its in-memory state. If it retries, it starts like a new
+process.
 """
 
 import errno
@@ -49,7 +50,7 @@ _RETRY_WINDOW_SECONDS = 3600
 
 _log = logging.getLogger("redpaxos")
 
-# How often the node's thread looks whether an actor that waits for its disk has ended.
+# How often the node's thread checks whether an actor that is blocked on its disk has exited.
 _LOOK_SECONDS = 0.1
 
 
@@ -93,28 +94,28 @@ class Node:
     ) -> None:
         """Check the configuration. start() does everything else.
 
-        - `transport` belongs to the node, which closes it. It may be a function that opens one more with each call.
+        - `transport` belongs to the node, which closes it. It may be a function that opens a new one on each call.
         - `make_storage` opens a store by its name, and opens the same store again at each restart.
         - `machines` are your own state machines by name, the same on every node. The node adds the key-value store,
           unless they name it.
         - `membership` has the members that vote now, if the stores do not know them yet.
         - `former` is the `replica` of an earlier Node in this process, after its release_stores().
         - With `stands_by`, the node waits while another process has its directory, and then takes over.
-        - With `retries`, the node starts again after a failure whose cause can pass.
-        - `timeout` is that of the clients that connect() returns.
+        - With `retries`, the node starts again after a failure that may be transient.
+        - `timeout` is the default timeout of the clients that connect() returns.
 
         Raises ConfigurationError if the configuration is invalid, and IncompleteTransportError if the transport lacks a
         method.
         """
         self.config = config.checked()
-        self.replica = former  # The log's replica with its state in memory, which the next incarnation takes.
-        self.failure: BaseException | None = None  # Why the node has failed; None again once it runs or stands by.
-        self.last_failure: NodeFailedError | None = None  # A new object at each failure, which outlasts a recovery.
+        self.replica = former  # The log's replica with its in-memory state, for the next incarnation.
+        self.failure: BaseException | None = None  # Why the node failed; reset once it runs or is on standby.
+        self.last_failure: NodeFailedError | None = None  # A new object for each failure; kept after a recovery.
         self.incarnation_count = 0
         self._has_searched = (
-            False  # Whether an incarnation has searched for a twin while this process had the directory.
+            False  # Whether an incarnation has checked for a clone since this process locked the directory.
         )
-        # Either way this becomes a function that gives one more transport with each call.
+        # In both cases, this is a function that returns a new transport on each call.
         self._open_transport = (
             partial(open_own, transport) if callable(transport) else SharedTransport(completed(transport))
         )
@@ -183,7 +184,7 @@ class Node:
             _log.warning(line, self.config.name, seconds, extra={"event": "short_id_retention"})
 
     def _outlives_first_start(self, error: BaseException) -> bool:
-        """Let the node stand by or fail after this error. Return False if start() has to raise it instead."""
+        """Go on standby or fail after this startup error. Return False if start() must raise it instead."""
         if self._standby.tries_again_after(error):
             return True
         is_failure = isinstance(error, Exception) and not is_wrong_option(error)
@@ -228,16 +229,16 @@ class Node:
         return incarnation.actors if incarnation else {}
 
     def reports(self, timeout_seconds: float | timedelta) -> list[dict[str, Any]]:
-        """Return what `status` would get from each actor, without Redis; nothing while none runs.
+        """Return each actor's status report without using Redis; an empty list if no actor is running.
 
-        Raises TimeoutError if one hangs.
+        Raises TimeoutError if an actor hangs.
         """
         timeout_seconds = to_seconds(timeout_seconds)
         incarnation = self._running()
         try:
             return incarnation.reports(timeout_seconds) if incarnation else []
         except TimeoutError:
-            # Actors that end leave their last questions unanswered.
+            # Exiting actors leave their last requests unanswered.
             if incarnation is self._running():
                 raise
             return []
@@ -260,7 +261,7 @@ class Node:
             def has_news() -> bool:
                 return self._ended.is_set() or self.failure is not None or self.last_failure is not known
 
-            # In slices, because only a running thread gets an exception from another thread.
+            # Wait in short slices, because only a running thread can receive an asynchronous exception.
             while not self._changed.wait_for(has_news, min(SLICE_SECONDS, deadline - time.monotonic())):
                 if time.monotonic() >= deadline:
                     return False
@@ -268,7 +269,7 @@ class Node:
             last = self.last_failure
         if failure is None and last is known:
             return True
-        # Also a node that has recovered before this thread woke has failed during the wait.
+        # Raise even if the node recovered before this thread woke up, because it failed during the wait.
         raise NodeFailedError(str(last)) from (failure and reason_of(failure))
 
     def leave(self) -> None:
@@ -311,38 +312,38 @@ class Node:
         return incarnation.borrowed_client() if incarnation else None
 
     def _end(self, end: Callable[[Incarnation], None]) -> None:
-        """End the present incarnation with `end`, let no other begin, and wait until the node has stopped."""
+        """Stop the current incarnation with `end`, prevent further ones, and wait until the node has stopped."""
         if self._is_forked:
             return  # The node runs in the parent, whose files and sockets this child must leave alone.
         self._stopping.set()
-        self._seat.stop()  # The node's thread may be waiting for a seat.
+        self._seat.stop()  # The node's thread may be waiting to join.
         with self._starting:
             incarnation = self._incarnation
         if incarnation is not None:
             end(incarnation)
-        # A node that has never started has no thread that would free what it holds.
+        # A node that never started has no thread to free its resources.
         if self._thread is None:
             self._finish()
         elif self._thread is not threading.current_thread():
             self._ended.wait()
         if self._retries:
-            self._close_transport()  # It has outlasted each failure, for the next attempt and for the node's clients.
+            self._close_transport()  # It was kept across failures, for retries and for the node's clients.
 
     def _run(self) -> None:
-        """Be the node's own thread: serve, try again after failures that allow it, and free all at the end."""
+        """The node's thread: serve, retry after transient failures, and free all resources at the end."""
         try:
             while self.failure is None or self._await_retry():
                 try:
                     self._serve_until_stopped()
                     return
                 except BaseException as error:
-                    # No caller is above this thread, so whatever ends the attempt is kept for wait() to raise.
+                    # This thread has no caller, so any exception is stored for wait() to raise.
                     self._fail(error)
         finally:
             self._finish()
 
     def _serve_until_stopped(self) -> None:
-        """Serve, stand by or wait for a seat, as the node has to. Raises what makes it fail."""
+        """Serve, stay on standby or wait to join, as required. Raises the cause of a failure."""
         while not self._stopping.wait(self._standby.pause_seconds if self.is_standing_by else 0.0):
             try:
                 self._serve()
@@ -353,13 +354,13 @@ class Node:
             self._incarnation.wait()
 
     def _fail(self, error: BaseException) -> None:
-        """Log a failure, give up the place and the state in memory, and let wait() raise."""
+        """Log a failure, release the node's resources and in-memory state, and make wait() raise."""
         if not isinstance(error, NodeFailedError):  # An incarnation logs its own failure.
             _log.error(STOPS, self.config.name, describe(error), extra={"event": "failed"})
         self._standby.end()
         try:
             while self._has_busy_actor:
-                self._announce(error)  # An actor that waits for its disk must hold up neither wait() nor stop().
+                self._announce(error)  # An actor that is blocked on its disk must not delay wait() or stop().
                 if self._stopping.wait(_LOOK_SECONDS):
                     return
             self._free()
@@ -368,7 +369,7 @@ class Node:
             self._announce(error)
 
     def _announce(self, failure: BaseException) -> None:
-        """Let wait() raise this failure."""
+        """Make wait() raise this failure."""
         with self._changed:
             if failure is not self.failure:
                 self.last_failure = NodeFailedError(f"node {self.config.name} stopped: {describe(reason_of(failure))}")
@@ -376,7 +377,7 @@ class Node:
                 self._changed.notify_all()
 
     def _await_retry(self) -> bool:
-        """Pause after a failure, and return whether the node tries again."""
+        """Back off after a failure, and return whether the node retries."""
         failure = self.failure
         name = self.config.name
         if failure is None or not self._retries or self._stopping.is_set():
@@ -394,18 +395,18 @@ class Node:
         return True
 
     def _end_failure(self, does: str) -> None:
-        """Let wait() wait again, and log what the node `does` after its failure, if it had one."""
+        """Clear the failure, if any, so that wait() blocks again, and log what the node `does` now."""
         if self.failure is not None:
             self.failure = None
             # A warning, so that every log that shows the failure also shows its end.
             _log.warning("node %s %s after its failure", self.config.name, does, extra={"event": "recovered"})
 
     def _serve(self) -> None:
-        """Run one incarnation after the other, until the node is stopped. Raises what makes one fail."""
+        """Run one incarnation after another, until the node is stopped. Raises the cause of a failure."""
         if self._held is None:
             self._take_place()
         if self._incarnation is None:
-            found = self._seat.find()  # Blocks until the node has a seat, if it needs one.
+            found = self._seat.find()  # Blocks until the node has joined, if it needs to.
             self._start_incarnation(found or self._membership)
         while (ended := self._incarnation) is not None:
             ended.wait()
@@ -415,15 +416,15 @@ class Node:
                 self._close_incarnation()
                 self._start_incarnation(ended.next_membership)
             else:
-                self._stopping.wait(_LOOK_SECONDS)  # An actor that waits for its disk must not hold up stop().
+                self._stopping.wait(_LOOK_SECONDS)  # An actor that is blocked on its disk must not delay stop().
 
     def _recover(self, error: Exception) -> None:
-        """Prepare to stand by or to look for a seat again, or raise the error."""
+        """Prepare to go on standby or to rejoin, or re-raise the error."""
         if self._standby.tries_again_after(error):
             self._give_up_place()
             self._end_failure("is on standby")
         elif self._seat.may_wait_after(error):
-            # The members have refused this node's stores, so it drops its state and waits for a new seat.
+            # The members have refused this node's stores, so it drops its state and waits to rejoin.
             self._close_incarnation()
             self.replica = None
             if self._seat.is_behind(error):
@@ -433,9 +434,9 @@ class Node:
             raise error
 
     def _set_aside(self, error: Exception) -> None:
-        """Move stores that are behind out of the way, so that the node goes on as after a lost disk.
+        """Move stale stores aside, so that the node continues as if its disk were lost.
 
-        Stores are behind if they are an old copy. Only those of disk_stores() can be moved; for others, raise `error`.
+        Only the stores of disk_stores() can be moved; for others, this raises `error`.
         """
         if not isinstance(self._make_storage, DiskStores):
             raise error
@@ -452,7 +453,7 @@ class Node:
             if self._retries:
                 self._require_seen_stores(self._make_storage)
             held.enter_context(self._make_storage.locked())
-            # If all nodes have set their stores aside, their next start must not begin an empty cluster.
+            # If all nodes have set their stores aside, their next start must not bootstrap an empty cluster.
             self._seat.was_refused |= self._make_storage.has_set_aside
         # The directory is free, but the port or a store may still be taken, perhaps for long. Each attempt that gets
         # this far writes a log line, so the next one comes later.
@@ -465,9 +466,10 @@ class Node:
         monitor.start()
 
     def _require_seen_stores(self, stores: DiskStores) -> None:
-        """Raise StorageError if the directory has had stores, and has none now.
+        """Raise StorageError if the directory previously had stores, and has none now.
 
-        The disk may only be unmounted. Nobody has asked for new stores, with which the node might begin a new cluster.
+        The disk may just be unmounted. The operator has not asked for new stores, with which the node might bootstrap a
+        new cluster.
         """
         if stores.exist:
             self._has_seen_stores = True
@@ -495,20 +497,20 @@ class Node:
         )
 
     def _open_store(self, name: str) -> Storage:
-        """Open a store, which ends a standby."""
+        """Open a store, and leave standby."""
         store = self._make_storage(name)
         self._standby.reason = ""
         self._has_seen_stores = True
         return store
 
     def _open_store_for_seat(self, name: str) -> Storage:
-        """Open a store for the search for a seat. That ends a failure, because the search may take for ever."""
+        """Open a store in order to join. This clears a failure, because joining may take forever."""
         store = self._open_store(name)
         self._end_failure("starts again")
         return store
 
     def _start_incarnation(self, membership: Membership | None) -> None:
-        """Start the next incarnation with the replica of the one before, unless the node is stopping."""
+        """Start the next incarnation with the previous one's replica, unless the node is stopping."""
         with self._starting:
             if self._stopping.is_set():
                 return
@@ -528,7 +530,7 @@ class Node:
             self.incarnation_count += 1
 
     def _close_incarnation(self) -> None:
-        """Wait until the incarnation, which has ended, uses its stores no more, and close them."""
+        """Wait until the stopped incarnation no longer uses its stores, and close them."""
         incarnation = self._incarnation
         self._incarnation = None
         if incarnation is not None:
@@ -537,16 +539,16 @@ class Node:
             self._has_searched = incarnation.has_searched
 
     def _give_up_place(self) -> None:
-        """Close the stores, and then free what _take_place() took: the port, the monitor and the directory."""
+        """Close the stores, and then release the port, the monitor and the directory."""
         held = self._held
         self._held = None
-        # The `with` frees the place even if closing fails. The empty stack stands in if no place is held.
+        # The `with` releases them even if closing fails. An empty stack is used if nothing is held.
         with held or ExitStack():
             self._close_incarnation()
-        self._has_searched = False  # Without the directory's lock, a twin may start at any time.
+        self._has_searched = False  # Without the directory's lock, a clone may start at any time.
 
     def _free(self) -> None:
-        """Give up the place, and close the transport unless the node keeps that until stop()."""
+        """Release the node's resources, and close the transport unless it is kept for retries."""
         self._give_up_place()
         if not self._retries:
             self._close_transport()
@@ -556,10 +558,10 @@ class Node:
             self._open_transport.transport.close()
 
     def _finish(self) -> None:
-        """Free all that the node holds, and let wait() return."""
+        """Free all of the node's resources, and make wait() return."""
         self._standby.end()
         if self._has_busy_actor:
-            self._note_end()  # An actor that waits for its disk must not keep the process from ending.
+            self._note_end()  # An actor that is blocked on its disk must not prevent the process from exiting.
         try:
             self._free()
         finally:

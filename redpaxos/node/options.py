@@ -1,4 +1,4 @@
-"""Make a node from the options of `redpaxos node run`, which the command and `redpaxos.serve` share."""
+"""Create a node from the options that `redpaxos node run` and `redpaxos.serve` share."""
 
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -64,7 +64,7 @@ class NodeOptions(TypedDict, total=False):
     second_secret_file: str | os.PathLike[str] | None
     credentials_file: str | os.PathLike[str] | None
     credentials_command: str | Sequence[str] | None
-    timeout: float | timedelta | None  # Of the clients that connect() of the node returns.
+    timeout: float | timedelta | None  # The timeout of the clients that Node.connect() returns.
     members: Sequence[str] | None  # A list, or text with commas.
     roles: Sequence[str] | None
     data_dir: str | os.PathLike[str] | None
@@ -76,7 +76,7 @@ class NodeOptions(TypedDict, total=False):
     waits: bool | None
     rejoins: bool | None
     http: str | None
-    settings: Settings | Mapping[str, float | timedelta] | None  # A mapping changes only these of the file's settings.
+    settings: Settings | Mapping[str, float | timedelta] | None  # A mapping overrides only the settings that it names.
     # Aliases of `credentials_file` and `credentials_command`.
     login_file: str | os.PathLike[str] | None
     login_command: str | Sequence[str] | None
@@ -121,9 +121,9 @@ def serve(name: str | None = None, **options: Unpack[NodeOptions]) -> Node:
 
 
 def _supersede_failed_nodes(node: Node, directory: Path) -> None:
-    """Stop the failed nodes of this directory, which would compete with the new one, and remember that one.
+    """Stop any failed nodes that would compete with the new node for its directory, and register the new node.
 
-    A program may call serve() again by itself when wait() has raised.
+    A program may call serve() again after wait() has raised.
     """
     for reference in _served.keyrefs():
         former = reference()
@@ -133,9 +133,9 @@ def _supersede_failed_nodes(node: Node, directory: Path) -> None:
 
 
 def make_node(options: Mapping[str, Any], *, stands_by: bool = False, retries: bool = False) -> Node:
-    """Return a node that has not started.
+    """Create a node without starting it.
 
-    Each option is a value, or text as in a variable. Raises ConfigurationError if one is invalid.
+    Each option is a value, or a string as in an environment variable. Raises ConfigurationError if one is invalid.
     """
     require_disk_stores()
     # The servers, cluster, secret and timeout are found as for a client. None leaves each to `options`.
@@ -160,7 +160,7 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False, retries: b
     # current members. `is_newcomer` lets it start although that option does not name it.
     config = msgspec.structs.replace(config, is_newcomer=has_acceptor_store)
     machines = load_machines(options.get("machines", ()), may_be_missing=True)
-    # Only a log can show that the node does without a machine. The node looks when it has opened its stores.
+    # Only an existing log can show that a machine is dispensable. The node checks that after opening its stores.
     if not has_log_store:
         require_loaded(machines)
     return Node(
@@ -183,7 +183,7 @@ def _directory(options: Mapping[str, Any], config: NodeConfig) -> Path:
 
 
 def _may_have(directory: Path, store: str) -> bool:
-    """Return whether the directory has this store, or a failing disk does not tell. The node's start reports that."""
+    """Return whether the directory has this store; True after a disk error, which the node reports at startup."""
     try:
         with usable(directory):
             return (directory / store).exists()
@@ -194,31 +194,31 @@ def _may_have(directory: Path, store: str) -> bool:
 
 
 def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTransport:
-    """Return the node's transport. Raises TransportUrlError now, although a node that stands by connects only later."""
+    """Return the node's transport. Raises TransportUrlError now, even though a standby node connects later."""
     from redpaxos.transport.redis.urls import find_addresses  # redis-py is slow to import.
 
     if own is None:
-        find_addresses(servers)  # Only a trial, which raises if a URL is invalid.
+        find_addresses(servers)  # Only validates the URLs.
         # The node's threads would import these later. A worker that is forked during an import never gets the module.
         import_module("redpaxos.transport.redis.threaded")
         import_module("encodings.idna")  # Sockets encode each host name with it.
         return partial(open_transport, servers)
     if callable(own):
-        open_own(own).close()  # Only a trial, which raises if the function gives no transport.
+        open_own(own).close()  # Only checks that the function returns a transport.
     return own
 
 
 def load_machines(given: Any, *, may_be_missing: bool = False) -> Machines:
-    """Return the machines of a mapping, of pairs, or of text like `votes=tally:Votes,…`.
+    """Load machines from a mapping, from pairs, or from a string like `votes=tally:Votes,…`.
 
-    Each machine is made once as a trial. Raises ConfigurationError if one of them is not a state machine.
-    With `may_be_missing` such a machine gets a stand-in instead (MissingClass).
+    Each machine is instantiated once as a check. Raises ConfigurationError if one of them is not a state machine. With
+    `may_be_missing`, such a machine is replaced by a placeholder (MissingClass) instead.
     """
     if isinstance(given, str):
         if not given.strip():
             return ()
-        # A node adds the key-value store itself, unless a machine has its name and so replaces it. Text may not replace
-        # it. So the store is listed here: if the text names it too, with_standard_machines() refuses the double name.
+        # A node adds the key-value store itself, unless a machine with the same name replaces it. A string may not do
+        # that, so the store is listed here, and with_standard_machines() rejects the duplicate name.
         return (*STANDARD_MACHINES, *load_machines(given.split(","), may_be_missing=may_be_missing))
     machines: list[tuple[str, Callable[[], object]]] = []
     make: Any
@@ -239,7 +239,7 @@ def load_machines(given: Any, *, may_be_missing: bool = False) -> Machines:
 
 
 def _name_and_path(part: str) -> tuple[str, str]:
-    """Return the name, and MODULE:CLASS, in text of the form NAME=MODULE:CLASS."""
+    """Split NAME=MODULE:CLASS into NAME and MODULE:CLASS."""
     name, _, path = part.partition("=")
     module, _, attribute = path.partition(":")
     if not (module and attribute):
@@ -248,7 +248,7 @@ def _name_and_path(part: str) -> tuple[str, str]:
 
 
 def _imported(path: str) -> Any:
-    """Return the class that MODULE:CLASS stands for."""
+    """Import and return the class MODULE:CLASS."""
     module, _, attribute = path.partition(":")
     try:
         return getattr(import_module(module), attribute)
@@ -258,7 +258,7 @@ def _imported(path: str) -> Any:
 
 
 def _try_out(name: str, make: Callable[[], object]) -> None:
-    """Make a machine once. Raises ConfigurationError if that fails, or gives no state machine."""
+    """Instantiate a machine once. Raises ConfigurationError if that fails, or the result is not a state machine."""
     try:
         checked(name, make())
     except (Exception, SystemExit) as error:
@@ -267,7 +267,7 @@ def _try_out(name: str, make: Callable[[], object]) -> None:
 
 
 def _gather(name: str | None, arguments: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the arguments of serve() with what the environment and the file add."""
+    """Merge the arguments of serve() with the options from the environment and the configuration file."""
     if unknown := sorted(arguments.keys() - NodeOptions.__annotations__.keys()):
         names = [key for key in NodeOptions.__annotations__ if key not in ALIASES]
         raise TypeError(f"serve() has no option {unknown[0]!r}; its options are {', '.join(names)}")

@@ -1,7 +1,7 @@
-"""Decide whether a node that cannot run tries again, and when.
+"""Decide whether and when a node that cannot run retries.
 
-Standing by is no failure. A node of serve() also retries after a transient failure, as systemd does for a node in its
-own process.
+Standby is not a failure. A node started by serve() also retries after a transient failure, just as systemd would
+restart a standalone node.
 """
 
 import errno
@@ -19,12 +19,12 @@ _log = logging.getLogger("redpaxos")
 _STANDBY_SECONDS = 0.1
 _FIRST_RETRY_SECONDS = 1.0
 _LONGEST_PAUSE_SECONDS = 10.0
-# A node that has not failed for so long begins with the first pause again.
+# The backoff is reset after this long without a failure.
 _CALM_SECONDS = 60.0
 
-# With these errors the host refuses a directory or a port that may well be the right one.
+# These errors indicate a fault of the host, not a wrong directory or port.
 _FAULTS_OF_THE_HOST = (
-    *(errno.ENOSPC, errno.EDQUOT, errno.EFBIG),  # No room.
+    *(errno.ENOSPC, errno.EDQUOT, errno.EFBIG),  # Out of disk space.
     *(errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS),  # No descriptors, or no memory.
     *(errno.EROFS, errno.EIO, errno.ENXIO, errno.ENODEV, errno.ESTALE, errno.ENOTCONN),  # A failing or absent disk.
     errno.EBADMSG,  # A file system has found a wrong checksum.
@@ -37,7 +37,7 @@ class PortTakenError(ConfigurationError):
 
 
 class Standby:
-    """Whether a node waits for a directory that another process has, and how long it pauses between attempts."""
+    """Tracks whether a node is waiting for a directory that another process has locked, and its backoff."""
 
     def __init__(self, node: str, *, is_allowed: bool) -> None:
         self._node = node
@@ -47,7 +47,7 @@ class Standby:
         self.pause_seconds = _STANDBY_SECONDS
 
     def tries_again_after(self, error: BaseException) -> bool:
-        """Return whether the node stands by after this error, and log the reason if that is new."""
+        """Return whether the node goes on standby after this error, and log the reason if it is new."""
         if self._is_allowed and isinstance(error, StoreInUseError):
             self._note(logging.INFO, "another process has locked its data directory")
             return True
@@ -62,7 +62,7 @@ class Standby:
         self.pause_seconds = min(2 * self.pause_seconds, _LONGEST_PAUSE_SECONDS)
 
     def end(self) -> None:
-        """Note that the node has failed or stopped. A later standby begins with the shortest pause."""
+        """Leave standby because the node has failed or stopped, and reset the backoff."""
         self.reason = ""
         self.pause_seconds = _STANDBY_SECONDS
 
@@ -74,14 +74,14 @@ class Standby:
 
 
 class RetryPauses:
-    """The pauses of a node between a failure and its next attempt. They double while failures follow each other."""
+    """Exponential backoff between a node's failure and its next attempt."""
 
     def __init__(self) -> None:
         self._next_seconds = _FIRST_RETRY_SECONDS
         self._failed_at = time.monotonic()
 
     def after_failure(self) -> float:
-        """Return how many seconds the node pauses after the failure that has just happened."""
+        """Record a failure, and return how many seconds to wait before the retry."""
         now = time.monotonic()
         if now - self._failed_at > _CALM_SECONDS:
             self._next_seconds = _FIRST_RETRY_SECONDS
@@ -92,12 +92,12 @@ class RetryPauses:
 
 
 def is_fault_of_host(error: ConfigurationError) -> bool:
-    """Return whether a directory or a port cannot be used because of the host's state, and not because it is wrong."""
+    """Return whether a directory or port is unusable because of a host fault, not a misconfiguration."""
     return isinstance(error.__cause__, OSError) and error.__cause__.errno in _FAULTS_OF_THE_HOST
 
 
 def is_wrong_option(error: BaseException) -> bool:
-    """Return whether a node's first start has failed because of what the program has asked for."""
+    """Return whether a node's first start failed because of invalid options."""
     if isinstance(error, ConfigurationError):
         return not is_fault_of_host(error)
     return isinstance(error, OptionMismatchError | RejectedError | TransportUrlError)
@@ -111,17 +111,17 @@ def reason_of(failure: BaseException) -> BaseException:
 
 
 def can_pass(failure: BaseException) -> bool:
-    """Return whether a later start may succeed although nobody changes the node's stores, options or code."""
+    """Return whether a failure may be transient: a retry may succeed with the same stores, options and code."""
     reason = reason_of(failure)
     match reason:
         case ConfigurationError():
             # The operating system has refused the directory or the port.
             return isinstance(reason.__cause__, OSError)
         case MachineError() | StateDiffersError():
-            # A machine may have lacked memory, and the next start builds the state anew.
+            # A machine may have run out of memory, and the next start rebuilds the state.
             return True
         case StoreDamagedError() | StoreMismatchError() | PaxosError() | RejectedError():
-            # An operator has to look. A clone that tried again would take over whenever the true node restarts.
+            # An operator must intervene. A clone that retried would take over whenever the real node restarts.
             return False
         case _:
             return True

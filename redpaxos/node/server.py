@@ -31,11 +31,11 @@ _HEADERS = {
 # How often the server's thread checks whether it has to stop.
 _STOP_SECONDS = 0.1
 _CONNECTION_COUNT = 32
-"""Further connections are closed at once, so that the node keeps threads and files for its own work."""
+"""Further connections are closed immediately, to reserve threads and file descriptors for the node."""
 
 
 class MonitorServer(socketserver.ThreadingTCPServer):
-    """Listens from the moment it is made, and answers after start(). Raises OSError if it cannot listen."""
+    """An HTTP server that listens once created, and serves after start(). Raises OSError if it cannot listen."""
 
     allow_reuse_address = True
     request_queue_size = _CONNECTION_COUNT
@@ -62,11 +62,11 @@ class MonitorServer(socketserver.ThreadingTCPServer):
         self.server_close()
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
-        """Admit a connection only if there is room for it. finish_request() gives the room back."""
+        """Accept a connection only below the connection limit. finish_request() releases the semaphore."""
         return self._room.acquire(blocking=False)
 
     def process_request(self, request: Any, client_address: Any) -> None:
-        """Serve a connection on a thread of the library, which does not go on in a forked child."""
+        """Serve a connection on a redpaxos thread, which does not continue in a forked child."""
         try:
             start_thread("redpaxos-http-request", partial(self.process_request_thread, request, client_address))
         except RuntimeError:
@@ -75,11 +75,11 @@ class MonitorServer(socketserver.ThreadingTCPServer):
             raise
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        """Answer the request, and give the connection's room back."""
+        """Serve the request, and release the semaphore."""
         try:
             super().finish_request(request, client_address)
         except ConnectionError:
-            # The browser has gone.
+            # The client has disconnected.
             return
         finally:
             self._room.release()
@@ -109,7 +109,7 @@ class MonitorServer(socketserver.ThreadingTCPServer):
 
 
 def _verdict(problem: str) -> tuple[HTTPStatus, str, bytes]:
-    """Return a probe's answer: the problem, or "ok" if there is none."""
+    """Return a probe's response: the problem, or "ok" if there is none."""
     status = HTTPStatus.SERVICE_UNAVAILABLE if problem else HTTPStatus.OK
     return status, "text/plain", f"{problem or 'ok'}\n".encode()
 
@@ -121,7 +121,7 @@ class _Handler(BaseHTTPRequestHandler):
     timeout = 5.0
 
     def do_GET(self) -> None:
-        """Send the server's answer for the path, whatever the query. For HEAD, leave out the content."""
+        """Send the response for the path, ignoring the query string. For HEAD, omit the body."""
         status, kind, content = self.server.answer(self.path.partition("?")[0])
         self.send_response(status)
         headers = _HEADERS | {"Content-Type": f"{kind}; charset=utf-8", "Content-Length": str(len(content))}

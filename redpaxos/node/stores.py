@@ -22,9 +22,9 @@ _log = logging.getLogger("redpaxos")
 
 _OTHERS = stat.S_IRWXG | stat.S_IRWXO
 _STORES = ("acceptor.sqlite3", "log.sqlite3")
-# Stores that are an old copy are set aside, in a directory with this prefix and a number.
+# Stale stores are moved to a directory with this prefix and a number.
 _ASIDE = "set-aside-"
-# Stores are moved here, file by file. The directory gets its number when it has all.
+# Stores are moved here one file at a time. The directory is renamed once the move is complete.
 _MOVING = "set-aside-moving"
 
 MakeStorage = Callable[[str], Storage]
@@ -42,7 +42,7 @@ class DiskStores:
         self._lock_file: HeldFiles | None = None  # Set while this process has locked the directory.
 
     def __call__(self, name: str) -> Storage:
-        """Open a store. If this process has checked all its rows at an earlier opening, that is not repeated."""
+        """Open a store. The full check of its rows is skipped if this process has already done it."""
         self._check_directory()
         config = self._config
         checked_before = self._former[name].checked if name in self._former else None
@@ -54,7 +54,7 @@ class DiskStores:
     def _check_directory(self) -> None:
         """Raise StoreDamagedError if the directory is no longer the one that this process has locked.
 
-        Otherwise a restart within the process would go on with new stores, or with those of another node.
+        Otherwise a restart within the process would continue with new stores, or with those of another node.
         """
         if self._lock_file is not None:
             with usable(self._directory):
@@ -83,12 +83,12 @@ class DiskStores:
         A start after a crash completes the move.
         """
         self._check_directory()
-        self._former.clear()  # What was checked in these stores says nothing about the new ones.
+        self._former.clear()  # Checks of these stores do not apply to the new ones.
         moving = self._directory / _MOVING
         with usable(self._directory):
             create_directory(moving)
             for path in list(self._directory.iterdir()):
-                # The lock file stays, since this process still holds the directory by it.
+                # The lock file stays, because this process still holds the lock.
                 if path.name.startswith(_STORES) and not path.name.endswith("-lock"):
                     path.rename(moving / path.name)
             sync_entries(moving)
@@ -103,9 +103,9 @@ class DiskStores:
     def locked(self) -> Iterator[None]:
         """Make the directory durable and private, and keep other processes out.
 
-        The lock lasts also while the stores are closed for a restart.
+        The lock is also held while the stores are closed for a restart.
 
-        Raises StoreInUseError if another process has it, and ConfigurationError if it cannot be made.
+        Raises StoreInUseError if the directory is locked, and ConfigurationError if it cannot be created.
         """
         # The lock file lies beside the node's first store.
         store = self._directory / f"{'acceptor' if 'acceptor' in self._config.roles else 'log'}.sqlite3"
@@ -152,9 +152,9 @@ def usable(directory: Path) -> Iterator[None]:
 
 
 def _sync_path(directory: Path) -> None:
-    """Sync the names that lead to the directory on its file system.
+    """Sync the directory's ancestors on the same file system, so that its path is durable.
 
-    mkdir and systemd, which may have made those names, do not sync them.
+    mkdir and systemd, which may have created those entries, do not sync them.
     """
     directory = directory.resolve()
     while not directory.is_mount():
@@ -169,11 +169,11 @@ def _sync_path(directory: Path) -> None:
 
 
 def _make_private(directory: Path) -> None:
-    """Take other users' rights to the stores' files, and to the directory.
+    """Remove other users' permissions from the stores' files and the directory.
 
     The directory keeps its mode if it also has other files, as a home or /tmp does.
     """
-    # A disk of the node's own has lost+found, which does not make the directory a shared one.
+    # A dedicated disk has lost+found, which does not make the directory shared.
     paths = [path for path in directory.iterdir() if path.name != "lost+found"]
     own = [path for path in paths if path.name.startswith((*_STORES, _ASIDE))]
     # The sticky bit shows a directory for several users, even if it is empty.

@@ -1,4 +1,4 @@
-"""Refuse to start a node in a process of uWSGI that cannot run one.
+"""Refuse to start a node in a uWSGI process that cannot run one.
 
 By default uWSGI loads the application once, and forks its workers from that process without Python's knowledge. A
 worker that is forked while a thread of the node has the GIL hangs. --py-call-uwsgi-fork-hooks is not enough: at a
@@ -13,7 +13,7 @@ from redpaxos.paxos.errors import ConfigurationError
 
 
 def check_uwsgi() -> None:
-    """Raise ConfigurationError, with the options to set, if this process is one of uWSGI that cannot run a node."""
+    """Raise ConfigurationError, naming the options to set, if this is a uWSGI process that cannot run a node."""
     # uWSGI puts this module into each of its interpreters.
     uwsgi = sys.modules.get("uwsgi")
     if uwsgi is None or not hasattr(uwsgi, "has_threads"):

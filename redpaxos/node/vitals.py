@@ -1,4 +1,4 @@
-"""Measure what an actor's report says about its host. The simulator has no host, and its reports lack these keys."""
+"""Collect the host metrics for an actor's status report. Simulated nodes have no host, so their reports lack them."""
 
 import contextlib
 import math
@@ -16,22 +16,22 @@ from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.node.memory_limit import nearest_limit
 from redpaxos.transport.base import TransportStats
 
-# For so long after a lost connection, reports mention it.
+# Reports mention a lost connection for this long.
 _RECENT_SECONDS = 300.0
-# From this share of a cgroup's memory on, reports mention the limit.
+# Reports include the cgroup memory limit once this share of it is used.
 _NEAR_SHARE = 0.8
 # Reading the cgroups takes the actor about a millisecond, so it does that at most this often.
 _CGROUP_SECONDS = 1.0
 
 
 class Vitals:
-    """The vitals of one actor, which only its thread reads."""
+    """Collects one actor's host metrics. Only the actor's thread may use it."""
 
     def __init__(self, storage: Storage) -> None:
         self._storage = storage
         self._machine = _machine_id()
         self._began = time.monotonic()
-        # How often the actor has connected again, and when a report first had that number.
+        # The number of reconnects, and when a report first showed that number.
         self._reconnect_count = 0
         self._reconnected_at = -math.inf
         # The keys for the memory limit, and when they were read.
@@ -39,7 +39,7 @@ class Vitals:
         self._memory_at = -math.inf
 
     def __call__(self, stats: TransportStats | None) -> dict[str, Any]:
-        """Return the keys for a report. What the system does not tell is left out.
+        """Return the report's host fields. Values that the system does not provide are omitted.
 
         Raises StorageError if the store's files were deleted, moved or replaced, which stops the node.
         """
@@ -80,14 +80,14 @@ class Vitals:
                 # Each file of a store has the database's name and a suffix, which is the key in `sizes`.
                 sizes: dict[str, int] = {}
                 for file in path.parent.glob(f"{path.name}*"):
-                    with contextlib.suppress(FileNotFoundError):  # Drafts and id files come and go.
+                    with contextlib.suppress(FileNotFoundError):  # Temporary files and id files come and go.
                         sizes[file.name.removeprefix(path.name)] = file.stat().st_size
                 found |= {"store_bytes": sum(sizes.values()), "snapshot_bytes": sizes.get("-snapshot", 0)}
         return found
 
 
 def _near_memory_limit() -> dict[str, int]:
-    """Return the keys for a memory limit that is near. A healthy node sends none, since idle nodes exchange reports."""
+    """Return the memory limit's fields only if it is near, to keep the reports that idle nodes exchange small."""
     limit = nearest_limit()
     if limit is None or limit.used_share < _NEAR_SHARE:
         return {}
@@ -95,9 +95,9 @@ def _near_memory_limit() -> dict[str, int]:
 
 
 def _machine_id() -> str:
-    """Return a text that all nodes of this machine share.
+    """Return an id that all nodes on this machine share.
 
-    On Linux, nodes in containers share the text too, although they have their own host names.
+    On Linux, nodes in containers share it too, although they have their own host names.
     """
     try:
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()

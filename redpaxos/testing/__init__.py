@@ -1,4 +1,4 @@
-"""Test your program against a cluster, and your transport against the port; see docs/testing-your-program.md.
+"""Test your program against a cluster, and your transport against the interface; see docs/testing-your-program.md.
 
 cluster   nodes in this process, which a test can stop, start and cut off
 contract  the tests that every transport has to pass

@@ -1,8 +1,8 @@
-"""What commands do in the cluster. All keys of the gateway begin with `redis/`, but for the claims to locks.
+"""Execute commands against the cluster. All of the gateway's keys begin with `redis/`, except for lock claims.
 
 commits      runs a group of computed commands: guesses, computes, and commits or confirms
 drafts       computes what a group would reply and write
-guesses      what the gateway last knew of each key
+guesses      the cache of each key's last known state
 turns        lets one command at a time write a key
 scripts      finds scripts by their SHA-1
 listing      SCAN, KEYS, FLUSHDB and FLUSHALL
@@ -12,6 +12,6 @@ lock_groups  runs consecutive ones in one transaction
 owners       finds an owner's claims in the queue of a lock
 ordering     keeps an unknown write from being executed after a later one
 store        the cluster's key-value store, for the gateway's event loop
-asker        who has sent a command, and how long it waits
+caller a command's user, connection and deadline
 names        the names of the gateway's keys in the store
 """

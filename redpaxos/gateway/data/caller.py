@@ -1,4 +1,4 @@
-"""Who has sent a command, and how long it waits."""
+"""The context of a command: its user, connection and deadline."""
 
 import asyncio
 import time
@@ -13,44 +13,44 @@ from redpaxos.gateway.users import ANYONE, User
 
 
 class Caller(Struct, frozen=True):
-    """A connection, as of the beginning of one command."""
+    """A snapshot of a connection's state at the start of a command."""
 
     user: User
     protocol: int
     database: int
-    ending: asyncio.Future[None]  # Is done when LOCK has to stop waiting: it blocks a holder, or the connection ends.
-    gone: asyncio.Future[None]  # Is done when the client has left, and may have resent the command.
-    began_at: float  # By the monotonic clock.
+    ending: asyncio.Future[None]  # Resolves when LOCK must stop waiting: it blocks a holder, or the connection ends.
+    gone: asyncio.Future[None]  # Resolves when the client has disconnected, and may have resent the command.
+    began_at: float  # Monotonic time.
 
     @classmethod
     def of_gateway(cls) -> "Caller":
-        """Return an asker for what the gateway does on its own."""
+        """Return a caller for the gateway's internal requests."""
         never = asyncio.get_running_loop().create_future()
         return cls(ANYONE, protocol=2, database=0, ending=never, gone=never, began_at=time.monotonic())
 
     @property
     def deadline(self) -> float:
-        """When the command has to be answered."""
+        """The time by which the gateway must reply."""
         return self.began_at + limits.ANSWER_SECONDS
 
     def seconds_left(self, least: float = 0.0) -> float:
-        """Return the time for the command's next step. Raises NotDoneError if that step must not begin."""
+        """Return the time left for the command's next step. Raises NotDoneError if that step must not start."""
         if self.gone.done():
             # The client may have sent the command again, on another connection.
             raise NotDoneError("the connection has closed")
-        seconds = int(100 * (self.deadline - time.monotonic())) / 100  # In hundredths, because errors name it.
+        seconds = int(100 * (self.deadline - time.monotonic())) / 100  # Rounded, because errors show it.
         if seconds <= least:
             raise NotDoneError(f"not done within {limits.ANSWER_SECONDS} s: the cluster is slow, or the key is busy")
         return seconds
 
     def anew(self) -> "Caller":
-        """Return the same asker with its whole time, for a command that was asked to wait."""
+        """Return a copy with a fresh deadline, for a blocking command."""
         return replace(self, began_at=time.monotonic())
 
     def detached(self) -> "Caller":
-        """Return an asker with the same deadline, for work that goes on if the connection closes."""
+        """Return a copy with the same deadline, for work that continues if the connection closes."""
         return replace(self, gone=self.gone.get_loop().create_future())
 
     def store_key(self, name: bytes) -> str:
-        """Return where a key is in the store. Raises RefusalError if the name is invalid, or not for this user."""
+        """Return the store's key for a Redis key. Raises RefusalError if the name is invalid or denied to this user."""
         return database_prefix(self.database) + self.user.key(name)

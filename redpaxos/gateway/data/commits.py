@@ -1,13 +1,13 @@
-"""Run a group of one connection's computed commands in one transaction, so that nobody sees them out of order.
+"""Run a group of one connection's computed commands in one transaction, so that no client sees them out of order.
 
-1. Guess what the keys contain.
-2. Have the embedded Redis compute the replies, the new contents and the messages.
-3. Commit these in one transaction, on the condition that every key has the guessed revision. If nothing changes,
-   confirm the guess by a linearizable read instead.
-4. If the guess was wrong, the store has returned the true contents. Go on at 2.
+1. Guess the keys' values.
+2. Compute the replies, new values and messages in the embedded Redis.
+3. Commit them in one transaction, on the condition that every key has the guessed revision. If nothing changes,
+   confirm the guess with a linearizable read instead.
+4. If the guess was wrong, the store has returned the actual values. Repeat from step 2.
 
-So a reply is always that of the keys as they were at one moment during the command. A write whose outcome is unknown is
-neither repeated nor undone. If it is executed late, its conditions keep it from overwriting what came since.
+A reply therefore always reflects the keys at one instant during the command. A write whose outcome is unknown is
+neither retried nor undone. If it is executed late, its conditions prevent it from overwriting newer writes.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from redpaxos.kv import Condition, GetTtl, Subject, TimeLeft, Transaction
 from redpaxos.rpc.kv_messages import expect
 
 Outcome: TypeAlias = list[bytes] | RedpaxosError | None
-"""An order's replies, its error, or None if a watched key has changed."""
+"""An atomic unit's replies, its error, or None if a watched key has changed."""
 
 
 class _SharedRead(NamedTuple):
@@ -47,12 +47,12 @@ class Commits:
         self._counts = counts
         self._guesses = Guesses()
         self._turns: TurnQueues = {}
-        self._reads: dict[tuple[str, ...], _SharedRead] = {}  # The latest read of these keys, while it is under way.
+        self._reads: dict[tuple[str, ...], _SharedRead] = {}  # The latest in-flight read of each set of keys.
 
     async def run(self, caller: Caller, orders: Sequence[Order]) -> list[Outcome]:
-        """Carry out the first orders, at least one, and return their outcomes. Only a lone order may watch keys.
+        """Execute a non-empty prefix of the units, and return their outcomes. A unit that watches keys must run alone.
 
-        Raises RejectedError or NotDoneError if nothing was done. A rejection may be due to any one of the orders.
+        Raises RejectedError or NotDoneError if nothing was executed. Any of the units may have caused a rejection.
         """
         if not caller.gone.done():
             try:
@@ -72,7 +72,7 @@ class Commits:
 
     async def _run(self, caller: Caller, orders: Sequence[Order], *, only_releases: bool) -> list[Outcome]:
         for key, seen in orders[0].watched.items():
-            # A key that was made and removed again has revision 0 as before, and the client may have read it meanwhile.
+            # A key that was created and deleted has revision 0 again, but the client may have read it in between.
             if not seen.revision and await self._store.may_have_changed(caller, key, seen.store_revision):
                 return [None]
         turn = Turn(self._turns)
@@ -84,7 +84,7 @@ class Commits:
     async def _settle(
         self, caller: Caller, orders: Sequence[Order], turn: Turn, *, only_releases: bool
     ) -> list[Outcome]:
-        """Compute until a guess was right. The asker's deadline ends this with NotDoneError."""
+        """Retry the computation until the guesses are right. Raises NotDoneError at the caller's deadline."""
         keys = _keys_of(orders)
         guesses = self._guesses.of(keys)
         is_confirmed = not keys  # Whether the guesses were read during this command.
@@ -92,10 +92,10 @@ class Commits:
         miss_count = 0
         while True:
             if not is_confirmed and any(guess.has_old_time for guess in guesses.values()):
-                # A command may depend on a key's time, and no condition would notice that the time was wrong.
+                # A command may depend on a key's TTL, and no condition would detect a wrong TTL.
                 guesses = await self._read(caller, keys)
                 is_confirmed = True
-            # The group halves with each further miss, so that a busy key does not fail the commands for other keys.
+            # Halve the group on each further miss, so that a hot key does not fail the commands for other keys.
             tried = orders if miss_count < 2 else orders[: (len(orders) + 1) // 2]
             drafts = await Drafting(self._embedded_redis, caller, guesses, only_releases=only_releases).run(tried)
             if len(drafts) < len(orders):
@@ -126,20 +126,20 @@ class Commits:
             is_confirmed = True
 
     async def _is_overtaken(self, caller: Caller, guesses: dict[str, KeyGuess], turn: Turn, *, is_again: bool) -> bool:
-        """Wait for the turn, and return whether the commands ahead have changed a key, so that a write would fail."""
+        """Wait for the key locks, and return whether earlier commands changed a key, which would fail the write."""
         if not turn.take(tuple(guesses)):
             await turn.wait(caller.deadline, partial(self._gives_way, guesses, is_again=is_again))
         return not turn.is_taken or self._guesses.has_changed(guesses)
 
     def _gives_way(self, guesses: dict[str, KeyGuess], *, is_again: bool) -> bool:
-        """Return whether to compute again without the turn: the loser of a race usually has nothing left to write.
+        """Return whether to leave the queue and recompute: the loser of a race usually has nothing left to write.
 
-        One that is overtaken again keeps its turn, so that it does not starve, unless it raced to create a key.
+        A command that loses again keeps its place, so that it does not starve, unless it raced to create a key.
         """
         return self._guesses.has_changed(guesses) and (not is_again or list(guesses.values()) == [ABSENT])
 
     async def _commit(self, caller: Caller, guesses: dict[str, KeyGuess], drafts: list[Draft]) -> dict[str, KeyGuess]:
-        """Write the drafts if the guesses are right, and return nothing. Otherwise return the keys as they are."""
+        """Commit the drafts and return an empty dict if the guesses are right. Otherwise return the actual keys."""
         conditions = tuple(Condition(key, Subject.REVISION, "=", guess.revision) for key, guess in guesses.items())
         operations = tuple(operation for draft in drafts for operation in draft.operations)
         transaction = Transaction(conditions, operations, otherwise=tuple(map(GetTtl, guesses)))
@@ -155,10 +155,10 @@ class Commits:
         return {}
 
     async def _read(self, caller: Caller, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
-        """Return the keys as they are. Those who poll one lock share a read that began after their commands did."""
+        """Read the keys. Clients that poll one lock share a read, provided that it began after their commands did."""
         shared = self._reads.get(keys)
         if shared is None or shared.began_at <= caller.began_at or shared.deadline > caller.deadline:
-            # The read goes on for the others if this asker's connection closes.
+            # The read continues for the other callers if this connection closes.
             task = asyncio.create_task(self._read_anew(caller.detached(), keys))
             shared = _SharedRead(time.monotonic(), caller.deadline, task)
             self._reads[keys] = shared
@@ -187,7 +187,7 @@ def _keys_of(orders: Sequence[Order]) -> tuple[str, ...]:
 
 
 def _fitting(orders: Sequence[Order]) -> Sequence[Order]:
-    """Return the first orders, as many as one transaction has conditions for."""
+    """Return the longest prefix of the units whose keys fit in the conditions of one transaction."""
     if len(orders) == 1:
         return orders
     keys: set[str] = set()

@@ -1,7 +1,7 @@
-"""Compute what a group of commands would reply and write, if the guesses of their keys are right.
+"""Compute the replies and writes of a group of commands, assuming that the guesses of their keys are right.
 
-Each command has its own computation, on the keys as the commands before it leave them. So one that is refused leaves
-no trace in the others. Commands that do not depend on each other go to the embedded Redis together.
+Each command is computed separately, on the keys as the preceding commands leave them, so a rejected command does not
+affect the others. Independent commands are sent to the embedded Redis in one batch.
 """
 
 import asyncio
@@ -26,40 +26,40 @@ from redpaxos.kv import Delete, Expiring, KeepTtl, Operation, Put
 _UNCOMMITTED = -1
 """The revision of a key that an earlier command of the group has written."""
 _BATCH_COUNT = 32
-"""Other connections wait for at most so many computations of one group."""
+"""Other connections wait for at most this many computations of one group."""
 _RELEASING = (b"DEL", b"UNLINK", b"HDEL", b"SREM", b"ZREM", b"EVAL")
 
 
 class WatchedKey(NamedTuple):
-    """A key as WATCH has seen it."""
+    """A key's revision at the time of WATCH."""
 
     revision: int  # 0 if the key did not exist.
-    store_revision: int  # Every later change has a higher one.
+    store_revision: int  # Every later change has a higher revision.
 
 
 class Order(Struct, frozen=True):
-    """What a client wants done atomically: one command, or those of one MULTI."""
+    """A unit of atomic execution: one command, or the commands of one MULTI."""
 
     instructions: list[Instruction]
-    store_keys: dict[bytes, str]  # Of the instructions' keys, by name.
+    store_keys: dict[bytes, str]  # The store's key for each key of the instructions.
     watched: dict[str, WatchedKey]
-    keys: tuple[str, ...]  # Those of the instructions, and the watched ones.
+    keys: tuple[str, ...]  # The instructions' keys and the watched keys.
     fence_owner: bytes | None = None  # Only for FENCE, which has one key and no instruction.
 
     @classmethod
     def of(cls, caller: Caller, instructions: list[Instruction], watched: dict[str, WatchedKey]) -> "Order":
-        """Return the order for these instructions. Raises RefusalError if their keys are not allowed."""
+        """Return the unit for these instructions. Raises RefusalError if their keys are not allowed."""
         store_keys = {name: caller.store_key(name) for instruction in instructions for name in instruction.keys}
         return cls(instructions, store_keys, watched, counted_keys([*store_keys.values(), *watched]))
 
     @classmethod
     def of_fence(cls, caller: Caller, name: bytes, owner: bytes) -> "Order":
-        """Return the order for FENCE."""
+        """Return the unit for FENCE."""
         return cls([], {}, {}, (caller.store_key(name),), owner)
 
 
 class Draft(Struct, frozen=True):
-    """What an order comes to if a guess is right. Even a refusal may be due to a wrong guess."""
+    """The tentative result of a unit, valid if the guesses are right. Even an error may be due to a wrong guess."""
 
     outcome: list[bytes] | RefusalError | NotDoneError | None  # The replies; or None if a watched key has changed.
     writes: Sequence[tuple[str, KeyWrite]] = ()  # Each with its key in the store.
@@ -75,7 +75,7 @@ class Draft(Struct, frozen=True):
 
 
 class Drafting:
-    """One pass over a group, from one set of guesses."""
+    """Computes the drafts of a group from one set of guesses."""
 
     def __init__(
         self, embedded_redis: EmbeddedRedis, caller: Caller, guesses: dict[str, KeyGuess], *, only_releases: bool
@@ -83,15 +83,15 @@ class Drafting:
         self._embedded_redis = embedded_redis
         self._caller = caller
         self._only_releases = only_releases
-        self._view = dict(guesses)  # The keys after the drafts so far.
+        self._view = dict(guesses)  # The keys with the drafts so far applied.
         self._drafts: list[Draft] = []
         self._step_count = 0
         self._size_bytes = 0
 
     async def run(self, orders: Sequence[Order]) -> list[Draft]:
-        """Return the drafts of the first orders: at least one, and at most what one transaction takes."""
+        """Return the drafts of a prefix of the units: at least one, and no more than fit in one transaction."""
         self._caller.seconds_left()
-        if len(orders) == 1:  # The fast path of a lone command.
+        if len(orders) == 1:  # The fast path for a single command.
             job = self._submit(orders[0], is_grouped=False)
             self._embedded_redis.flush()
             draft = await self._draft(orders[0], job)
@@ -115,14 +115,14 @@ class Drafting:
             finally:
                 for job in jobs:
                     if job is not None and not job.cancel() and not job.cancelled():
-                        job.exception()  # Otherwise asyncio logs an error that nobody has looked at.
+                        job.exception()  # Otherwise asyncio logs that the exception was never retrieved.
             if len(self._drafts) == len(orders) or time.monotonic() > ends_at:
                 return self._drafts
             # Commands that poll a held lock share their key, but write nothing.
             least_count = 1 if written else 4 * len(batch)
 
     def _next_batch(self, orders: Sequence[Order], least_count: int) -> Sequence[Order]:
-        """Return the orders to compute next. Only the first `least_count` may have keys in common."""
+        """Return the next batch of units to compute. Only the first `least_count` may share keys."""
         batch = orders[len(self._drafts) : len(self._drafts) + _BATCH_COUNT]
         keys: set[str] = set()
         size_bytes = 0
@@ -135,7 +135,7 @@ class Drafting:
         return batch
 
     def _submit(self, order: Order, *, is_grouped: bool) -> asyncio.Future[Computed] | None:
-        """Begin an order's computation. FENCE has none, and neither has an order whose watched key has changed."""
+        """Submit a unit's computation. Returns None for FENCE, and for a unit whose watched key has changed."""
         view = self._view
         has_changed = order.watched and any(view[key].revision != seen.revision for key, seen in order.watched.items())
         if has_changed or order.fence_owner is not None:
@@ -154,7 +154,7 @@ class Drafting:
         return self._embedded_redis.submit(computation, self._caller.deadline, is_grouped=is_grouped)
 
     async def _draft(self, order: Order, job: asyncio.Future[Computed] | None) -> Draft | None:
-        """Return an order's draft, or None if the orders before it have to be committed first."""
+        """Return a unit's draft, or None if the preceding units must be committed first."""
         if order.fence_owner is not None:
             return self._fence(self._view[order.keys[0]], order.fence_owner)
         if job is None:
@@ -162,7 +162,7 @@ class Drafting:
         keys = order.store_keys
         try:
             computed = await job
-            # A key that was made and removed again needs no write.
+            # A key that was created and then deleted needs no write.
             writes = [
                 each for each in computed.writes if each.value is not None or self._view[keys[each.name]].revision
             ]
@@ -181,13 +181,13 @@ class Drafting:
         return Draft([resp.integer(key.revision) if is_owner else resp.nil(self._caller.protocol)])
 
     def _is_release(self, order: Order, writes: list[KeyWrite]) -> bool:
-        """Return whether an order removes a key or an element, by commands with which libraries release locks."""
+        """Return whether a unit removes a key or element, using only commands with which libraries release locks."""
         if any(instruction.words[0] not in _RELEASING for instruction in order.instructions):
             return False
         return any(_removes(write, self._view[order.store_keys[write.name]]) for write in writes)
 
     def _add(self, draft: Draft) -> bool:
-        """Add a draft to the transaction, or return False if that is full."""
+        """Add a draft to the transaction, or return False if the transaction is full."""
         self._step_count += len(draft.operations)
         self._size_bytes += draft.size_bytes
         if self._drafts and (self._step_count > limits.STEP_COUNT or self._size_bytes > limits.GROUP_BYTES):
@@ -203,7 +203,7 @@ def _removes(write: KeyWrite, before: KeyGuess) -> bool:
 
 
 def counted_keys(keys: list[str]) -> tuple[str, ...]:
-    """Return each key once. Raises RefusalError if they are too many for a transaction."""
+    """Deduplicate the keys. Raises RefusalError if there are too many for one transaction."""
     distinct = tuple(dict.fromkeys(keys))
     if len(distinct) > limits.KEY_COUNT:
         raise RefusalError(f"a command or transaction may have at most {limits.KEY_COUNT} keys, found {len(distinct)}")
@@ -211,7 +211,7 @@ def counted_keys(keys: list[str]) -> tuple[str, ...]:
 
 
 def after_write(write: KeyWrite, before: KeyGuess, revision: int, sent_at: float) -> KeyGuess:
-    """Return a key as a write has left it."""
+    """Return a key's state after a write."""
     if write.value is None:
         return ABSENT
     if write.seconds is None:
@@ -220,7 +220,7 @@ def after_write(write: KeyWrite, before: KeyGuess, revision: int, sent_at: float
 
 
 def _operations(caller: Caller, order: Order, writes: list[KeyWrite], computed: Computed) -> tuple[Operation, ...]:
-    """Return the operations of the store for these writes and messages. Raises RefusalError if they are not allowed."""
+    """Return the store operations for these writes and messages. Raises RefusalError if they are not allowed."""
     if len(writes) + 2 * len(computed.messages) > limits.STEP_COUNT:
         steps = "each changed key counts as one step, each published message as two"
         raise RefusalError(f"a transaction may have at most {limits.STEP_COUNT} steps, so nothing was changed: {steps}")
@@ -240,7 +240,7 @@ def _operation(key: str, write: KeyWrite) -> Operation:
 
 
 def _publishing(caller: Caller, computed: Computed) -> Iterator[Operation]:
-    """Yield the operations that publish messages. They leave nothing behind, so a full quota does not stop them."""
+    """Yield the operations that publish messages. They store nothing, so they succeed even at the quota."""
     for channel, message in computed.messages:
         key = MESSAGES + caller.user.channel(channel)
         yield Put(key, message)

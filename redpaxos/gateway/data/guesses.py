@@ -1,4 +1,4 @@
-"""What the gateway last knew of each key. A wrong guess is safe, and only costs a round trip."""
+"""A cache of each key's last known state. A wrong guess is safe, and only costs a round trip."""
 
 import math
 import time
@@ -12,27 +12,27 @@ from redpaxos.kv import TimeLeft
 
 _OVERHEAD_BYTES = 400
 """The memory that a guess takes besides its key and value."""
-# A guess of a key's end may be so much too late, or too early, and still count as right.
+# A guessed expiry still counts as right if it is at most this much too late or too early.
 _LATE_SECONDS = 0.01
 _EARLY_SECONDS = 0.25
 
 
 class KeyGuess(NamedTuple):
-    """A key as it was at some moment."""
+    """A key's state at some point in time."""
 
     revision: int  # 0 if the key does not exist.
     value: bytes = b""
-    ends_at: float = math.inf  # By the monotonic clock, so that the gateway's date does not matter.
-    timed_at: float = 0.0  # When the gateway began to set or read that time.
-    date: int = 0  # The end in Unix milliseconds, if this gateway has set it.
+    ends_at: float = math.inf  # Monotonic time, so that the gateway's wall clock does not matter.
+    timed_at: float = 0.0  # When the gateway began to set or read the expiry.
+    date: int = 0  # The expiry in Unix milliseconds, if this gateway set it.
 
     @property
     def has_old_time(self) -> bool:
-        """Whether the end may be far off: the log's clock stands while no node leads, and an answer may be late."""
+        """Whether the expiry may be inaccurate: the log's clock pauses without a leader, and a reply may be late."""
         return self.ends_at < math.inf and time.monotonic() - self.timed_at > _EARLY_SECONDS
 
     def agrees_with(self, truth: "KeyGuess") -> bool:
-        """Return whether a reply that was computed from this guess holds for the key as it was just read."""
+        """Return whether a reply computed from this guess is valid for the state that was just read."""
         has_its_time = truth.ends_at - _EARLY_SECONDS <= self.ends_at <= truth.ends_at + _LATE_SECONDS
         return self.revision == truth.revision and has_its_time
 
@@ -41,38 +41,38 @@ ABSENT = KeyGuess(0)
 
 
 def guess_from(found: TimeLeft, *, asked_at: float) -> KeyGuess:
-    """Return a key as the store has just reported it. Raises RefusalError if the store has left it out."""
+    """Convert the store's result to a guess. Raises RefusalError if the store omitted the key for its size."""
     if found.more:
         raise RefusalError(f"the keys of one command may hold at most {limits.READ_BYTES} bytes in total")
     if not found.items or found.ttl is None:
         return ABSENT
-    # The time counts from the answer and not from the question, so that a script which adds to it never shortens it.
+    # Count the TTL from the response, not the request, so that a script that extends it never shortens it.
     ends_at = time.monotonic() + found.ttl
     return KeyGuess(found.items[0].revision, found.items[0].value, ends_at, timed_at=asked_at)
 
 
 class Guesses:
-    """The keys that were used last. Any other key is guessed to be absent."""
+    """An LRU cache of keys. Any other key is assumed to be absent."""
 
     def __init__(self) -> None:
-        self._by_key: OrderedDict[str, KeyGuess] = OrderedDict()  # The key that was noted last comes last.
+        self._by_key: OrderedDict[str, KeyGuess] = OrderedDict()  # The most recently updated key is last.
         self._size_bytes = 0
 
     def of(self, keys: Iterable[str]) -> dict[str, KeyGuess]:
-        """Return a guess for each key. Together they are no larger than what one transaction can read."""
+        """Return a guess for each key. Their total size never exceeds what one transaction can read."""
         guesses = {key: self._by_key.get(key, ABSENT) for key in keys}
         if sum(len(guess.value) for guess in guesses.values()) > limits.READ_BYTES:
             return dict.fromkeys(guesses, ABSENT)
         return guesses
 
     def has_changed(self, guesses: dict[str, KeyGuess]) -> bool:
-        """Return whether one of these keys has been noted with another revision since."""
+        """Return whether the cache now has a different revision for any of these keys."""
         return any(self._by_key.get(key, ABSENT).revision != guess.revision for key, guess in guesses.items())
 
     def learn(self, key: str, truth: KeyGuess) -> KeyGuess:
-        """Remember a key as it was just read, and return it.
+        """Cache a key that was just read, and return it.
 
-        The store starts a time a moment after its write. A guess that agrees keeps its end, so that PTTL does not rise.
+        The store starts a TTL shortly after the write. A correct guess keeps its expiry, so that PTTL never increases.
         """
         known = self._by_key.get(key, ABSENT)
         if known.date and known.revision == truth.revision:
@@ -83,7 +83,7 @@ class Guesses:
         return truth
 
     def note(self, key: str, guess: KeyGuess) -> None:
-        """Remember a key, and forget the oldest ones if that makes too many."""
+        """Cache a key, and evict the oldest entries if the cache is full."""
         self._forget(key)
         if guess.revision:
             self._by_key[key] = guess

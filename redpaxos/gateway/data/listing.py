@@ -1,7 +1,8 @@
 """SCAN, KEYS, FLUSHDB and FLUSHALL. A user sees only the keys with its own prefixes.
 
-SCAN returns the keys in order, in pages that fit one DEL, whatever its COUNT. Clients take a cursor for a number, and
-may bring it to any gateway. So the store keeps the last name of the page, and the cursor is the revision of that write.
+SCAN returns the keys in order, in pages that fit one DEL, regardless of COUNT. Clients expect a numeric cursor, and may
+send it to any gateway. The store therefore keeps the last name of the page, and the cursor is the revision of that
+write.
 At the quota the name is written and removed in one transaction, and is read from the store's history.
 """
 
@@ -20,13 +21,13 @@ from redpaxos.paxos.machines.kv.messages import PAGE_COUNT
 from redpaxos.rpc.kv_messages import expect
 
 _SCAN_COUNT = 100
-"""The most keys in a reply to SCAN. It is below the limit on the keys of a command."""
+"""The maximum number of keys in a SCAN reply. It is below the limit on a command's keys."""
 
 
 class _Page(NamedTuple):
     names: list[bytes]
-    last_name: str | None  # After which the next page begins; None if there is none.
-    size_bytes: int  # Of the values that were read.
+    last_name: str | None  # The next page begins after this name; None on the last page.
+    size_bytes: int  # The total size of the values read.
 
 
 async def scan(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
@@ -40,7 +41,7 @@ async def scan(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
     kind = options.get(b"TYPE")
     page = await _read_page(store, caller, pattern, after, kind=kind, limit=_SCAN_COUNT)
     if len(page.names) < _SCAN_COUNT and page.last_name is not None:
-        # Not all keys match. Each call costs a write, so it looks further.
+        # Some keys did not match. Each call costs a write, so read another page.
         further = await _read_page(store, caller, pattern, page.last_name, kind=kind)
         if page.size_bytes + further.size_bytes <= limits.READ_BYTES:
             page = _Page(page.names + further.names, further.last_name, page.size_bytes + further.size_bytes)
@@ -51,7 +52,7 @@ async def scan(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
 
 
 async def keys(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
-    """KEYS pattern. Each page is read at its own moment."""
+    """KEYS pattern. The pages are not read atomically."""
     pattern = Glob(words[1])
     names: list[bytes] = []
     after = None
@@ -66,7 +67,7 @@ async def keys(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
 
 
 async def flush(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
-    """FLUSHDB [SYNC|ASYNC], or FLUSHALL for all databases. Neither touches a claim of LOCK."""
+    """FLUSHDB [SYNC|ASYNC], or FLUSHALL for all databases. Neither affects locks acquired with LOCK."""
     if [word.upper() for word in words[1:]] not in ([], [b"SYNC"], [b"ASYNC"]):
         raise RefusalError("syntax error")
     if "" not in caller.user.keys:
@@ -78,7 +79,7 @@ async def flush(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
 
 
 async def _save_cursor(store: LoopStore, caller: Caller, name: str) -> int:
-    """Return a new cursor that goes on after this name."""
+    """Return a new cursor that resumes after this name."""
     try:
         note = Expiring(Append(CURSORS, name.encode()), limits.CURSOR_SECONDS)
         return expect(await store.execute(caller, note), Written).revision
@@ -90,7 +91,7 @@ async def _save_cursor(store: LoopStore, caller: Caller, name: str) -> int:
 
 
 async def _name_at(store: LoopStore, caller: Caller, cursor: bytes) -> str | None:
-    """Return the name after which a cursor goes on; None for the cursor that begins."""
+    """Return the name after which a cursor resumes, or None for the initial cursor."""
     if not cursor.isdigit() or len(cursor) > 20:
         raise RefusalError("invalid cursor")
     if not int(cursor):
@@ -109,7 +110,7 @@ async def _read_page(
 ) -> _Page:
     """Read one page of the store, and return the names in it that match and that the user may see."""
     database = database_prefix(caller.database)
-    # The pattern's prefix may end inside a character. Whatever else is dropped from it, no key can match.
+    # The prefix may end inside a character. If other invalid bytes are dropped, no key can match anyway.
     first = database + pattern.prefix.decode(errors="ignore")
     found = await store.page(caller, Range(first, after=None if after is None else database + after, limit=limit))
     names = []

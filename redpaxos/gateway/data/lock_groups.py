@@ -1,7 +1,7 @@
 """Run consecutive LOCK, RENEW and UNLOCK commands of one connection in one transaction.
 
-One read finds the first claim to each lock, and the transaction has the condition that these are unchanged. A group
-ends before a command that needs more than that, which locks.py then carries out alone.
+One read fetches the first claim on each lock, and the transaction requires these to be unchanged. A group ends before
+any command that needs more information; locks.py executes that command by itself.
 """
 
 import asyncio
@@ -54,14 +54,14 @@ class _LockPlan(NamedTuple):
 
 
 class LockGroups:
-    """Runs the groups of all connections."""
+    """Runs grouped lock commands for all connections."""
 
     def __init__(self, store: LoopStore, locks: FairLocks) -> None:
         self._store = store
         self._locks = locks
 
     async def run(self, caller: Caller, requests: Iterable[list[bytes]]) -> list[RedpaxosError | bytes]:
-        """Return the results of the first requests, or none if the first has to run alone. No LOCK waits."""
+        """Return the results of a prefix of the requests; empty if the first must run alone. LOCK never waits here."""
         commands = self._parsed(caller, requests)
         if all(command.verb == b"UNLOCK" for command in commands):
             caller = caller.detached()
@@ -78,7 +78,7 @@ class LockGroups:
         return []
 
     def _parsed(self, caller: Caller, requests: Iterable[list[bytes]]) -> list[_LockCommand]:
-        """Return the commands before the first invalid one."""
+        """Parse the requests up to the first invalid one."""
         commands: list[_LockCommand] = []
         for words in requests:
             if len(words) > 5 or len(commands) == _COMMAND_COUNT:
@@ -91,11 +91,11 @@ class LockGroups:
                 break
             commands.append(_LockCommand(words[0], prefix, words[2], seconds, would_wait))
         if commands and commands[-1].would_wait:
-            commands.pop()  # Alone, it also waits after losing a race.
+            commands.pop()  # Run by itself, it can also wait after losing a race.
         return commands
 
     async def _attempt(self, caller: Caller, commands: list[_LockCommand]) -> list[RedpaxosError | bytes] | None:
-        """Return the results of the first commands, or None if a lock has changed since it was read."""
+        """Return the results of a prefix of the commands, or None if a lock has changed since it was read."""
         reads = tuple(Range(command.prefix, limit=1) for command in commands)
         try:
             read = await self._store.transact(caller, Transaction((), reads, ()))
@@ -140,14 +140,14 @@ class LockGroups:
 
 
 def _plans(commands: list[_LockCommand], queues: list[Found], *, may_wait: bool) -> list[_LockPlan]:
-    """Return what the first commands do, as far as the first claim to each lock tells."""
+    """Plan the longest prefix of the commands that the first claim on each lock determines."""
     plans = []
     written: set[str] = set()
     for command, queue in zip(commands, queues, strict=True):
         holder = queue.items[0] if queue.items else None
         operations = _operations(command, holder)
         is_unread = holder is None and queue.more
-        # No condition says that a lock is still free, so such a reply holds only at the read, before all writes.
+        # No condition checks that a lock is still free, so such a reply is valid only before the group's writes.
         is_unguarded = holder is None and not operations and bool(written)
         if operations is None or command.prefix in written or is_unread or is_unguarded:
             break
@@ -160,7 +160,7 @@ def _plans(commands: list[_LockCommand], queues: list[Found], *, may_wait: bool)
 
 
 def _operations(command: _LockCommand, holder: Item | None) -> tuple[Operation, ...] | None:
-    """Return a command's operations, or None for the holder's repeated LOCK, which needs the claim's time."""
+    """Return a command's operations, or None for the holder's repeated LOCK, which needs the claim's TTL."""
     if holder is None and command.verb == b"LOCK":
         return Expiring(Append(command.prefix, command.owner), command.seconds), Range(command.prefix, limit=1)
     if holder is None or holder.value != command.owner or holder.session:

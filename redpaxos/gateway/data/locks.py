@@ -1,11 +1,11 @@
-"""LOCK, RENEW and UNLOCK: the fair lock that Python's cluster.lock() takes too.
+"""LOCK, RENEW and UNLOCK: the same fair lock as Python's cluster.lock().
 
-As with the drop-in lock, a claim's value is its owner, and the holder's claim has a time to live. So it outlasts its
-gateway, and the owner can go on at any other. A waiting claim has a short time, which its gateway renews.
+As with the drop-in lock, a claim's value is its owner, and the holder's claim has a TTL. The claim therefore outlives
+its gateway, and the owner can continue at any other. A waiting claim has a short TTL, which its gateway renews.
 
-An owner that sends LOCK again takes its claim over, while its former command may still run at another gateway, or be
-executed late. So each command writes or removes a claim only at the revision that it has read, and LOCK never shortens
-a time that another command has given.
+An owner that resends LOCK takes over its claim, while its earlier command may still be running at another gateway, or
+be executed late. Each command therefore writes or deletes a claim only at the revision that it read, and LOCK never
+shortens a TTL that another command set.
 
 A waiter reads only its own claim and the one before it, so its cost does not depend on the length of the queue.
 """
@@ -39,18 +39,18 @@ from redpaxos.kv import (
 from redpaxos.rpc.kv_messages import expect
 
 _WAITING_SECONDS = 10.0
-"""The time of a waiting claim, and so how long the waiters of a dead gateway delay those behind them."""
+"""The TTL of a waiting claim. It bounds how long the waiters of a dead gateway delay those behind them."""
 _RENEWAL_SECONDS = _WAITING_SECONDS / 3
 _PAUSE_SECONDS = 0.05
 
 
 class FairLocks:
-    """Carries out the three commands."""
+    """Executes LOCK, RENEW and UNLOCK."""
 
     def __init__(self, store: LoopStore) -> None:
         self._store = store
         self._owners = Owners(store)
-        self.removals: set[asyncio.Task[None]] = set()  # Of the claims of those who wait no longer.
+        self.removals: set[asyncio.Task[None]] = set()  # These tasks delete abandoned claims.
 
     async def lock(self, caller: Caller, words: list[bytes]) -> bytes:
         """LOCK name owner ms [wait-ms]"""
@@ -78,7 +78,7 @@ class FairLocks:
         return await self._if_held(caller, words, lambda claim: Delete(claim.key))
 
     def checked_prefix(self, caller: Caller, words: list[bytes]) -> str:
-        """Check a command's name and owner, and return what the lock's claims begin with."""
+        """Validate a command's lock name and owner, and return the key prefix of the lock's claims."""
         if not 0 < len(words[2]) <= limits.OWNER_BYTES:
             raise RefusalError(f"a lock owner must have 1 to {limits.OWNER_BYTES} bytes, found {len(words[2])}")
         return self._store.claims_prefix(caller.user.lock(words[1]))
@@ -91,7 +91,7 @@ class FairLocks:
         return removal
 
     async def _if_held(self, caller: Caller, words: list[bytes], change: Callable[[Item], Operation]) -> bytes:
-        """Change the first claim and reply 1 if it is the owner's, and otherwise reply 0."""
+        """Apply `change` to the first claim and reply 1 if it is the owner's; otherwise reply 0."""
         first = Range(self.checked_prefix(caller, words), limit=1)
         while claim := _claim_of(words[2], await self._store.page(caller, first)):
             branch = await self._store.transact(caller, _unless_changed(claim, change(claim)))
@@ -100,40 +100,40 @@ class FairLocks:
         return resp.integer(0)
 
     async def _remove(self, claim: Item) -> None:
-        """Remove a claim, however long the cluster is away. Otherwise it would get the lock, for nobody."""
+        """Delete a claim, retrying throughout any outage. Otherwise an abandoned claim would acquire the lock."""
         while True:
             try:
                 await self._store.execute(Caller.of_gateway(), CompareAndSet(claim.key, claim.revision, None))
                 return
             except RejectedError:
-                return  # Then the claim's time ends it.
+                return  # The claim will expire instead.
             except (NotDoneError, OutcomeUnknownError):
                 await asyncio.sleep(_PAUSE_SECONDS)
 
 
 class _Place(NamedTuple):
-    """Where an owner stands in a queue, at one revision."""
+    """An owner's position in a lock's queue at one revision."""
 
     claim: Item | None
-    ahead: Item | None  # A claim that is in the way: the one before the owner's, or else the holder's.
+    ahead: Item | None  # The blocking claim: the one before the owner's, or else the holder's.
     revision: int
 
 
 class _Waiter:
-    """One LOCK, from its beginning until it has the lock or gives up."""
+    """The state of one LOCK command, until it acquires the lock or gives up."""
 
     def __init__(self, store: LoopStore, owners: Owners, caller: Caller, prefix: str, *, owner: bytes) -> None:
-        self.caller = caller  # Gets its whole time again after each wait.
-        self.written: Item | None = None  # The claim as this command has written it last, unless it is granted.
+        self.caller = caller  # Gets a fresh deadline after each wait.
+        self.written: Item | None = None  # The claim as this command last wrote it; None once it is granted.
         self._store = store
         self._prefix = prefix
         self._owners = owners
         self._owner = owner
-        self._key = ""  # Of the owner's first claim, once that is known.
+        self._key = ""  # The key of the owner's first claim, once known.
         self._renew_at = 0.0
 
     async def acquire(self, seconds: float, wait_until: float) -> int | None:
-        """Return the token once the owner holds the lock for `seconds`, or None if it does not in time."""
+        """Acquire the lock with a TTL of `seconds`, and return the fencing token, or None on timeout."""
         while True:
             try:
                 claim, ahead, revision = await self._find_place(wait_until)
@@ -146,7 +146,7 @@ class _Waiter:
                 else:
                     await self._stand_in_line(claim, ahead, revision, wait_until)
             except NotDoneError:
-                # While it may wait, a caller also waits for the cluster to come back.
+                # Until its wait time is over, the caller also waits out a cluster outage.
                 if time.monotonic() >= wait_until or self.caller.ending.done():
                     raise
                 await asyncio.sleep(_PAUSE_SECONDS)
@@ -179,7 +179,7 @@ class _Waiter:
         return _Place(claim, found.items[1] if found.items[1:] else None, found.revision)
 
     async def _take(self, claim: Item | None, seconds: float) -> int:
-        """Take a lock that was free, or whose first claim is the owner's. Return the token, or 0 after a race."""
+        """Acquire a lock that is free, or whose first claim is the owner's. Return the token, or 0 on a lost race."""
         if claim is None:
             is_held = await self._append(seconds)
         else:
@@ -192,14 +192,14 @@ class _Waiter:
         return token
 
     async def _seconds_given(self, claim: Item) -> float:
-        """Return what is left of a time that another command has given the claim. The owner may count on it."""
+        """Return the remainder of a TTL that another command set on the claim. The owner may rely on it."""
         if self.written is not None and self.written.revision == claim.revision:
             return 0.0
         (found,) = await self._store.read(self.caller, [claim.key])
         return min(found.ttl or 0.0, limits.TIME_SECONDS)
 
     async def _stand_in_line(self, claim: Item | None, ahead: Item, revision: int, wait_until: float) -> None:
-        """Take one step as a waiter: make a claim, or renew it if that is due and wait for the one before it to go."""
+        """Take one step as a waiter: append a claim, or renew it if due and wait for its predecessor's removal."""
         if claim is None:
             await self._append(_WAITING_SECONDS)
             self._renew_at = time.monotonic() + _RENEWAL_SECONDS
@@ -211,7 +211,7 @@ class _Waiter:
         await self._await_removal(ahead, revision, min(wait_until, self._renew_at))
 
     async def _append(self, seconds: float) -> bool:
-        """Make a claim, and return whether it is first."""
+        """Append a claim, and return whether it is first in the queue."""
         append = Expiring(Append(self._prefix, self._owner), seconds)
         branch = await self._store.transact(self.caller, Transaction((), (append, Range(self._prefix, limit=1)), ()))
         key = appended_key(self._prefix, branch.revision)
@@ -220,7 +220,7 @@ class _Waiter:
         return expect(branch.results[1], Found).items[0].key == key
 
     async def _write_again(self, claim: Item, seconds: float) -> bool:
-        """Give a claim this time, and return True, unless it has been written or removed since it was read."""
+        """Set a claim's TTL. Return False if the claim has been written or deleted since it was read."""
         renewal = Expiring(Put(claim.key, claim.value), seconds)
         branch = await self._store.transact(self.caller, _unless_changed(claim, renewal))
         if branch.succeeded:
@@ -228,7 +228,7 @@ class _Waiter:
         return branch.succeeded
 
     async def _drop_duplicate(self, claim: Item | None) -> None:
-        """Remove this command's claim if the owner has an earlier one, because it has sent LOCK twice at once."""
+        """Delete this command's claim if the owner has an earlier one from a concurrent LOCK."""
         if claim is not None and self.written is not None and claim.key != self.written.key:
             await self._store.execute(self.caller, CompareAndSet(self.written.key, self.written.revision, None))
             self.written = None
@@ -239,7 +239,7 @@ class _Waiter:
         await asyncio.wait([watching, self.caller.ending], return_when=asyncio.FIRST_COMPLETED)
         self.caller = self.caller.anew()
         if watching.done():
-            watching.result()  # Raises what the watch has raised.
+            watching.result()  # Re-raises the watch's exception.
         watching.cancel()
         if self.caller.ending.done():
             raise NotDoneError("stopped waiting for the lock: the gateway is closing this connection")
@@ -250,7 +250,7 @@ def _unless_changed(claim: Item, operation: Operation) -> Transaction:
 
 
 def _claim_of(owner: bytes, queue: Found) -> Item | None:
-    """Return the owner's first claim. One that belongs to a session is a Python client's, whatever its value."""
+    """Return the owner's first claim. A claim with a session belongs to a Python client, whatever its value."""
     return next((claim for claim in queue.items if claim.value == owner and not claim.session), None)
 
 

@@ -1,7 +1,7 @@
-"""Watch the store for messages, and hand them to this gateway's subscribers.
+"""Watch the store for pub/sub messages, and deliver them to this gateway's subscribers.
 
-A message is a key that its transaction writes and removes, so it stays only in the store's history. A gateway has one
-watch, while it has subscribers. The watch outlasts the loss of a leader or of Redis with no message missing.
+A message is a key that one transaction writes and deletes, so it exists only in the store's history. A gateway runs one
+watch while it has subscribers. The watch survives the loss of a leader or of Redis without missing a message.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ class Subscriber(Protocol):
         """Send a message to the client."""
 
     def miss_messages(self) -> None:
-        """Let the client know that messages are missing."""
+        """Notify the client that messages were lost."""
 
 
 class MessageWatch:
@@ -48,15 +48,15 @@ class MessageWatch:
 
     @property
     def subscription_count(self) -> int:
-        """How many subscriptions all connections have."""
+        """The total number of subscriptions across all connections."""
         return sum(map(len, self._subscribers.values()))
 
     async def present_revision(self, caller: Caller) -> int:
-        """Return a revision that every later message exceeds."""
+        """Return the current revision. Every later message has a higher one."""
         return (await self._store.page(caller, Range(MESSAGES, limit=0))).revision
 
     def add(self, subscriber: Subscriber, topic: Topic, revision: int) -> None:
-        """Deliver the messages after this revision."""
+        """Subscribe to a topic's messages after this revision."""
         if topic.is_pattern and topic not in self._patterns:
             self._patterns[topic] = Glob(topic.name)
         self._subscribers.setdefault(topic, {}).setdefault(subscriber, revision)
@@ -64,7 +64,7 @@ class MessageWatch:
             self._watching = asyncio.create_task(self._watch(revision + 1))
 
     def remove(self, subscriber: Subscriber, topic: Topic) -> None:
-        """Undo add()."""
+        """Cancel a subscription."""
         del self._subscribers[topic][subscriber]
         if not self._subscribers[topic]:
             del self._subscribers[topic]
@@ -74,7 +74,7 @@ class MessageWatch:
             self._watching = None
 
     def receiver_count(self, channel: bytes) -> int:
-        """Return how many subscriptions at this gateway a message on the channel has."""
+        """Return the number of subscriptions at this gateway that match the channel."""
         return sum(len(self._subscribers[topic]) for topic in self._topics_of(channel))
 
     def _topics_of(self, channel: bytes) -> list[Topic]:

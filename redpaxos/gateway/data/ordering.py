@@ -1,7 +1,7 @@
-"""Keep a write whose outcome is unknown from being executed after a later write.
+"""Prevent a write whose outcome is unknown from being executed after a later write.
 
-Each write tells the cluster the session's first unanswered operation, and the cluster executes none below that. So a
-later write rules out an abandoned one, provided that all writes before the abandoned one have ended too.
+Each write carries the number of the session's first unanswered operation, and the cluster executes no operation below
+it. A later write therefore rules out an abandoned one, provided that all writes before that one have completed too.
 """
 
 import asyncio
@@ -19,11 +19,11 @@ class OrderedStore(LoopStore):
 
     def __init__(self, client: Client) -> None:
         super().__init__(client)
-        self._in_flight: dict[asyncio.Future[None], None] = {}  # The end of each write, oldest first.
+        self._in_flight: dict[asyncio.Future[None], None] = {}  # One future for each write, oldest first.
         self._awaited: set[asyncio.Future[None]] = set()
 
     async def execute(self, caller: Caller, command: KeyValueCommand) -> KeyValueResult:
-        """Have a command executed, and return its result. Raises the error of any other outcome."""
+        """Execute a command and return its result. Any other outcome raises its error."""
         while self._awaited:
             await asyncio.wait([next(iter(self._awaited))], timeout=caller.seconds_left())
         end: asyncio.Future[None] = self._loop.create_future()

@@ -16,7 +16,7 @@ _LIFETIME_SECONDS = 60.0
 
 
 class Owners:
-    """The indexes of the locks whose queues were joined recently."""
+    """The owner indexes of the locks that recently had waiters."""
 
     def __init__(self, store: LoopStore) -> None:
         self._store = store
@@ -36,14 +36,14 @@ class Owners:
         return list(index.keys_by_owner.get(owner, ()))
 
     def forget(self, prefix: str, owner: bytes, key: str) -> None:
-        """Note that a claim has been removed."""
+        """Remove a deleted claim from the index."""
         index = self._by_prefix.get(prefix)
         if index is not None and key in index.keys_by_owner.get(owner, ()):
             index.keys_by_owner[owner].remove(key)
 
 
 class _Index:
-    """The claims to one lock."""
+    """The claims on one lock, by owner."""
 
     def __init__(self, store: LoopStore, prefix: str) -> None:
         self.keys_by_owner: dict[bytes, list[str]] = {}
@@ -54,7 +54,7 @@ class _Index:
         self._reading = asyncio.Lock()
 
     async def catch_up(self, caller: Caller, revision: int) -> None:
-        """Add the claims up to this revision. One read serves all callers that have waited for it."""
+        """Index the claims up to this revision. One read serves all waiting callers."""
         async with self._reading:
             while self._revision < revision:
                 page = await self._store.page(caller, Range(self._prefix, after=self._last_key))

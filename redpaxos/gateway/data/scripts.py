@@ -1,4 +1,4 @@
-"""Find scripts by their SHA-1. A gateway remembers those that it has seen last, and the store has the loaded ones."""
+"""Look up scripts by SHA-1. Each gateway caches recent scripts, and the store holds those from SCRIPT LOAD."""
 
 import asyncio
 import hashlib
@@ -19,7 +19,7 @@ from redpaxos.kv import Expiring, Put
 _SHA_LENGTH = 40
 _OVERHEAD_BYTES = 200
 _RENEWAL_SECONDS = 30 * 60.0
-"""How often a gateway checks a script that is in use, and the age at which it renews the stored one."""
+"""How often a gateway checks a script that is in use, and the age at which it renews the stored copy."""
 _RETRY_SECONDS = 10.0
 
 
@@ -27,16 +27,16 @@ _RETRY_SECONDS = 10.0
 class _Script:
     text: bytes
     is_loaded: bool = False  # Whether it is known to come from SCRIPT LOAD, at any gateway.
-    renew_at: float = 0.0  # By the monotonic clock.
+    renew_at: float = 0.0  # Monotonic time.
 
 
 class Scripts:
-    """The scripts of one gateway."""
+    """The script cache of one gateway."""
 
     def __init__(self, store: LoopStore, embedded_redis: EmbeddedRedis) -> None:
         self._store = store
         self._embedded_redis = embedded_redis
-        self._by_sha: OrderedDict[bytes, _Script] = OrderedDict()  # The script that was used last comes last.
+        self._by_sha: OrderedDict[bytes, _Script] = OrderedDict()  # The most recently used script is last.
         self._size_bytes = 0
         self._renewals: set[asyncio.Task[None]] = set()
 
@@ -46,7 +46,7 @@ class Scripts:
             renewal.cancel()
 
     async def load(self, caller: Caller, script: bytes) -> bytes:
-        """Keep a script for all gateways if it compiles, and return the reply to SCRIPT LOAD."""
+        """Store a script for all gateways if it compiles, and return the reply to SCRIPT LOAD."""
         computation = Computation([Instruction([b"SCRIPT", b"LOAD", script], [])], {}, caller.protocol)
         (reply,) = (await self._embedded_redis.compute(computation, caller.deadline)).replies
         if reply.startswith(b"-"):
@@ -57,8 +57,8 @@ class Scripts:
         try:
             await self._save(caller, sha, known)
         except RejectedError as error:
-            # A library loads the script that releases its lock, which has to work in a full store too. This gateway
-            # knows the script now, and any other answers NOSCRIPT, so that the library loads it there.
+            # A library loads the script that releases its lock, which must work in a full store too. This gateway has
+            # cached the script, and any other replies NOSCRIPT, so the library loads it there.
             if not is_over_quota(error):
                 raise
         return reply
@@ -67,10 +67,10 @@ class Scripts:
         """Return the script with this SHA-1, or None if neither this gateway nor the store has it."""
         sha = sha.lower()
         if sha not in self._by_sha and len(sha) == _SHA_LENGTH and sha.isalnum():
-            # The script may be a release, which runs even after its connection has closed.
+            # The script may release a lock, so it must run even after its connection has closed.
             (found,) = await self._store.read(caller.detached(), [SCRIPTS + sha.decode()])
             for item in found.items:
-                self.remember(item.value)  # Under its own SHA-1, so a key with other text is never run in its place.
+                self.remember(item.value)  # Cached under its real SHA-1, so a tampered key is never run instead.
         if sha not in self._by_sha:
             return None
         self._by_sha.move_to_end(sha)
@@ -83,7 +83,7 @@ class Scripts:
         return known.text
 
     def remember(self, script: bytes) -> bytes:
-        """Keep a script in this gateway, and return its SHA-1."""
+        """Cache a script in this gateway, and return its SHA-1."""
         sha = sha_of(script)
         if sha not in self._by_sha:
             self._by_sha[sha] = _Script(script)
@@ -94,11 +94,11 @@ class Scripts:
         return sha
 
     def remembers(self, sha: bytes) -> bool:
-        """Return whether this gateway has the script, without asking the store."""
+        """Return whether the script is in this gateway's cache."""
         return sha.lower() in self._by_sha
 
     async def _renew(self, sha: bytes, script: _Script) -> None:
-        """Give a loaded script its whole time again, unless another gateway just has. No command waits for this."""
+        """Renew a loaded script's TTL in the background, unless another gateway has just done so."""
         caller = Caller.of_gateway()
         try:
             (found,) = await self._store.read(caller, [SCRIPTS + sha.decode()])

@@ -1,6 +1,6 @@
 """The cluster's key-value store, for the gateway's event loop.
 
-No caller blocks, so a thousand commands may wait at once. Over Redis the client runs on the same loop, and over any
+No call blocks, so thousands of commands can be in flight. Over Redis the client runs on the same loop, and over any
 other transport on a thread of its own.
 """
 
@@ -25,14 +25,14 @@ from redpaxos.rpc.sessions import PendingOperation
 T = TypeVar("T")
 
 _WRITE_SECONDS = 0.25
-"""No write begins with less time than this, because an outcome that is unknown is worse than one that is not done."""
+"""No write starts with less time left than this, because an unknown outcome is worse than a definite failure."""
 
 
 class LoopStore:
-    """The store of one client. Every read is linearizable."""
+    """An async view of one client's key-value store. Every read is linearizable."""
 
     def __init__(self, client: Client) -> None:
-        self.is_cut_off = False  # Set after several failed probes, and cleared by any answer.
+        self.is_cut_off = False  # Set after several failed probes, and cleared by any response.
         self.answer_count = 0
         self._kv = client.kv
         self._session = client.kv.session
@@ -47,18 +47,18 @@ class LoopStore:
             raise NotDoneError("this gateway gets no answer from the cluster: use another, or see redpaxos status")
 
     async def require_release(self, caller: Caller) -> None:
-        """Return once the cluster supports the gateway. Raises RejectedError if it runs as an older release."""
+        """Check that the cluster supports the gateway. Raises RejectedError if the cluster version is too old."""
         if self._kv.release < KEEP_RELEASE:
             await self._run(self._engine.leaders.require_release, KEEP_RELEASE, "the gateway", caller.seconds_left())
 
     async def execute(self, caller: Caller, command: KeyValueCommand) -> KeyValueResult:
-        """Have a command executed, and return its result. Raises the error of any other outcome."""
+        """Execute a command and return its result. Any other outcome raises its error."""
         await self.require_release(caller)
         seconds = caller.seconds_left(least=_WRITE_SECONDS)
         pending = PendingOperation(KEY_VALUE, encode_query(command), decode_answer, timeout=seconds)
         result: asyncio.Future[KeyValueResult] = self._future_of(pending.reply)
         self._session.submit(pending)
-        # The command may wait for a leader. If the connection closes meanwhile, it is not sent any more.
+        # The command may wait for a leader. If the connection closes meanwhile, it is withdrawn.
         withdraw = partial(self._withdraw, pending)
         caller.gone.add_done_callback(withdraw)
         try:
@@ -69,11 +69,11 @@ class LoopStore:
         return answer
 
     async def transact(self, caller: Caller, transaction: Transaction) -> Branch:
-        """Have a transaction executed, as execute() does."""
+        """Execute a transaction, like execute()."""
         return expect(await self.execute(caller, transaction), Branch)
 
     async def read(self, caller: Caller, keys: Sequence[str]) -> list[TimeLeft]:
-        """Return these keys with their times, all as of one moment."""
+        """Read these keys and their TTLs atomically."""
         if len(keys) == 1:
             return [expect(await self._ask(caller, GetTtl(keys[0])), TimeLeft)]
         try:
@@ -87,7 +87,7 @@ class LoopStore:
         return expect(await self._ask(caller, question), Found)
 
     async def may_have_changed(self, caller: Caller, key: str, revision: int) -> bool:
-        """Return whether a key has changed after this revision, or the store's history can no longer tell."""
+        """Return whether a key has changed after this revision; also True if that history has been compacted."""
         position = Changes(key, revision + 1)
         while True:
             page = expect(await self._ask(caller, position), Changed)
@@ -95,7 +95,7 @@ class LoopStore:
                 return True
             if not page.changes:
                 return False
-            position = Changes(key, page.next_revision, page.next_skip)  # The changes were those of longer keys.
+            position = Changes(key, page.next_revision, page.next_skip)  # These changes were to longer keys.
 
     async def value_written_at(self, caller: Caller, prefix: str, revision: int) -> bytes | None:
         """Return the first value that this revision wrote under a prefix; None if the store's history has none."""
@@ -103,7 +103,7 @@ class LoopStore:
         return next((change.value for change in page.changes if change.revision == revision), None)
 
     async def changes(self, position: Changes) -> Changed:
-        """Wait for the next changes, for however long the cluster is down. The page may be empty."""
+        """Wait for the next changes, throughout any cluster outage. The page may be empty."""
         body = await self._run(self._engine.reads.watch, KEY_VALUE, encode_query(position), "", FOREVER_SECONDS)
         assert body is not None
         return expect(decode_answer(body), Changed)
@@ -113,7 +113,7 @@ class LoopStore:
         await self._run(partial(await_change, only_removal=True), self._engine, key, revision, seconds)
 
     def claims_prefix(self, lock: str) -> str:
-        """Return what the claims to a lock begin with. Raises RejectedError if no lock can have the name."""
+        """Return the key prefix of a lock's claims. Raises RejectedError if the lock name is invalid."""
         return ClaimQueue(self._kv, lock, holder="port").line.prefix
 
     async def _ask(self, caller: Caller, question: GetTtl | Range | Changes) -> KeyValueResult:
@@ -128,7 +128,7 @@ class LoopStore:
         self.is_cut_off = False
 
     async def _run(self, work: Callable[..., Work[T]], *arguments: Any) -> T:
-        """Run a coroutine function of the client's engine, in the client's next pass."""
+        """Run a coroutine function of the client's engine in its next loop iteration."""
         task: Reply[T] = Reply()
         result = self._future_of(task)
         self._thread.start(task, work, *arguments)
@@ -139,13 +139,13 @@ class LoopStore:
             raise
 
     def _future_of(self, reply: Reply[T]) -> asyncio.Future[T]:
-        """Return a future that gets the outcome of a reply which has not been handed to the client yet."""
+        """Return a future for a reply's outcome. Call this before passing the reply to the client."""
         future: asyncio.Future[T] = self._loop.create_future()
         reply.wakers[partial(self._pass_on, reply, future)] = None
         return future
 
     def _pass_on(self, reply: Reply[T], future: asyncio.Future[T]) -> None:
-        """Give a future the outcome of a reply, from any thread."""
+        """Resolve a future with a reply's outcome. Safe to call from any thread."""
         if threading.get_ident() == self._loop_thread_id:
             _settle(future, reply)
         else:

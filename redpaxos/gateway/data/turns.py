@@ -1,7 +1,7 @@
-"""Let one transaction at a time write a key.
+"""Per-key FIFO locks that let one transaction at a time write a key.
 
-This is for speed alone: of the commands that write on the same guess, all but one would fail. A command that changes
-nothing takes no turn, and those that have lost a race leave the queue together. So neither delays a lock's holder.
+This is only an optimization: of the commands that write based on the same guess, all but one would fail. Commands that
+change nothing do not queue, and the losers of a race leave the queue together, so neither delays a lock's holder.
 """
 
 import asyncio
@@ -10,20 +10,20 @@ from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
 TurnQueues: TypeAlias = "dict[str, dict[Turn, None]]"
-"""The turns at each key, in order."""
+"""The FIFO queue of each key."""
 
 
 class Turn:
-    """One transaction's turn at its keys. It queues at all of them at once, so no two wait for each other."""
+    """One transaction's lock on its keys. It joins all their queues atomically, so deadlock is impossible."""
 
     def __init__(self, queues: TurnQueues) -> None:
-        self.is_taken = False  # From take() until it leaves.
+        self.is_taken = False  # True from take() until it leaves the queues.
         self._queues = queues
         self._keys: Sequence[str] = ()
         self._waiting: tuple[asyncio.Future[None], Callable[[], bool]] | None = None
 
     def take(self, keys: Sequence[str]) -> bool:
-        """Queue at these keys, and return whether no turn is ahead."""
+        """Join the queues of these keys, and return whether all of them were empty."""
         is_first = self._queues.keys().isdisjoint(keys)
         self.is_taken = True
         self._keys = keys
@@ -32,21 +32,21 @@ class Turn:
         return is_first
 
     async def wait(self, deadline: float, gives_way: Callable[[], bool]) -> None:
-        """Wait for the turns ahead, at most until the deadline. Leave at once if `gives_way()` holds after them."""
+        """Wait until first in every queue, or until the deadline. Once first, leave if `gives_way()` is true."""
         woken = asyncio.get_running_loop().create_future()
         self._waiting = (woken, gives_way)
         await asyncio.wait([woken], timeout=deadline - time.monotonic())
         self._waiting = None
 
     def leave(self) -> None:
-        """Let the next transactions go on; idempotent."""
+        """Leave the queues and wake the next transactions. Idempotent."""
         freed = list(self._dequeue())
         while freed:
             if queue := self._queues.get(freed.pop()):
                 freed += next(iter(queue)).wake()
 
     def wake(self) -> Sequence[str]:
-        """End the wait if no turn is ahead. Return the keys that this turn has left by giving way."""
+        """Wake the waiter if it is first in every queue. Return the keys that it released by giving way."""
         if self._waiting is None or not self._is_first():
             return ()
         woken, gives_way = self._waiting

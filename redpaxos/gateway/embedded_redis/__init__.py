@@ -1,7 +1,7 @@
 """The embedded Redis: a private, empty Redis or Valkey that computes what a command does to given keys.
 
-It keeps nothing from one computation to the next, and nothing is committed before it has answered. So it can be killed
-and replaced at any time.
+It keeps no state between computations, and nothing is committed before it replies, so it can be killed and replaced at
+any time.
 
     batches      sends computations in batches, and replaces a server that fails
     computation  one computation: loads the keys, passes the commands on, and reads the keys back

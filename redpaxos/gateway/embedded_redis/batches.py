@@ -1,8 +1,7 @@
 """Send computations to the embedded Redis in batches, and replace a server that fails.
 
-A computation goes at once if the server is idle. Those that come meanwhile form the next batch. A server that hangs or
-crashes does not say over what, so each computation of its batch then runs again *alone*. One that fails alone is
-refused.
+A computation is sent immediately if the server is idle; otherwise it joins the next batch. If the server hangs or
+crashes, the culprit is unknown, so each computation of the batch is retried alone. One that fails alone is rejected.
 """
 
 import asyncio
@@ -23,11 +22,11 @@ _log = logging.getLogger("redpaxos.gateway")
 _BATCH_COUNT = 64
 _BATCH_BYTES = 64 * 1024
 _COMPILED_COUNT = 500
-"""Redis 7 keeps every script that it has run, so it is told to forget them after so many, or after so many bytes."""
+"""Redis 7 caches every script that it has run, so the cache is flushed after this many scripts, or _COMPILED_BYTES."""
 _COMPILED_BYTES = 8 * 1024 * 1024
 _RESTART_SECONDS = 1.0
 _LOOK_SECONDS = 0.02
-"""While there is work, one timer looks at its times so often. Timers for each computation would slow a command down."""
+"""The interval of the watchdog timer while there is work. A timer for each computation would slow commands down."""
 _FORGET_SCRIPTS = resp.word_list([b"SCRIPT", b"FLUSH"])
 
 
@@ -38,11 +37,11 @@ class _Job:
     deadline: float
     is_grouped: bool
     runs_alone: bool = False
-    outputs: slice | None = None  # Its place among the outputs of its batch.
+    outputs: slice | None = None  # Its range within the outputs of its batch.
 
 
 class EmbeddedRedis:
-    """The embedded Redis of one gateway, through all its replacements."""
+    """One gateway's embedded Redis, across restarts of the server process."""
 
     def __init__(self, program: str, counts: GatewayCounts) -> None:
         self._program = program
@@ -50,11 +49,11 @@ class EmbeddedRedis:
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[_Job] = deque()
         self._batch: list[_Job] = []  # Empty while the server is idle.
-        self._sent_at = 0.0  # Of the batch.
-        self._watchdog: asyncio.TimerHandle | None = None  # None if the last look has found no work.
+        self._sent_at = 0.0  # When the batch was sent.
+        self._watchdog: asyncio.TimerHandle | None = None  # None if the last check found no work.
         self._replacing: asyncio.Task[None] | None = None
         self._process: EmbeddedRedisProcess | None = None  # None while it is being replaced.
-        # What the present process has been told:
+        # The state of the current process:
         self._protocol = 2
         self._compiled: set[bytes] = set()
         self._compiled_bytes = 0
@@ -75,7 +74,7 @@ class EmbeddedRedis:
         self._send_batch()
 
     def close(self) -> None:
-        """End the server for good."""
+        """Stop the server permanently."""
         if self._replacing is not None:
             self._replacing.cancel()
         if self._watchdog is not None:
@@ -83,31 +82,31 @@ class EmbeddedRedis:
         self._end_process()
 
     async def compute(self, computation: Computation, deadline: float) -> Computed:
-        """Return a computation's result. Raises RefusalError if it has none, and NotDoneError at the deadline."""
+        """Return a computation's result. Raises RefusalError if it fails, and NotDoneError at the deadline."""
         result = self.submit(computation, deadline, is_grouped=False)
         self.flush()
         return await result
 
     def submit(self, computation: Computation, deadline: float, *, is_grouped: bool) -> asyncio.Future[Computed]:
-        """Queue a computation for flush(), and return the future of what compute() returns.
+        """Queue a computation for flush(), and return a future of its result.
 
-        If the server fails, a grouped one ends with a plain RejectedError, and its connection retries one command at a
-        time. Otherwise a pipeline of endless scripts would run ahead of all other connections.
+        If the server fails, a grouped computation fails with a plain RejectedError, and its connection retries one
+        command at a time. Otherwise a pipeline of endless scripts would run ahead of all other connections.
         """
         job = _Job(computation, self._loop.create_future(), deadline, is_grouped)
         self._waiting.append(job)
         return job.result
 
     def flush(self) -> None:
-        """Begin the queued computations."""
+        """Start the queued computations."""
         self._send_batch()
         if self._watchdog is None:
             self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, time.monotonic())
 
     def _look_at_times(self, former_look_at: float) -> None:
-        """Replace a server that takes too long, and end the computations whose deadline is before the next look."""
+        """Restart a server that takes too long, and fail the computations that are due before the next check."""
         now = time.monotonic()
-        # By the former look, since which the loop has read its sockets. So a pause of the gateway stops no script.
+        # Use the previous check's time: the loop has read its sockets since, so a gateway pause aborts no script.
         if self._batch and former_look_at - self._sent_at > limits.SCRIPT_SECONDS:
             self._replace(f"it ran for more than {limits.SCRIPT_SECONDS} s")
         jobs = [job for job in (*self._batch, *self._waiting) if not job.result.done()]
@@ -118,7 +117,7 @@ class EmbeddedRedis:
         self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, now) if has_work else None
 
     def _send_batch(self) -> None:
-        """Send the first computations that wait, if the server is idle."""
+        """Send the next batch, if the server is idle."""
         if self._batch or self._process is None:
             return
         commands: list[bytes] = []
@@ -126,7 +125,7 @@ class EmbeddedRedis:
         while self._waiting and len(self._batch) < _BATCH_COUNT and size_bytes < _BATCH_BYTES:
             job = self._waiting.popleft()
             if job.result.done():
-                continue  # Its time is over.
+                continue  # It has timed out.
             commands += self._preface_for(job.computation)
             request = job.computation.request()
             job.outputs = slice(len(commands), len(commands) + len(request))
@@ -156,7 +155,7 @@ class EmbeddedRedis:
         return commands
 
     def _take_answer(self, outputs: list[bytes], sections: list[Section]) -> None:
-        """Give each computation of the batch its result, and send the next batch."""
+        """Resolve each computation of the batch, and send the next batch."""
         for number, job in enumerate(self._batch):
             assert job.outputs is not None
             loading, running = sections[SECTION_COUNT * number : SECTION_COUNT * (number + 1)]
@@ -174,7 +173,7 @@ class EmbeddedRedis:
         self._send_batch()
 
     def _queue_batch_again(self) -> None:
-        """End the batch. Its computations that have no result are the next to be sent."""
+        """Finish the batch, and requeue its unresolved computations at the front."""
         self._waiting.extendleft(job for job in reversed(self._batch) if not job.result.done())
         self._batch = []
 
@@ -209,6 +208,6 @@ class EmbeddedRedis:
 
 
 def _fail(job: _Job, error: RejectedError | NotDoneError) -> None:
-    """End a job with this error, unless it has ended."""
+    """Fail a job with this error, unless it is already done."""
     if not job.result.done():
         job.result.set_exception(error)

@@ -1,7 +1,7 @@
-"""One computation: load the keys into the embedded Redis, pass the commands on, read the keys back, and remove them.
+"""One computation: load the keys into the embedded Redis, run the commands, read the keys back, and delete them.
 
-The server's keyspace events tell which keys the commands have changed, and whether they have set a key's time. The
-time that is read back cannot tell that, because it runs on while the commands do.
+The server's keyspace events show which keys the commands changed, and whether they set a key's TTL. The TTL that is
+read back cannot show that, because it counts down while the commands run.
 """
 
 import math
@@ -17,9 +17,9 @@ from redpaxos.gateway.embedded_redis.process import MARK_CHANNEL, SCRIPT_USER, S
 from redpaxos.gateway.refusals import RefusalError, shown
 
 SECTION_COUNT = 2
-"""The events of the loading, and then those of the commands."""
+"""One section for the events of loading the keys, and one for those of the commands."""
 
-# The reply has for each key its type, its milliseconds, its date, the number of its words, and those words.
+# For each key, the reply has its type, its TTL in milliseconds, its expiry time, a word count, and those words.
 _READ_BACK = b"""
 local found = {}
 for _, key in ipairs(KEYS) do
@@ -49,11 +49,11 @@ _EXPIRED = _EVENT + b"expired"
 _LONGEST_GRACE_MILLISECONDS = 1000
 _SCANS = (b"HSCAN", b"SSCAN", b"ZSCAN")
 _WHOLE = [b"COUNT", b"%d" % (100 * limits.ELEMENT_COUNT)]
-"""Makes a scan end in one call. A cursor would mean nothing to the next computation."""
+"""Makes a scan finish in one call. A cursor would be meaningless to the next computation."""
 _BEFORE_WILDCARD = re.compile(rb"(?=[*?\[\]\\])")
 _CONTROL_BLANK = re.compile(rb"[\t-\r]")
 _SPACE = b"[^\x01-\x1f!-\x7f\x80-\xff]"
-"""An ACL's pattern has no blanks. This matches a space, and the zero byte, which no key has."""
+"""ACL patterns cannot contain whitespace. This matches a space, and the zero byte, which no key contains."""
 # The ACL's log has every denial, even one that the script has caught. Equal denials share an entry, so the two
 # probes cannot hide a third.
 _READ_DENIAL = resp.word_list([b"ACL", b"LOG", b"3"])
@@ -70,11 +70,11 @@ _GROWING = (b"APPEND", b"SETRANGE")
 _LIMIT_STRINGS = resp.word_list([b"CONFIG", b"SET", b"proto-max-bulk-len", b"%d" % limits.READ_BYTES])
 _RESTORE_STRING_LIMIT = resp.word_list([b"CONFIG", b"SET", b"proto-max-bulk-len", b"512mb"])
 _DATE_TOLERANCE_MILLISECONDS = 1000
-"""A key's date is ignored if it is further from the store's expiry: a clock has been set, or has stood still."""
+"""A key's absolute expiry is ignored if it differs from the store's by more than this: a clock has jumped or paused."""
 
 
 class Instruction(NamedTuple):
-    """A command for the embedded Redis, with its name in capitals."""
+    """A command for the embedded Redis, with its name in upper case."""
 
     words: list[bytes]
     keys: list[bytes]
@@ -84,17 +84,17 @@ class Loaded(NamedTuple):
     """A key that exists before the commands."""
 
     value: bytes
-    ends_at: float  # By the monotonic clock; infinity if the key has no time.
-    date: int = 0  # That of the KeyWrite which has set the time, if it is known.
+    ends_at: float  # Monotonic time; infinity if the key has no TTL.
+    date: int = 0  # The `date` of the KeyWrite that set the TTL, if known.
 
 
 class KeyWrite(NamedTuple):
-    """What becomes of a key that the commands have changed."""
+    """The new state of a key that the commands changed."""
 
     name: bytes
     value: bytes | None  # None removes the key.
-    seconds: float | None  # Its new time, or infinity for none. With None it keeps its time.
-    date: int = 0  # When a new time ends, in Unix milliseconds. The store keeps only the duration.
+    seconds: float | None  # The new TTL, or infinity for none. None keeps the current TTL.
+    date: int = 0  # When a new TTL expires, in Unix milliseconds. The store keeps only the duration.
 
 
 class Computed(NamedTuple):
@@ -106,7 +106,7 @@ class Computed(NamedTuple):
 
 
 class IrregularError(Exception):
-    """The embedded Redis has answered what it never should, so it may have kept something of this computation."""
+    """The embedded Redis sent an unexpected reply, so it may have retained state from this computation."""
 
 
 class Computation:
@@ -114,14 +114,14 @@ class Computation:
 
     def __init__(self, instructions: list[Instruction], loaded: dict[bytes, Loaded], protocol: int) -> None:
         self.protocol = protocol
-        # What the embedded Redis compiles, to run it or for SCRIPT LOAD.
+        # The scripts that the embedded Redis compiles, for EVAL or SCRIPT LOAD.
         self.scripts = [words[1] for words, _ in instructions if words[0] in SCRIPT_COMMANDS]
         self.scripts += [words[2] for words, _ in instructions if words[0] == b"SCRIPT"]
         self._keys = list(dict.fromkeys(key for instruction in instructions for key in instruction.keys))
         self._ends = {name: key.ends_at for name, key in loaded.items() if key.ends_at < math.inf}
         self._loads = [_load_command(name, key.value) for name, key in loaded.items()]
         self._commands = [_MARK]
-        self._places: list[int] = []  # Of the instructions among the commands.
+        self._places: list[int] = []  # The indexes of the instructions among the commands.
         self._script_places: list[int] = []
         self._dates: dict[bytes, int] = {}
         for instruction in instructions:
@@ -129,10 +129,10 @@ class Computation:
             if self._ends and _uses_dates(instruction.words):
                 self._dates |= {name: loaded[name].date for name in instruction.keys if name in self._ends}
         self._commands.append(resp.word_list([b"EVAL", _READ_BACK, b"%d" % len(self._keys), *self._keys, MARK_CHANNEL]))
-        # Only the store ends keys. So a key whose time is over is loaded with this much, to outlast the computation.
+        # Only the store expires keys. An overdue key is loaded with this TTL, so that it outlasts the computation.
         self._grace_milliseconds = 1
-        self._milliseconds: dict[bytes, int] = {}  # The times with which the keys were loaded last.
-        self._sent_at = 0.0  # By the date, which the embedded Redis's times follow.
+        self._milliseconds: dict[bytes, int] = {}  # The TTLs with which the keys were last loaded.
+        self._sent_at = 0.0  # Wall-clock time, on which the embedded Redis bases its TTLs.
 
     def request(self) -> list[bytes]:
         """Return the commands to send now. result() takes the output of each."""
@@ -145,9 +145,9 @@ class Computation:
         return self._loads + times + self._commands
 
     def result(self, outputs: list[bytes], loading: Section, running: Section) -> Computed | None:
-        """Return the result, or None if the request has to be sent again, for example because a loaded key expired.
+        """Return the result, or None if the request must be resent, for example because a loaded key expired.
 
-        Raises RefusalError if the result must not be committed, and IrregularError.
+        Raises RefusalError if the result must not be committed, and IrregularError if the output is unexpected.
         """
         first = len(outputs) - len(self._commands)
         places = [first + place for place in self._places]
@@ -161,7 +161,7 @@ class Computation:
             if denial != _NO_DENIAL and _has_only_caught_probes(reply, denial):
                 continue
             if denial != _NO_DENIAL and _CLEAR_DENIALS not in self._loads:
-                # It may be an earlier computation's. Denials are rare, so only a retry pays for clearing the log.
+                # The denial may be from an earlier computation. Denials are rare, so only a retry clears the log.
                 self._loads.append(_CLEAR_DENIALS)
                 return None
             _require_whole_script(reply, denial)
@@ -186,7 +186,7 @@ class Computation:
         self._commands += [resp.word_list(_as_whole_scan(words) if words[0] in _SCANS else words), *after]
 
     def _expiry_command(self, name: bytes) -> bytes:
-        """Return the command that gives a loaded key its time: by its exact date, if a command may look at that."""
+        """Return the command that sets a loaded key's expiry: as an absolute time if a command may depend on that."""
         left = self._milliseconds[name]
         until_date = self._dates.get(name, 0) - math.ceil(self._sent_at * 1000)
         if until_date > self._grace_milliseconds and abs(until_date - left) <= _DATE_TOLERANCE_MILLISECONDS:
@@ -195,12 +195,12 @@ class Computation:
         return resp.word_list([b"PEXPIRE", name, b"%d" % left])
 
     def _has_lost_key(self, loading: Section, running: Section) -> bool:
-        """Return whether the time with which a key was loaded has run out. If so, give the keys longer next time."""
+        """Return whether a loaded key has expired. If so, extend the grace period for the retry."""
         if not self._milliseconds:
             return False
         passed_milliseconds = (time.time() - self._sent_at) * 1000 + 1
         last_events = {key: channel for channel, key in loading}
-        # Valkey has the same event for a command that gives a key a time in the past, so the clock has to agree.
+        # Valkey emits the same event when a command sets an expiry in the past, so check the clock too.
         has_lost = any(
             last_events.get(name) != _TIME_SET or ((_EXPIRED, name) in running and left <= passed_milliseconds)
             for name, left in self._milliseconds.items()
@@ -210,7 +210,7 @@ class Computation:
         return has_lost
 
     def _writes(self, events: Section, read_back: bytes) -> list[KeyWrite]:
-        """Return what becomes of the keys that have events."""
+        """Return the new state of each key that has events."""
         changed = {key for _, key in events}
         if not changed.issubset(self._keys):
             raise IrregularError("the script changed an undeclared key")
@@ -236,14 +236,14 @@ def _load_command(name: bytes, value: bytes) -> bytes:
 
 
 def _rule_for(key: bytes) -> bytes:
-    """Return the rule of an ACL that allows this key, and no other."""
+    """Return an ACL rule that allows exactly this key."""
     if _CONTROL_BLANK.search(key):
         raise RefusalError(f"a script key must not contain a tab or newline, found {shown(key)}")
     return b"~" + b"\\".join(_BEFORE_WILDCARD.split(key)).replace(b" ", _SPACE)
 
 
 def _as_whole_scan(words: list[bytes]) -> list[bytes]:
-    """Return a scan that ends in one call. A last option that lacks its argument would take our word for it."""
+    """Make a scan finish in one call. Skip this if the last option lacks its argument, as it would consume ours."""
     # The options follow the command, its key and its cursor.
     options = iter(words[3:])
     for option in options:
@@ -254,7 +254,7 @@ def _as_whole_scan(words: list[bytes]) -> list[bytes]:
 
 
 def _seconds(milliseconds: int, *, is_set: bool) -> float | None:
-    """Return the time of a KeyWrite, from what PTTL says after the commands."""
+    """Return the `seconds` of a KeyWrite, given the key's PTTL after the commands."""
     if milliseconds < 0:
         return math.inf
     if not is_set:
@@ -265,21 +265,21 @@ def _seconds(milliseconds: int, *, is_set: bool) -> float | None:
 
 
 def _uses_dates(words: list[bytes]) -> bool:
-    """Return whether a command may read a key's expiry as a date, or compare it with one."""
+    """Return whether a command may read or compare a key's absolute expiry time."""
     text = b" ".join(words).upper() if words[0] in SCRIPT_COMMANDS else words[0]
     return b"EXPIRETIME" in text or b"EXPIREAT" in text
 
 
 def _has_only_caught_probes(reply: bytes, denials: bytes) -> bool:
-    """Return whether a script has run to its end, and was denied nothing but probes."""
+    """Return whether a script ran to completion, and only its probes were denied."""
     probe_count = len(_DENIED_PROBE.findall(denials))
     return not reply.startswith(b"-") and probe_count == denials.count(b"\r\nreason\r\n")
 
 
 def _require_whole_script(reply: bytes, denial: bytes) -> None:
-    """Raise RefusalError if a rule of the gateway has kept a script from one of its steps.
+    """Raise RefusalError if a restriction of the gateway blocked one of a script's steps.
 
-    Redis would have run all of that script. A part alone might leave a lock without its time.
+    Redis would have run the whole script. A partial run might leave a lock without its TTL.
     """
     if denial != _NO_DENIAL:
         rule = "a script may use only its declared keys and data commands"

@@ -13,7 +13,7 @@ from redpaxos.gateway.refusals import RefusalError, shown
 
 _CRLF = b"\r\n"
 _LINE_BREAKS_TO_SPACES = bytes.maketrans(_CRLF, b"  ")
-# The first line of a value. Some clients end a line at a lone CR or LF. A push (`>`) is not a reply.
+# The first line of a value. Some clients end a line at a bare CR or LF. A push (`>`) is not a reply.
 _HEADER = re.compile(
     rb"(?:[$=!](?P<length>\d{1,10})|[*~](?P<elements>\d{1,10})|%(?P<pairs>\d{1,10})"
     rb"|:-?\d+|[-+,(][^\r\n]*|[$*]-1|#[tf]|_)\r\n"
@@ -30,7 +30,7 @@ class Exchange:
         self.outputs: list[bytes] = []
         self._delimiter = resp.bulk(token)
         self._command_count = len(commands)
-        self._buffer = bytearray()  # What has arrived since the last delimiter.
+        self._buffer = bytearray()  # The bytes received since the last delimiter.
 
     @property
     def is_complete(self) -> bool:
@@ -38,7 +38,7 @@ class Exchange:
         return len(self.outputs) >= self._command_count
 
     def feed(self, data: bytes) -> None:
-        """Take more output. Raises ProtocolError if any follows the last delimiter."""
+        """Consume more output. Raises ProtocolError if there is output after the last delimiter."""
         search_start = max(0, len(self._buffer) - len(self._delimiter))
         self._buffer += data
         if self._buffer.find(self._delimiter, search_start) >= 0:
@@ -53,8 +53,8 @@ class Exchange:
 def single_reply(output: bytes) -> bytes:
     """Return a command's output as exactly one reply, with spaces for the line breaks of an error.
 
-    Raises RefusalError for any other malformed output. Inside an array, the second line of an error cannot be told from
-    the next element, so it cannot be repaired.
+    Raises RefusalError for any other malformed output. Inside an array, the second line of an error is
+    indistinguishable from the next element, so it cannot be repaired.
     """
     if output.startswith(b"-"):
         return output.removesuffix(_CRLF).translate(_LINE_BREAKS_TO_SPACES) + _CRLF

@@ -1,7 +1,7 @@
-"""Start the embedded Redis, talk to it, and end it.
+"""Start, communicate with and stop the embedded Redis process.
 
-One connection carries commands. A second one hears all that is published: the messages of commands, the server's
-keyspace events, and the *marks* by which computations divide these into *sections*.
+One connection carries commands. A second one receives everything that is published: the commands' messages, the
+server's keyspace events, and the *markers* with which computations divide these into *sections*.
 """
 
 import asyncio
@@ -23,15 +23,15 @@ from redpaxos.gateway.embedded_redis.framing import Exchange
 from redpaxos.transport.redis.fallbacks import make_parser
 
 Section: TypeAlias = list[tuple[bytes, bytes]]
-"""What was published between two marks, as pairs of a channel and a message."""
+"""The (channel, message) pairs that were published between two markers."""
 
 MARK_CHANNEL = secrets.token_hex(8).encode()
-"""No script knows it, so none can forge a mark."""
+"""A random name, so that no script can forge a marker."""
 SCRIPT_USER = b"script"
 
-# The shell ends the server when its standard input closes, which the kernel does however the gateway ends. Unlike a
-# signal on the parent's death, this works on every system. The program may be a wrapper that has started the server, so
-# the last line kills all that is left of the shell's own process group.
+# The shell kills the server when its standard input closes, which the kernel does however the gateway exits. Unlike a
+# parent-death signal, this is portable. The program may be a wrapper that started the server, so the last line kills
+# the rest of the shell's process group.
 _GUARD = f"""
 ulimit -c 0
 ulimit -d {limits.EMBEDDED_REDIS_BYTES // 1024} 2>/dev/null
@@ -61,7 +61,7 @@ _LONGEST_DIRECTORY_BYTES = 103 - 30
 
 
 class EmbeddedRedisProcess:
-    """One run of the server. It answers one request at a time, by calling one of its owner's two functions."""
+    """One server process. It handles one request at a time, and calls `on_answer` or `on_failure` for each."""
 
     def __init__(
         self, on_answer: Callable[[list[bytes], list[Section]], None], on_failure: Callable[[str], None]
@@ -73,15 +73,15 @@ class EmbeddedRedisProcess:
         self._commands = socket.socket(socket.AF_UNIX)
         self._events = socket.socket(socket.AF_UNIX)
         self._event_parser = make_parser()
-        # Of the request that is under way:
+        # The state of the request in flight:
         self._unsent = b""
         self._exchange: Exchange | None = None
-        self._sections: list[Section] = [[]]  # The last one has not ended.
+        self._sections: list[Section] = [[]]  # The last section is still open.
         self._section_count = 0
         self._received_bytes = 0
 
     async def start(self, program: str) -> None:
-        """Start the server, and set it up. Raises NotDoneError, which says why, if that fails."""
+        """Start and configure the server. Raises NotDoneError with the reason if that fails."""
         try:
             async with asyncio.timeout(_START_SECONDS):
                 await self._start(program)
@@ -97,7 +97,7 @@ class EmbeddedRedisProcess:
         self._loop.add_reader(self._events, self._attend, self._read_events)
 
     def ask(self, commands: list[bytes], section_count: int) -> None:
-        """Send commands, whose answer has the output of each, and so many sections."""
+        """Send commands. The response consists of each command's output and `section_count` sections."""
         self._exchange = Exchange(commands)
         self._section_count = section_count
         self._received_bytes = 0
@@ -115,14 +115,14 @@ class EmbeddedRedisProcess:
                 connection.close()
         if self._guard is not None:
             self._guard.communicate()  # Closes the standard input, and waits until the shell has killed the server.
-            with suppress(ProcessLookupError, PermissionError):  # The shell may have been killed before it could.
+            with suppress(ProcessLookupError, PermissionError):  # The shell itself may have been killed first.
                 os.killpg(self._guard.pid, signal.SIGKILL)
             self._guard = None
 
     # ---- starting ----------------------------------------------------------------------------------------------------
 
     async def _start(self, program: str) -> None:
-        # Only this user can enter the directory. It is removed once the gateway is connected, so no one else ever is.
+        # Only this user can enter the directory. It is removed once the gateway has connected, so no one else can.
         is_long = len(os.fsencode(tempfile.gettempdir())) > _LONGEST_DIRECTORY_BYTES
         with tempfile.TemporaryDirectory(prefix="redpaxos-port-", dir="/tmp" if is_long else None) as directory:
             path = os.path.join(directory, "socket")
@@ -130,7 +130,7 @@ class EmbeddedRedisProcess:
             self._spawn(program, path, output)
             while not _is_listening(path):
                 if complaint := output.read_text(errors="replace").strip():
-                    await asyncio.sleep(10 * _POLL_SECONDS)  # For the rest of the complaint, or for the socket.
+                    await asyncio.sleep(10 * _POLL_SECONDS)  # Wait for the rest of the error, or for the socket.
                     if not _is_listening(path):
                         raise OSError(" ".join((output.read_text(errors="replace") or complaint).split()))
                 await asyncio.sleep(_POLL_SECONDS)
@@ -146,7 +146,7 @@ class EmbeddedRedisProcess:
         settings = _SETTINGS | {"unixsocket": path}
         options = [word for name, value in settings.items() for word in (f"--{name}", value)]
         with output.open("wb") as errors:
-            # The empty environment keeps credentials from the server, and the session keeps Ctrl-C from it.
+            # An empty environment hides credentials from the server, and a new session shields it from Ctrl-C.
             self._guard = subprocess.Popen(
                 ["/bin/sh", "-c", _GUARD, "redpaxos-calculator", program, *options],
                 stdin=subprocess.PIPE,
@@ -169,7 +169,7 @@ class EmbeddedRedisProcess:
         if replies[0].startswith(b"-"):
             raise OSError(replies[0][1:].decode(errors="replace").strip())
 
-    # ---- talking -----------------------------------------------------------------------------------------------------
+    # ---- communicating -----------------------------------------------------------------------------------------------
 
     def _send(self) -> None:
         try:
@@ -177,7 +177,7 @@ class EmbeddedRedisProcess:
         except BlockingIOError:
             return
         except OSError:
-            self._unsent = b""  # The server has ended, which the reader finds out too.
+            self._unsent = b""  # The server has exited, which the reader also detects.
 
     def _send_rest(self) -> None:
         self._send()
@@ -185,7 +185,7 @@ class EmbeddedRedisProcess:
             self._loop.remove_writer(self._commands)
 
     def _attend(self, read: Callable[[], None]) -> None:
-        """Read from a connection, and tell the owner if the answer is complete or the server has failed."""
+        """Read from a connection, and notify the owner if the response is complete or the server has failed."""
         try:
             read()
         except BlockingIOError:

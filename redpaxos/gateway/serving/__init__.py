@@ -1,9 +1,9 @@
-"""Listen, and take each connection's commands in order.
+"""Accept connections, and process each connection's commands in order.
 
-server         starts the gateway's parts, accepts connections, and ends in order
+server         starts the gateway's parts, accepts connections, and shuts down gracefully
 loops          chooses the event loop
 options        how a gateway is set up
-files          reads the users and the certificate, and again when they change
+files          reads the users and the certificate, and reloads them on changes
 monitoring     the probes and the metrics, over HTTP
 connection     the bytes of one connection, and its limits
 backlog        its unanswered requests, and which of them were sent together
@@ -11,6 +11,6 @@ pipelines      what a waiting or failed command means for the commands behind it
 dialogue       answers one connection's commands
 greetings      the commands about the connection itself: HELLO, AUTH, SELECT, CLIENT, INFO
 transactions   the computed commands, alone or between MULTI and EXEC; SCRIPT
-subscriptions  SUBSCRIBE, PSUBSCRIBE and their ends
+subscriptions  SUBSCRIBE, PSUBSCRIBE and their inverses
 shared         the parts that all connections share
 """

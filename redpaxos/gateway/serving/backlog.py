@@ -1,7 +1,7 @@
-"""The requests of one connection that have arrived and are not answered yet.
+"""The requests that one connection has received and not yet answered.
 
-The protocol does not mark where a pipeline ends, so the backlog also notes how the bytes arrived. An *offset* counts
-the bytes that the connection has received.
+The protocol does not delimit pipelines, so the backlog also records how the bytes arrived. An *offset* is a position in
+the connection's input stream.
 """
 
 import copy
@@ -15,7 +15,7 @@ from redpaxos.gateway.commands import checked_command
 from redpaxos.gateway.refusals import RefusalError
 
 ParsedRequest: TypeAlias = list[bytes] | RefusalError
-"""The words of a request, with its command in capitals; or why it is refused."""
+"""A request's words, with the command name in upper case, or the error that rejects it."""
 
 _SEGMENT_BYTES = 1024
 """Clients and networks cut a pipeline into pieces of at least this size."""
@@ -26,15 +26,15 @@ _PAUSE_SECONDS = 0.25
 
 
 class Backlog:
-    """Parses requests, a group at a time, and tells which were sent together."""
+    """Parses requests one group at a time, and infers which were sent together."""
 
     def __init__(self) -> None:
         self.parser = resp.RequestParser(most_bytes=limits.LOGIN_COMMAND_BYTES, skips=False)
-        self.requests: deque[ParsedRequest] = deque()  # Parsed, and not begun.
+        self.requests: deque[ParsedRequest] = deque()  # Parsed, but not started.
         self.received = 0  # The offset of the next byte.
         self.is_broken = False  # After a protocol error.
         self.is_inline = False  # Whether the client sends lines of text, as a shell script does.
-        self._ends = [0]  # The offset before the latest group, and that after each of its requests.
+        self._ends = [0]  # The start offset of the latest group, then the end offset of each of its requests.
         self._breaks: deque[int] = deque()  # The offsets at which the client seems to have begun a separate write.
         self.is_paused = False  # Whether the gateway has stopped reading from the socket.
         self._read_at = 0.0
@@ -42,7 +42,7 @@ class Backlog:
 
     @property
     def taken(self) -> int:
-        """The offset after the last request that has begun."""
+        """The end offset of the last request that has started."""
         return self._ends[-1 - len(self.requests)]
 
     @property
@@ -52,7 +52,7 @@ class Backlog:
 
     @property
     def may_continue(self) -> bool:
-        """Whether more of the latest pipeline may be on its way."""
+        """Whether more of the latest pipeline may still be in flight."""
         return self.is_paused or (self._has_read_recently and self._read_bytes >= _SEGMENT_BYTES)
 
     @property
@@ -65,7 +65,7 @@ class Backlog:
         return self.parser.has_begun and max((end for _, end in self._unbegun()), default=self.taken) < self.received
 
     def add(self, data: memoryview) -> None:
-        """Take bytes that have arrived."""
+        """Append received bytes."""
         if not self.received:
             self.is_inline = data[0] != ord("*")
         is_large_piece = len(data) >= _LARGE_BYTES and self._has_read_recently
@@ -77,7 +77,7 @@ class Backlog:
         self._read_bytes = len(data)
 
     def note_reading(self, *, is_paused: bool) -> None:
-        """Note whether the gateway reads from the socket. Its own pause is not one of the client."""
+        """Record whether reading is paused, so that the gateway's own pause is not attributed to the client."""
         if self.is_paused:
             self._read_at = time.monotonic()
         self.is_paused = is_paused
@@ -99,12 +99,12 @@ class Backlog:
             if isinstance(request, RefusalError):
                 self.is_broken = isinstance(request, resp.ProtocolError)
             elif request[0] == b"RESET":
-                break  # So does the end of a login.
+                break  # RESET logs out, which changes the limits too.
 
     def look_ahead(self) -> Iterator[tuple[list[bytes], int, bool]]:
-        """Yield each valid request that has not begun, the offset after it, and whether it was sent separately.
+        """Yield each valid pending request, its end offset, and whether it was sent separately.
 
-        A request is separate if it did not come in one write with the last request that has begun.
+        A request is separate if it did not arrive in the same write as the last request that has started.
         """
         breaks = set(self._breaks)
         is_separate = self.taken in breaks

@@ -1,7 +1,7 @@
-"""The bytes of one connection: read requests, have them answered in order, and keep to the limits.
+"""One client connection: read requests, answer them in order, and enforce the limits.
 
-The gateway goes on reading while a command runs, and what arrives meanwhile forms the next group. An idle connection
-has neither a task nor a buffer.
+The gateway continues to read while a command runs, and whatever arrives meanwhile forms the next group. An idle
+connection has neither a task nor a buffer.
 """
 
 import asyncio
@@ -23,28 +23,28 @@ class GatewayConnection(asyncio.BufferedProtocol):
     """One client's connection."""
 
     def __init__(self, parts: GatewayParts, chunk: memoryview) -> None:
-        """All connections receive into the same `chunk`, and each copies its bytes out at once."""
+        """All connections share the receive buffer `chunk`, and each copies its bytes out immediately."""
         self._loop = asyncio.get_running_loop()
         self._counts = parts.counts
         self._chunk = chunk
         self.closed: asyncio.Future[None] = self._loop.create_future()  # Once the socket and the last command are done.
-        self.answering: asyncio.Task[None] | None = None  # While there are requests.
-        self._ending: asyncio.Future[None] = self._loop.create_future()  # Once it is done, no further command begins.
-        self._gone: asyncio.Future[None] = self._loop.create_future()  # Once it is done, only releases are written.
+        self.answering: asyncio.Task[None] | None = None  # Set while there are requests.
+        self._ending: asyncio.Future[None] = self._loop.create_future()  # Once it is done, no further command starts.
+        self._gone: asyncio.Future[None] = self._loop.create_future()  # Once it is done, only lock releases commit.
         self._backlog = Backlog()
         self._guard = PipelineGuard(self._backlog)
         self._dialogue = Dialogue(parts, self, self._guard, ending=self._ending, gone=self._gone)
         self._requests = self._backlog.requests
         self._parser = self._backlog.parser
-        self._progress_at = 0.0  # When the present group began.
-        self._has_left = False  # Whether the client sends no more.
+        self._progress_at = 0.0  # When the current group started.
+        self._has_left = False  # Whether the client has stopped sending.
         self._is_lost = False
-        self._is_draining = False  # Whether the gateway stops.
-        self._drain_until: int | None = None  # The backlog's offset at that time, if a pipeline ended there.
+        self._is_draining = False  # Whether the gateway is shutting down.
+        self._drain_until: int | None = None  # The backlog's offset at shutdown, if a pipeline ended there.
         self._drain_timer: asyncio.TimerHandle | None = None
-        self._transport: asyncio.Transport | None = None  # None during the handshake of TLS.
-        self._timer: asyncio.TimerHandle | None = None  # For the login, or for the closing.
-        self._anonymous_count = 0  # The commands that have come without a login.
+        self._transport: asyncio.Transport | None = None  # None during the TLS handshake.
+        self._timer: asyncio.TimerHandle | None = None  # The login timeout or the close timeout.
+        self._anonymous_count = 0  # The number of commands received before authentication.
 
     # ---- for asyncio -------------------------------------------------------------------------------------------------
 
@@ -89,7 +89,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
     # ---- for the gateway ---------------------------------------------------------------------------------------------
 
     def send(self, data: bytes) -> None:
-        """Send bytes. Close the connection if the client has left too much unread."""
+        """Send bytes. Close the connection if its output buffer exceeds the limit."""
         assert self._transport is not None
         if self._is_lost or self._transport.is_closing():
             return
@@ -98,7 +98,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
             self.cut("slow_reader")
 
     def cut(self, reason: str) -> None:
-        """Close the connection at once."""
+        """Abort the connection immediately."""
         assert self._transport is not None
         self._counts.cuts[reason] += 1
         self._begin_no_command()
@@ -106,7 +106,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._transport.abort()
 
     def end(self) -> None:
-        """Close the connection as soon as the present command is answered, and begin no other."""
+        """Close the connection once the current command is answered, without starting another."""
         self._begin_no_command()
         if self.answering is None and self._transport is not None:
             self._close()
@@ -123,7 +123,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._loop.call_later(limits.DRAIN_SECONDS, self._guard.refuse_all)
 
     def follow_users(self) -> None:
-        """Take the rights that the user has now, or end the connection if its login holds no longer."""
+        """Apply the user's current permissions, or close the connection if its login is no longer valid."""
         if not self._dialogue.greeting.follow_users():
             self._counts.cuts["user_changed"] += 1
             self.end()
@@ -131,7 +131,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
     # ---- answering ---------------------------------------------------------------------------------------------------
 
     async def _answer_all(self) -> None:
-        """Answer the requests that have come, and those that come meanwhile."""
+        """Answer the received requests, including those that arrive meanwhile."""
         assert self._transport is not None
         while not self._ending.done() and self._parse():
             self._progress_at = self._loop.time()
@@ -140,7 +140,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
                 self._begin_no_command()
             self._follow_login()
             if self._requests or self._parser.buffer:
-                await asyncio.sleep(0)  # The other connections get their turn.
+                await asyncio.sleep(0)  # Yield to the other connections.
             if self._is_draining:
                 await self._continue_draining()
         self.answering = None
@@ -150,7 +150,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
             self.end()
 
     async def _continue_draining(self) -> None:
-        """Stop at the end of what had arrived, or give the rest of a long pipeline time to arrive."""
+        """Stop after the requests received before shutdown, or wait for the rest of a long pipeline."""
         if self._drain_until is not None and self._backlog.taken >= self._drain_until:
             self._begin_no_command()
         while not self._ending.done() and not self._parse() and self._backlog.may_continue and not self._has_left:
@@ -169,14 +169,14 @@ class GatewayConnection(asyncio.BufferedProtocol):
         return bool(self._requests)
 
     def _note_leaving(self) -> None:
-        """Go on with the requests that have arrived whole, as Redis does, but wait for no lock."""
+        """Handle a disconnect: still run the complete requests, as Redis does, but do not wait for locks."""
         self._guard.end_waits()
         if not self._has_left and self.answering is not None:
             self._drain_timer = self._loop.call_later(0, self._check_progress)
         self._has_left = True
 
     def _check_progress(self) -> None:
-        """Allow only releases once a group is slow, because the client may have left to send it again."""
+        """Allow only lock releases once a group is slow, because the client may have reconnected to resend it."""
         seconds = self._progress_at + limits.CLOSED_SECONDS - self._loop.time()
         if seconds > 0:
             self._drain_timer = self._loop.call_later(seconds, self._check_progress)
@@ -193,7 +193,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._dialogue.end()
 
     def _follow_login(self) -> None:
-        """Apply the limits for a connection with a login, or those for one without."""
+        """Apply the limits for an authenticated or unauthenticated connection, as appropriate."""
         has_login = self._dialogue.greeting.user is not None
         self._parser.skips = has_login
         self._parser.most_bytes = limits.COMMAND_BYTES if has_login else limits.LOGIN_COMMAND_BYTES
@@ -218,7 +218,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
     def _close(self) -> None:
         assert self._transport is not None
         if not self._is_lost and not self._transport.is_closing():
-            self._transport.close()  # It first sends what is left.
+            self._transport.close()  # This flushes the output buffer first.
             self._set_timer(self._loop.call_later(_CLOSE_SECONDS, self._transport.abort))
 
     def _set_timer(self, timer: asyncio.TimerHandle | None) -> None:

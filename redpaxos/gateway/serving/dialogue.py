@@ -1,4 +1,4 @@
-"""Answer one connection's commands: find who carries each out, and turn every outcome into a reply."""
+"""Dispatch one connection's commands to their handlers, and convert every outcome to a reply."""
 
 import asyncio
 import logging
@@ -34,13 +34,13 @@ _NOBODY = User(password="")
 _BEFORE_LOGIN = (b"HELLO", b"AUTH", b"QUIT", b"RESET")
 _NEVER_QUEUED = (b"MULTI", b"EXEC", b"DISCARD", b"WATCH", b"QUIT", b"RESET")
 _GROUPED = frozenset([*KEY_FINDERS, b"FENCE", b"MULTI", b"EXEC", b"DISCARD", b"UNWATCH"])
-"""These can be prepared before the commands ahead are committed: that has no effect outside the connection."""
-# RESP2 cannot tell a reply from a message, so a connection with subscriptions has only these commands.
+"""Commands that can be prepared before earlier ones commit, because preparing them affects only the connection."""
+# RESP2 cannot distinguish a reply from a message, so a subscribed connection may use only these commands.
 _WHILE_SUBSCRIBED = (b"SUBSCRIBE", b"PSUBSCRIBE", b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"PING", b"QUIT", b"RESET")
 
 
 class Dialogue:
-    """The state of one connection, and its commands."""
+    """The state and command dispatch of one connection."""
 
     def __init__(
         self,
@@ -93,9 +93,9 @@ class Dialogue:
         }
 
     async def answer(self, requests: deque[ParsedRequest]) -> None:
-        """Take the first request, or the first group of them, and send the replies.
+        """Process the first request, or the first group of requests, and send the replies.
 
-        This raises nothing: a client that lost its connection would repeat its commands.
+        This never raises, because a client that lost its connection would resend its commands.
         """
         greeting = self.greeting
         user = greeting.user or _NOBODY
@@ -111,7 +111,7 @@ class Dialogue:
         is_group = bool(requests) and not is_refusing and self._is_grouped(first)
         step = await self._begin(caller, first)
         scripts = self._transactions.group_scripts
-        if not is_group:  # The fast path of a lone command.
+        if not is_group:  # The fast path for a single command.
             scripts.clear()
             if isinstance(step, PreparedCommand):
                 try:
@@ -133,7 +133,7 @@ class Dialogue:
         await self._finish(caller, steps)
 
     def end(self) -> None:
-        """Give up what the connection has at the gateway."""
+        """Release the connection's subscriptions and transaction state."""
         self._topics.reset()
         self._transactions.reset()
 
@@ -166,7 +166,7 @@ class Dialogue:
 
     def _send_lock_results(self, caller: Caller, group: list[list[bytes]], results: list[Result]) -> None:
         self._guard.note_locks(group, results)
-        # The guard has dealt with what follows a LOCK that was asked to wait: a holder's commands must still run.
+        # The guard has already handled the commands behind a blocking LOCK: a holder's commands must still run.
         pairs = zip(group, results, strict=True)
         is_new_failure = any(isinstance(result, NotDoneError) and not may_wait(words) for words, result in pairs)
         pairs = zip(group, self._safe_to_retry(results, is_new_failure=is_new_failure), strict=True)
@@ -180,7 +180,7 @@ class Dialogue:
         self, results: list[Result], *, is_new_failure: bool = True, is_overtaken: bool = False
     ) -> list[Result]:
         if self._gone.done():
-            return results  # The releases behind a failure still have to run.
+            return results  # Lock releases behind a failure must still run.
         return self._guard.safe_to_retry(results, is_new_failure=is_new_failure, is_overtaken=is_overtaken)
 
     def _refusal_of(self, request: ParsedRequest) -> NotDoneError | None:
@@ -201,7 +201,7 @@ class Dialogue:
         return isinstance(request, RefusalError) or request[0] in _GROUPED
 
     async def _begin(self, caller: Caller, request: ParsedRequest) -> _Step:
-        """Prepare a computed command, or carry out any other."""
+        """Prepare a computed command, or execute any other."""
         error: RedpaxosError
         if isinstance(request, RefusalError):
             error = request
@@ -226,7 +226,7 @@ class Dialogue:
                 results = [_error_from(failure)] * len(tried)
                 if isinstance(failure, RejectedError) and len(tried) > 1:
                     results = []
-                    most_count = 1  # Only the command that is to blame gets the error.
+                    most_count = 1  # Only the command at fault gets the error.
             del waiting[: len(results)]
             from_failure = list(dropwhile(lambda result: not isinstance(result, NotDoneError), results))
             if from_failure and not self._gone.done():
@@ -243,7 +243,7 @@ class Dialogue:
                 caller = caller.anew()
 
     async def _commit(self, caller: Caller, commands: list[PreparedCommand]) -> list[RedpaxosError | bytes]:
-        """Return the results of the first commands, at least one."""
+        """Commit a non-empty prefix of the commands, and return their results."""
         outcomes = await self._parts.commits.run(caller, [command.order for command in commands])
         return [
             outcome if isinstance(outcome, RedpaxosError) else command.reply_from(outcome)
@@ -260,7 +260,7 @@ class Dialogue:
         return error_reply(result)
 
     def _handler_for(self, command: bytes) -> _Handler:
-        """Return what carries a command out. Raises RefusalError if the connection cannot have it now."""
+        """Return a command's handler. Raises RefusalError if the command is not allowed in the connection's state."""
         if self.greeting.user is None and command not in _BEFORE_LOGIN:
             raise RefusalError("Authentication required.", "NOAUTH")
         if self._only_listens and command not in _WHILE_SUBSCRIBED:
@@ -303,7 +303,7 @@ class Dialogue:
 
 
 def _error_from(failure: Exception) -> RedpaxosError:
-    """Return the error for the client. Log a failure that is a bug."""
+    """Convert an exception to the client's error. Log it if it indicates a bug."""
     if isinstance(failure, RedpaxosError):
         return failure
     _log.error("a command failed in the gateway", exc_info=failure, extra={"event": "command_failed"})

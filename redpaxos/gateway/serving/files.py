@@ -1,4 +1,4 @@
-"""Read the users and the certificate, and read them again when their files change."""
+"""Load the users file and the certificate, and reload them when they change."""
 
 import asyncio
 import logging
@@ -17,19 +17,20 @@ LOOK_SECONDS = 1.0
 
 
 class ChangingFiles(Generic[T]):
-    """What some files say. If they become invalid, what they said last still holds."""
+    """A value loaded from files that may change. If they become invalid, the last valid value stays in effect."""
 
     def __init__(self, paths: list[str], read: Callable[[], T]) -> None:
-        """Raises the ConfigurationError of `read`."""
+        """Propagates the ConfigurationError of `read`."""
         self._paths = paths
         self._read = read
-        # Contents are compared, because Kubernetes and certbot replace links, and a file's date may stay the same.
+        # Contents are compared, because Kubernetes and certbot replace links, and the modification time may stay the
+        # same.
         self._contents = self._present_contents()
         self.value = read()
         self.is_valid = True
 
     async def follow(self, on_change: Callable[[T], object]) -> None:
-        """Look at the files every second, until this is cancelled."""
+        """Poll the files every second until cancelled."""
         while True:
             await asyncio.sleep(LOOK_SECONDS)
             if await asyncio.to_thread(self._read_if_changed):  # A stalled disk must not stall the gateway.
@@ -54,11 +55,11 @@ class ChangingFiles(Generic[T]):
         try:
             return list(map(read_file, self._paths))
         except OSError:
-            return []  # Reading the value says why.
+            return []  # Loading the value reports the error.
 
 
 def read_certificate(cert_file: str, key_file: str) -> ssl.SSLContext:
-    """Return the settings of TLS for this certificate. Raises ConfigurationError."""
+    """Return a TLS context for this certificate. Raises ConfigurationError."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     try:
         # With a password, OpenSSL refuses an encrypted key instead of asking on the terminal.

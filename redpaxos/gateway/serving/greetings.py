@@ -1,4 +1,4 @@
-"""The commands about a connection itself, which libraries send as they connect. None waits for the cluster."""
+"""Connection commands, which client libraries send as they connect. None of them waits for the cluster."""
 
 import itertools
 import re
@@ -12,7 +12,7 @@ from redpaxos.gateway.users import ANYONE, DEFAULT_USER, User
 from redpaxos.version import __version__
 
 _REDIS_VERSION = "7.0.0"
-"""What the gateway claims to be, whatever its embedded Redis is, so that libraries use only what all gateways have."""
+"""The version that the gateway reports, regardless of its embedded Redis, so that clients use only common features."""
 _INFO = {
     "Server": [f"redis_version:{_REDIS_VERSION}", "redis_mode:standalone", f"redpaxos_version:{__version__}"],
     "Memory": ["maxmemory:0", "maxmemory_policy:noeviction"],
@@ -25,7 +25,7 @@ _numbers = itertools.count(1)
 
 
 class Greeting:
-    """What a connection has said about itself."""
+    """A connection's settings: its protocol, database, user and name."""
 
     def __init__(self, parts: GatewayParts) -> None:
         self._parts = parts
@@ -33,7 +33,7 @@ class Greeting:
         self.reset()
 
     def reset(self) -> None:
-        """Be as a new connection."""
+        """Reset to the state of a new connection."""
         self.protocol = 2
         self.database = 0
         self.user: User | None = None if self._parts.logins.users else ANYONE  # None until the login.
@@ -41,7 +41,7 @@ class Greeting:
         self._client_name = b""
 
     def follow_users(self) -> bool:
-        """Take the rights that the user has now. Return False if it is gone, or has another password."""
+        """Reload the user's permissions. Return False if the user was removed or its password changed."""
         if self.user is None:
             return True
         present = self._parts.logins.users.get(self._user_name)
@@ -78,7 +78,7 @@ class Greeting:
         if len(words) > 3:
             raise RefusalError("syntax error")
         if len(words) == 2 and not self._parts.logins.users:
-            # Libraries know these words, and go on.
+            # Client libraries recognize this text, and continue.
             raise RefusalError("AUTH <password> called without any password configured for the default user")
         await self._log_in(caller, words[1] if len(words) == 3 else DEFAULT_USER, words[-1])
         return resp.OK
@@ -125,7 +125,7 @@ class Greeting:
         return b"=" + resp.bulk(b"txt:" + text)[1:] if caller.protocol == 3 else resp.bulk(text)
 
     async def _log_in(self, caller: Caller, name: bytes, password: bytes) -> None:
-        """Become this user. After a wrong password the connection stays what it was."""
+        """Authenticate as this user. A wrong password leaves the connection unchanged."""
         logins = self._parts.logins
         if not logins.users and name == DEFAULT_USER:
             return  # As on a Redis without a password.
@@ -138,7 +138,7 @@ class Greeting:
 
 
 async def wait(caller: Caller, words: list[bytes]) -> bytes:
-    """WAIT replicas timeout. A quorum has every write that was acknowledged, and no replica of Redis has any."""
+    """WAIT replicas timeout. Replies 0: acknowledged writes are on a quorum, and there are no Redis replicas."""
     resp.integer_in(words[1])
     if resp.integer_in(words[2]) < 0:
         raise RefusalError("timeout is negative")
@@ -146,7 +146,7 @@ async def wait(caller: Caller, words: list[bytes]) -> bytes:
 
 
 def _hello_options(words: list[bytes]) -> tuple[list[bytes], bytes | None]:
-    """Return the user with its password, and the connection's name, as far as HELLO has them."""
+    """Parse HELLO's options, and return the user and password, and the connection name, where given."""
     login: list[bytes] = []
     client_name = None
     while words:

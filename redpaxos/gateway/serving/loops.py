@@ -1,4 +1,4 @@
-"""Choose the gateway's event loop: uvloop's if it is installed, with which a command takes about a tenth less time."""
+"""Choose the gateway's event loop. uvloop is used if installed, which makes commands about 10% faster."""
 
 import asyncio
 from collections.abc import Coroutine
@@ -7,9 +7,9 @@ from typing import Any
 
 
 def run_on_new_loop(work: Coroutine[Any, Any, None], *, has_tls: bool) -> None:
-    """Run a coroutine to its end, as asyncio.run() does."""
+    """Run a coroutine to completion, like asyncio.run()."""
     make_loop = asyncio.new_event_loop
-    # With TLS, uvloop lets each connection fill 256 KiB even before its login, and that cannot be set.
+    # With TLS, uvloop buffers up to 256 KiB for each connection even before login, and that is not configurable.
     if not has_tls:
         with suppress(ImportError):
             import uvloop

@@ -1,6 +1,6 @@
 """Serve the gateway's probes and metrics over HTTP. No request changes anything, and none needs a password.
 
-Unlike a node's server, this one runs on the event loop that it reports on. So any answer shows that the gateway lives.
+Unlike a node's server, this one runs on the event loop that it reports on. Any response thus proves liveness.
 """
 
 import asyncio
@@ -41,7 +41,7 @@ METRICS = {
 
 
 class Monitored(Protocol):
-    """What the probes and metrics need of a gateway."""
+    """The part of a gateway that the probes and metrics use."""
 
     parts: GatewayParts
 
@@ -62,7 +62,7 @@ class GatewayMonitor:
         self._connection_count = 0
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Answer the one request of a connection."""
+        """Serve a connection's single request."""
         self._connection_count += 1
         try:
             if self._connection_count <= _CONNECTION_COUNT:

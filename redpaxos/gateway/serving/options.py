@@ -1,4 +1,4 @@
-"""How a gateway is set up, and the sockets on which it listens."""
+"""The gateway's options and listening sockets."""
 
 import ipaddress
 import socket
@@ -10,10 +10,10 @@ _BACKLOG_COUNT = 1024
 
 
 class GatewayOptions(NamedTuple):
-    """The options of `redpaxos gateway run`. An empty one is left out."""
+    """The options of `redpaxos gateway run`. An empty string means unset."""
 
     listen: str
-    redis_server_path: str  # The path of the server's program.
+    redis_server_path: str  # The path of the server's executable.
     users_file: str = ""
     tls_cert_file: str = ""
     tls_key_file: str = ""

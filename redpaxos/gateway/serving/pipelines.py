@@ -1,8 +1,8 @@
 """Decide what a waiting or failed command means for the commands behind it on its connection.
 
 Clients retry more than the command that got TRYAGAIN. go-redis repeats a whole pipeline if that is its first reply, and
-Redisson repeats all failed commands of a batch if it is the last error. So nothing that has arrived behind a TRYAGAIN
-takes effect, and where that cannot be promised, or a write nearby is unknown, the reply is UNKNOWN.
+Redisson repeats all failed commands of a batch if it is the last error. No command received behind a TRYAGAIN may
+therefore take effect. Where that cannot be guaranteed, or a nearby write has an unknown outcome, the reply is UNKNOWN.
 
 A write behind a waiting LOCK waits too, and is refused if the lock is not granted. But many clients send the commands
 of all their tasks over one connection, and replies keep their order. So the wait ends if it would block a lock holder.
@@ -22,9 +22,9 @@ Result: TypeAlias = RedpaxosError | bytes
 
 _WRITES = frozenset([*KEY_FINDERS, b"EXEC", b"FLUSHDB", b"FLUSHALL"]) - READS
 _NEED_CLUSTER = frozenset([*KEY_FINDERS, *_WRITES, b"FENCE", b"LOCK", b"UNLOCK"]) - {b"PING"}
-"""RENEW is missing because repeating it is harmless, and refusing it is not."""
+"""RENEW is omitted, because repeating it is harmless and rejecting it is not."""
 _LOOK_SECONDS = 0.01
-"""Most LOCKs are granted sooner, and then nobody has to look at the commands behind them."""
+"""Most LOCKs are granted sooner than this, so the commands behind them need no inspection."""
 _HELD_COUNT = 1000
 
 BEHIND_FAILURE = "not run, because an earlier command on this connection was not done"
@@ -33,36 +33,40 @@ _STOPPING = "not run, because the gateway is stopping"
 
 
 def may_wait(request: ParsedRequest) -> bool:
-    """Return whether a request is a LOCK with a time to wait."""
+    """Return whether a request is a LOCK with a nonzero wait time."""
     if not isinstance(request, list) or request[0] != b"LOCK" or len(request) != 5:
         return False
     return request[4].isdigit() and request[4] != b"0"
 
 
 class PipelineGuard:
-    """The rules for one connection. Each `_until` is the offset in the backlog up to which a rule applies."""
+    """Enforces the pipeline rules for one connection.
+
+    Each `_until` is the backlog offset up to which a rule applies.
+    """
 
     def __init__(self, backlog: Backlog) -> None:
         self._backlog = backlog
         self._loop = asyncio.get_running_loop()
         self._wait_ended: asyncio.Future[None] = self._loop.create_future()
-        self._waiter: list[bytes] | None = None  # The present command, if that may wait.
+        self._waiter: list[bytes] | None = None  # The current command, if it may wait.
         self._timer: asyncio.TimerHandle | None = None
         self.allows_waits = True
         self._refuses_all = False
-        self._refuses_unread = False  # Whether a failed LOCK's pipeline goes on beyond what has been read.
+        self._refuses_unread = False  # Whether a failed LOCK's pipeline continues beyond what has been read.
         self._unread_deadline = 0.0  # A busy connection may never pause.
         self._no_wait_until = 0
         self._no_write_until = 0
         self._not_done_until = 0
         self._unknown_until = 0
-        self._held: dict[bytes, bytes] = {}  # The owner of each lock that was granted here, and not released here.
-        self._may_hold_key = False  # Whether the connection has sent what libraries take their locks with.
+        # The owner of each lock that this connection acquired and has not released.
+        self._held: dict[bytes, bytes] = {}
+        self._may_hold_key = False  # Whether the connection has sent a command with which libraries acquire locks.
 
     # ---- waiting -----------------------------------------------------------------------------------------------------
 
     def begin(self) -> asyncio.Future[None]:
-        """Return the future that ends the wait of the next request."""
+        """Return the future that interrupts the next request's wait."""
         if self._wait_ended.done():
             self._wait_ended = self._loop.create_future()
         if not self.allows_waits or self._backlog.next_end <= self._no_wait_until:
@@ -70,7 +74,7 @@ class PipelineGuard:
         return self._wait_ended
 
     def watch(self, waiter: list[bytes] | None) -> None:
-        """Note the LOCK that may wait from now on, or with None that it has ended."""
+        """Record the LOCK that may start waiting now, or None once it has finished."""
         self._waiter = waiter
         if self._timer is not None:
             self._timer.cancel()
@@ -83,7 +87,7 @@ class PipelineGuard:
             self._timer = self._loop.call_later(_LOOK_SECONDS, self._look_behind, self._waiter)
 
     def end_waits(self) -> None:
-        """Let no LOCK wait any more."""
+        """Interrupt the current wait, and disallow further waits."""
         self.allows_waits = False
         if not self._wait_ended.done():
             self._wait_ended.set_result(None)
@@ -126,7 +130,7 @@ class PipelineGuard:
 
     @property
     def is_refusing(self) -> bool:
-        """Whether `refusal_of` may refuse the next request."""
+        """Whether `refusal_of` may reject the next request."""
         until = max(self._no_write_until, self._not_done_until)
         return self._refuses_all or self._refuses_unread or self._backlog.next_end <= until
 
@@ -136,7 +140,7 @@ class PipelineGuard:
         return not self._refuses_all and self._backlog.next_end > self._not_done_until
 
     def refusal_of(self, command: bytes) -> NotDoneError | None:
-        """Return the error for the request that has just been taken, if it must not run."""
+        """Return the error for the request that was just dequeued, if it must not run."""
         end = self._backlog.taken
         if command in _WRITES and (self._refuses_unread or end <= self._no_write_until):
             return NotDoneError(_BEHIND_LOCK)
@@ -145,22 +149,22 @@ class PipelineGuard:
         return NotDoneError(_STOPPING) if command in _NEED_CLUSTER and self._refuses_all else None
 
     def refuse_all(self) -> None:
-        """Run nothing more in the cluster, because the gateway stops."""
+        """Reject all further commands that need the cluster, because the gateway is shutting down."""
         self._refuses_all = True
 
     def note_idle(self) -> None:
-        """Note that bytes are about to arrive, and that every earlier request is answered."""
+        """Handle the arrival of bytes on a connection whose earlier requests are all answered."""
         if self._refuses_unread and not self._backlog.parser.has_begun:
             self._refuses_unread = self._backlog.may_continue and self._loop.time() < self._unread_deadline
 
     def note_command(self, words: list[bytes]) -> None:
-        """Note a command that is about to run."""
+        """Record a command that is about to run."""
         if not self._may_hold_key:
             has_nx = words[0] == b"SET" and any(word.upper() == b"NX" for word in words[3:])
             self._may_hold_key = has_nx or words[0] == b"SETNX" or words[0] in SCRIPT_COMMANDS
 
     def note_locks(self, requests: Sequence[list[bytes]], results: Sequence[Result]) -> None:
-        """Note the results of the lock commands that were taken last, and protect the work behind those that failed."""
+        """Record the results of the latest lock commands, and block the writes behind any LOCK that was denied."""
         denied = set()
         for words, result in zip(requests, results, strict=False):
             is_granted = isinstance(result, bytes) and result.startswith(b":") and result != b":0\r\n"
@@ -187,8 +191,8 @@ class PipelineGuard:
     def safe_to_retry(self, results: list[Result], *, is_new_failure: bool, is_overtaken: bool = False) -> list[Result]:
         """Return the results of the last commands, with TRYAGAIN only where a client may repeat the pipeline.
 
-        Without `is_new_failure`, what follows has been decided already. `is_overtaken` says that a command
-        has succeeded behind one that was not done.
+        If `is_new_failure` is false, the fate of the following commands is already decided. `is_overtaken` means that a
+        command succeeded behind one that was not executed.
         """
         backlog = self._backlog
         unknown = [index for index, result in enumerate(results) if isinstance(result, OutcomeUnknownError)]

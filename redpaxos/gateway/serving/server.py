@@ -1,4 +1,4 @@
-"""Start the gateway's parts, accept connections, and end in order."""
+"""Start the gateway's components, accept connections, and shut down gracefully."""
 
 import asyncio
 import logging
@@ -28,7 +28,7 @@ _PROBE_SECONDS = 0.9
 """Kubernetes waits a second for a probe."""
 _CONTACT_SECONDS = 1.0
 _SILENT_COUNT = 5
-"""A gateway is cut off after so many intervals of this length without an answer. A failover takes less."""
+"""The gateway is cut off after this many check intervals without a response. A failover takes less time."""
 _PAUSE_SECONDS = 0.1
 _END_SECONDS = limits.DRAIN_SECONDS + limits.ANSWER_SECONDS + 0.5
 _TLS_BUFFER_BYTES = 16 * 1024
@@ -36,12 +36,12 @@ _TOO_MANY = b"-ERR max number of clients reached\r\n"
 
 
 class Gateway:
-    """One gateway. It runs once."""
+    """A gateway server. It can be run only once."""
 
     parts: GatewayParts
 
     def __init__(self, options: GatewayOptions) -> None:
-        """Read the files. Raises ConfigurationError if one is invalid."""
+        """Load the users file and the certificate. Raises ConfigurationError if one is invalid."""
         self._options = options
         self._users: ChangingFiles[dict[bytes, User]] | None = None
         self._certificate: ChangingFiles[ssl.SSLContext] | None = None
@@ -52,7 +52,7 @@ class Gateway:
             if not all(paths):
                 raise ConfigurationError("TLS needs both --tls-cert-file and --tls-key-file")
             self._certificate = ChangingFiles(paths, partial(read_certificate, *paths))
-            # asyncio would take 256 KiB for each connection, and has no option for that.
+            # asyncio would allocate 256 KiB for each connection, and has no option to change that.
             sslproto.SSLProtocol.max_size = _TLS_BUFFER_BYTES  # type: ignore[misc, unused-ignore]
         # All connections receive into this one buffer. Each copies its bytes out before the next receives.
         self._chunk = memoryview(bytearray(CHUNK_BYTES))
@@ -67,11 +67,11 @@ class Gateway:
 
     @property
     def has_valid_files(self) -> bool:
-        """Whether the files could be read after their last change."""
+        """Whether the users file and the certificate were valid after their last change."""
         return all(files.is_valid for files in (self._users, self._certificate) if files is not None)
 
     async def run(self, connect: Callable[[], Client], on_up: Callable[[str, str], object]) -> None:
-        """Serve until stop(). `on_up` gets the addresses for clients and for HTTP, of which the latter may be empty."""
+        """Serve until stop(). `on_up` receives the client address and the HTTP address, which may be empty."""
         options = self._options
         async with AsyncExitStack() as held:
             listener = held.enter_context(listen_on("--listen", options.listen, only_loopback=self._users is None))
@@ -97,11 +97,11 @@ class Gateway:
             await self._finish_commands()
 
     def stop(self) -> None:
-        """Let run() return, once the commands that have begun are answered."""
+        """Make run() return once the commands in flight are answered."""
         self._stopping.set()
 
     async def why_not_ready(self) -> str:
-        """Say why a command would fail now; empty if it would not."""
+        """Return why a command would fail now, or an empty string if the gateway is ready."""
         if self._stopping.is_set():
             return "it is stopping"
         if not self.parts.embedded_redis.is_up:
@@ -115,10 +115,10 @@ class Gateway:
             return str(error)
         return ""
 
-    # ---- beside the connections --------------------------------------------------------------------------------------
+    # ---- background tasks --------------------------------------------------------------------------------------------
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Start a task that ends with the gateway at the latest."""
+        """Start a background task that is cancelled at shutdown."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -130,7 +130,7 @@ class Gateway:
         if self._users is not None:
             self._start(self._users.follow(self._take_users))
         if self._certificate is not None:
-            self._start(self._certificate.follow(lambda _: None))  # The next connection takes the new one.
+            self._start(self._certificate.follow(lambda _: None))  # New connections use the new one.
 
     async def _greet_cluster(self) -> None:
         """Find the leader before the first command needs it, and warn if the gateway cannot work yet."""
@@ -140,7 +140,7 @@ class Gateway:
             _log.warning("the gateway refuses commands for now: %s", error, extra={"event": "not_ready"})
 
     async def _monitor_contact(self) -> None:
-        """Notice when the cluster stops answering. This counts intervals, so a pause of the gateway is no outage."""
+        """Detect when the cluster stops responding. It counts intervals, so a gateway pause is not an outage."""
         store = self.parts.store
         silent_count = 0
         while True:
@@ -170,7 +170,7 @@ class Gateway:
     # ---- connections -------------------------------------------------------------------------------------------------
 
     async def _accept(self, listener: socket.socket) -> None:
-        """Accept connections. asyncio's own server would not count those in a handshake, nor change its certificate."""
+        """Accept connections. asyncio's own server can neither count TLS handshakes nor change its certificate."""
         loop = asyncio.get_running_loop()
         while True:
             try:
@@ -187,10 +187,10 @@ class Gateway:
                 self.parts.counts.cuts["too_many"] += 1
                 with accepted, suppress(OSError):
                     accepted.send(_TOO_MANY)
-            await asyncio.sleep(0)  # While connections wait, accepting them would never let a command run.
+            await asyncio.sleep(0)  # Otherwise a stream of new connections would starve the commands.
 
     async def _open(self, connection: GatewayConnection, accepted: socket.socket) -> None:
-        """Begin to serve a connection, after the handshake if the gateway has TLS."""
+        """Start serving a connection, after the TLS handshake if there is one."""
         try:
             accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
             accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, True)
@@ -207,7 +207,7 @@ class Gateway:
             connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
 
     async def _finish_commands(self) -> None:
-        """Answer the commands that have arrived, and close all connections. A client without an answer would repeat."""
+        """Answer the received commands, which their clients would otherwise resend, and close all connections."""
         for connection in self._connections:
             connection.drain()
         answering = [connection.answering for connection in self._connections if connection.answering is not None]

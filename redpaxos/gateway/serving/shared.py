@@ -1,4 +1,4 @@
-"""The parts that all connections of a gateway share."""
+"""The components that all connections of a gateway share."""
 
 from redpaxos.client import Client
 from redpaxos.gateway.counts import GatewayCounts
@@ -13,7 +13,7 @@ from redpaxos.gateway.users import Logins, User
 
 
 class GatewayParts:
-    """The parts of one gateway, wired together. Only its event loop uses them."""
+    """The components of one gateway. Only its event loop may use them."""
 
     def __init__(self, client: Client, redis_program: str, users: dict[bytes, User]) -> None:
         self.counts = GatewayCounts()

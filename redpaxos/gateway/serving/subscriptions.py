@@ -1,4 +1,4 @@
-"""The subscriptions of one connection: SUBSCRIBE, PSUBSCRIBE and their ends."""
+"""The subscriptions of one connection: SUBSCRIBE, PSUBSCRIBE, UNSUBSCRIBE and PUNSUBSCRIBE."""
 
 from typing import Protocol
 
@@ -10,7 +10,7 @@ from redpaxos.gateway.serving.greetings import Greeting
 
 
 class Wire(Protocol):
-    """The way to a client."""
+    """The sending side of a client connection."""
 
     def send(self, data: bytes) -> None:
         """Send bytes, without waiting."""
@@ -20,7 +20,7 @@ class Wire(Protocol):
 
 
 class Topics:
-    """What one connection has subscribed to."""
+    """The subscriptions of one connection."""
 
     def __init__(self, watch: MessageWatch, greeting: Greeting, wire: Wire) -> None:
         self._watch = watch
@@ -42,7 +42,7 @@ class Topics:
         revision = await self._watch.present_revision(caller)
         if caller.gone.done():
             return b""
-        # Nothing waits from here until the reply is sent, so no message comes before its confirmation.
+        # There is no await from here until the reply is sent, so no message precedes its confirmation.
         confirmations = []
         for topic in topics:
             self.subscribed[topic] = None
@@ -61,14 +61,14 @@ class Topics:
         return b"".join(confirmations) or self._confirmation(words[0], resp.nil(caller.protocol))
 
     def deliver(self, topic: Topic, channel: bytes, message: bytes) -> None:
-        """Send a message, if the user may read its channel. Rights may change, and a pattern may match more."""
+        """Send a message if the user may read its channel. Permissions can change, and patterns can be broader."""
         user = self._greeting.user
         if user is not None and channel.decode().startswith(user.channels):
             head = [b"pmessage", topic.name] if topic.is_pattern else [b"message"]
             self._wire.send(resp.push(self._greeting.protocol, [resp.bulk(word) for word in (*head, channel, message)]))
 
     def miss_messages(self) -> None:
-        """Close the connection, which is the only way in which Redis tells of lost messages."""
+        """Close the connection, which is the only way to signal lost messages in the Redis protocol."""
         self._wire.cut("messages_lost")
 
     def _remove(self, topic: Topic) -> None:
@@ -82,7 +82,7 @@ class Topics:
 
 
 def _check_limits(topics: set[Topic]) -> None:
-    """Raise RefusalError if one connection cannot have all these subscriptions."""
+    """Raise RefusalError if these subscriptions exceed the limits for one connection."""
     if len(topics) > limits.SUBSCRIPTION_COUNT:
         raise RefusalError(f"a connection may have at most {limits.SUBSCRIPTION_COUNT} subscriptions")
     if sum(len(topic.name) for topic in topics if topic.is_pattern) > limits.PATTERN_BYTES:

@@ -1,4 +1,4 @@
-"""Prepare one connection's computed commands, each alone or together between MULTI and EXEC."""
+"""Prepare one connection's computed commands, individually or as a MULTI/EXEC transaction."""
 
 from collections.abc import Callable
 from functools import partial
@@ -24,15 +24,15 @@ class PreparedCommand(Struct, frozen=True):
     """A command that waits for the commit of its group."""
 
     order: Order
-    reply_from: Callable[[list[bytes] | None], bytes]  # Takes the order's outcome.
+    reply_from: Callable[[list[bytes] | None], bytes]  # Takes the unit's outcome.
 
 
 class Transactions:
-    """What one connection has queued and watches. Each request has its command in capitals."""
+    """The MULTI and WATCH state of one connection. Command names must be in upper case."""
 
     def __init__(self, parts: GatewayParts) -> None:
         self._parts = parts
-        # By SHA-1, with None for a missing one. ioredis sends a script's text once, and its SHA-1 right behind that.
+        # By SHA-1, with None for a missing one. ioredis sends a script's text once, then immediately its SHA-1.
         self.group_scripts: dict[bytes, bytes | None] = {}
         self.reset()
 
@@ -42,9 +42,9 @@ class Transactions:
         return bool(self._watched)
 
     def reset(self) -> None:
-        """Forget what is queued and watched."""
+        """Discard the queued commands and the watched keys."""
         self.is_queueing = False  # From MULTI until EXEC.
-        self.has_refused = False  # Whether a command could not be queued, so that EXEC does none.
+        self.has_refused = False  # Whether a command could not be queued, which aborts EXEC.
         self._queued: list[list[bytes]] = []
         self._queued_bytes = 0
         self._queued_word_count = 0
@@ -59,7 +59,7 @@ class Transactions:
         return PreparedCommand(Order.of(caller, [prepared], {}), partial(self._only_reply, words))
 
     async def queue(self, caller: Caller, words: list[bytes]) -> bytes:
-        """Keep a command for EXEC."""
+        """Queue a command for EXEC."""
         if words[0] != b"UNWATCH":
             if words[0] not in KEY_FINDERS:
                 raise RefusalError(
@@ -78,7 +78,7 @@ class Transactions:
     async def multi(self, caller: Caller, words: list[bytes]) -> bytes:
         """MULTI"""
         if self.is_queueing:
-            return b"-ERR MULTI calls can not be nested\r\n"  # Not raised, because Redis lets the transaction go on.
+            return b"-ERR MULTI calls can not be nested\r\n"  # Not raised: in Redis the transaction continues.
         self.is_queueing = True
         self.has_refused = False
         return resp.OK
@@ -174,7 +174,7 @@ class Transactions:
         return prepared
 
     async def _prepared(self, caller: Caller, words: list[bytes]) -> Instruction | bytes:
-        """Return what the embedded Redis has to compute for a request, or the reply if there is nothing."""
+        """Return a request's instruction for the embedded Redis, or its reply if there is nothing to compute."""
         command = words[0]
         if command == b"UNWATCH":
             return resp.OK
@@ -193,14 +193,14 @@ class Transactions:
         """Return the reply to a request that the embedded Redis has computed."""
         command = words[0]
         if command == b"PUBLISH":
-            # As in a Redis cluster, the count is that of the server that was asked.
+            # As in Redis Cluster, the count covers only the server that received the command.
             return resp.integer(self._parts.messages.receiver_count(words[1]))
         scripts = self._parts.scripts
         is_compiled = not reply.startswith(_NOT_COMPILED)
         if command in _WITH_TEXT and is_compiled:
             scripts.remember(words[1])
         if command in _BY_SHA and not is_compiled and not scripts.remembers(words[1]):
-            return _NO_SCRIPT  # The script's text came earlier in this group, and was no script.
+            return _NO_SCRIPT  # The script's text came earlier in this group, and did not compile.
         return reply
 
 
