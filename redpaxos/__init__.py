@@ -14,7 +14,7 @@ For users
     locks/         locks with fencing tokens, and leaders
     recipes/       a semaphore, a read-write lock, a queue, counters, a barrier, a party
     machine        client of a custom state machine
-    asyncio/       the same for asyncio
+    asyncio/       the client API for asyncio
     redis/         a drop-in replacement for redis-py's lock
     celery/        schedulers for Celery's beat, and a task that runs once
     once/          runs a function once for each key
@@ -27,17 +27,17 @@ For users
     simulation/    simulated clusters, and fixtures for pytest
 
 Inside
-    rpc/           sends a client's requests and receives the answers
+    rpc/           sends a client's requests and receives the responses
     channels/      the names of the channels, and the numbers of the frames on them
     admin/         what operators do: health, members, backups
     tracing/       shows the protocol: events, lines and sequence diagrams
-    gateway/       answers Redis clients, for `redpaxos gateway run`
+    gateway/       serves Redis clients, for `redpaxos gateway run`
     config         reads options and secrets, from the environment and the configuration file
-    raised         makes the caller's copy of an exception that a replicated class has raised
+    raised         reconstructs a replicated class's exception for the caller
     iteration      keeps a watch or another iteration from ending silently after an exception
-    invalid        says in plain words why a value has the wrong type
+    invalid        explains why a value has the wrong type
     variables      warns of unknown environment variables
-    text           text that users chose: reads it from files, and escapes it for terminals
+    support/       the lowest layer: helpers for durations, threads and text
     version        the version of the package, which is `redpaxos.__version__`
     cli/           the command line
 

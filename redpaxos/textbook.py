@@ -89,7 +89,7 @@ __all__ = [
 
 _DECREE = "value"
 """The name under which the actors decide their one value."""
-# A recording ends after this pause between events, or at the latest after the longer time.
+# A recording ends after this long without an event, or at the latest after _ENDING_SECONDS.
 _QUIET_SECONDS = 0.1
 _ENDING_SECONDS = 2.0
 # How long a learner that has missed the decision waits for the acceptors' votes, and then for a new ballot.
@@ -99,7 +99,7 @@ _RECOVERY_SECONDS = 4.0
 _START_SECONDS = 5.0
 _REPORT_SECONDS = 10.0
 _POLL_SECONDS = 0.005
-# The clusters whose name is made up begin with this.
+# The prefix of generated cluster names.
 _PRIVATE_PREFIX = "textbook-"
 # The advice in a client's errors, up to the address in parentheses.
 _STATUS_ADVICE = re.compile(r"redpaxos status shows[^(]*[^( ]")
@@ -109,15 +109,16 @@ _STATUS_ADVICE = re.compile(r"redpaxos status shows[^(]*[^( ]")
 class Network:
     """A network of members; each call returns one more endpoint.
 
-    Members of two networks never hear each other, even on one server, unless both are given the same `cluster`.
+    Members of two networks never receive each other's messages, even on one server, unless both are given the same
+    `cluster`.
     """
 
     connect: Callable[[], Transport]
     cluster: str = field(default_factory=lambda: f"{_PRIVATE_PREFIX}{secrets.token_hex(6)}")
     secret: bytes = field(default=b"", repr=False)
-    # The node of each member that runs, by its name.
+    # The node of each running member, by name.
     _nodes: dict[str, Node] = field(default_factory=dict, init=False, repr=False, compare=False)
-    # Set once a propose() has returned. It tells learners that waiting is worthwhile; the value comes only in messages.
+    # Set once a propose() has returned, so learners know to wait. They get the value itself only from messages.
     _decided: threading.Event = field(default_factory=threading.Event, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -134,7 +135,7 @@ class Network:
         return Recording(self)
 
     def make_node(self, role: str, name: str, acceptors: Sequence[str], data_dir: Directory | None) -> Node:
-        """Return a member's node, which has not started. Raises AddressError if an argument is invalid."""
+        """Create a member's node without starting it. Raises AddressError if an argument is invalid."""
         try:
             config = NodeConfig(name, self.cluster, tuple(acceptors), (role,), self.secret).checked()
             stores = _MemoryStores(config) if data_dir is None else disk_stores(Path(data_dir), config)
@@ -166,8 +167,8 @@ class Recording:
         self._transport = network()
         decoder = EventDecoder(network.cluster, network.secret)
         self._listener = Listener(self._transport, Channels(network.cluster), decoder)
-        # An acceptor has its column even if it is so slow that the others decide without it.
-        # One that starts later is heard when it greets the others.
+        # An acceptor gets a column even if it is so slow that the others decide without it. One that starts later is
+        # added when it announces itself.
         nodes = network._nodes.copy()  # noqa: SLF001
         decoder.audiences[ACCEPTORS].update(name for name in nodes if Acceptor.role in nodes[name].config.roles)
         self._events: list[ProtocolEvent] = []
@@ -225,9 +226,9 @@ class Recording:
         self._transport.close()
 
     def _read(self, timeout: float) -> bool:
-        """Keep the events of the next frame, which is one published payload, and return whether there was one."""
+        """Record the events of the next frame, and return whether there was one."""
         events = self._listener.take(timeout)
-        # The nodes also decide matters of their own, such as the cluster's id, which the recording leaves out.
+        # The nodes also make internal decisions, such as the cluster's id, which the recording omits.
         self._events += [event for event in events or () if event.group == decree_group(_DECREE)]
         return events is not None
 
@@ -254,7 +255,7 @@ def redis_network(client: Any, *, cluster: str | None = None, secret: bytes = b"
 
 
 class _MemoryStores:
-    """Opens a node's store in memory. It keeps its content when the node restarts after a change of members."""
+    """Opens a node's in-memory store, which keeps its contents across a restart after a membership change."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
@@ -267,12 +268,12 @@ class _MemoryStores:
 
 
 class _MemberNode(Node):
-    """A node that can pass its Paxos messages and its failure to a member."""
+    """A node that can forward its Paxos messages and its failure to a textbook actor."""
 
     _interceptor: Interceptor | None = None
 
     def intercept(self, interceptor: Interceptor) -> None:
-        """Connect the member. Call it before start()."""
+        """Attach the textbook actor's interceptor. Call this before start()."""
         self._interceptor = interceptor
         self._make_incarnation = partial(self._make_incarnation, make_cycle=interceptor.make_cycle)
 
@@ -354,7 +355,7 @@ class _Runtime:
 
     @contextmanager
     def _naming_missing_acceptors(self) -> Iterator[None]:
-        """Replace an error's advice to run `redpaxos status`, unless the user has a cluster name to give it."""
+        """Replace an error's advice to run `redpaxos status`, unless the user has named the cluster."""
         try:
             yield
         except (NotDoneError, OutcomeUnknownError) as error:
@@ -409,7 +410,7 @@ class _Runtime:
 
 
 def _wait_until(condition: Callable[[], bool]) -> None:
-    """Wait until the condition holds, or for as long as a start may take."""
+    """Wait until the condition holds, or until the startup timeout."""
     deadline = time.monotonic() + _START_SECONDS
     while not condition() and time.monotonic() < deadline:
         time.sleep(_POLL_SECONDS)

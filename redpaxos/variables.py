@@ -55,7 +55,7 @@ def command_line_warnings(command_options: Collection[str]) -> list[str]:
 
 
 def _unknown_variables() -> list[str]:
-    """Return the variables that have the prefix, in any case, but no general meaning. An empty one counts as unset."""
+    """Return the unknown variables that have the prefix, ignoring case. An empty variable counts as unset."""
     known = {_PREFIX + name for name in (*OPTIONS, *_ALIASES, *_OTHERS)}
     found = {variable for variable in os.environ if variable.upper().startswith(_PREFIX)}
     return sorted(variable for variable in found - known if os.environ.get(variable) and not _is_service_link(variable))

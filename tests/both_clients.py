@@ -1,4 +1,4 @@
-"""Run one test with the client for threads, and with the one for asyncio behind a thin cover."""
+"""Run the same test with the sync client, and with the asyncio client behind a thin blocking wrapper."""
 
 import asyncio
 import inspect
@@ -11,7 +11,7 @@ from redpaxos.asyncio.bridge import AsyncWrapper
 
 
 class Loop:
-    """An event loop on a thread of its own, with one task for each thread that calls."""
+    """An event loop on its own thread, with one task for each calling thread."""
 
     def __init__(self):
         self._loop = asyncio.new_event_loop()
@@ -20,7 +20,7 @@ class Loop:
         self._calls = {}
 
     def call(self, function, *args, **kwargs):
-        """Call a function in the task of this thread, await its result if need be, and cover it."""
+        """Call a function in this thread's task, await its result if necessary, and wrap it."""
         result = Future()
         self._loop.call_soon_threadsafe(self._add, threading.current_thread(), (result, function, args, kwargs))
         found = result.result()
@@ -59,7 +59,7 @@ class Loop:
 
 
 class Covered:
-    """An object of redpaxos.asyncio that looks like its twin for threads."""
+    """Wraps a redpaxos.asyncio object so that it looks like its sync counterpart."""
 
     def __init__(self, loop, covered):
         vars(self).update(_loop=loop, _covered=covered)

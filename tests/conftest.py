@@ -1,4 +1,4 @@
-"""Fixtures for all tests, and the skipping of those that need what the machine lacks."""
+"""Shared fixtures, and the skipping of tests whose requirements the machine lacks."""
 
 import gc
 import os
@@ -21,7 +21,7 @@ from tests.stores import shrink_journals
 # Without bytecode, each of the many processes that tests start would compile redpaxos again.
 sys.dont_write_bytecode = False
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-# By default Python would spend a tenth of the tests' time on looking for garbage.
+# By default, garbage collection would take a tenth of the tests' time.
 gc.set_threshold(50_000)
 shrink_journals()
 if sys.platform == "darwin":
@@ -51,7 +51,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """End a test that hangs. In pyproject.toml this would also break the README's test, which lacks pytest-timeout."""
+    """Set a timeout for each test. In pyproject.toml it would break the README's test, which lacks the plugin."""
     if config.pluginmanager.hasplugin("timeout") and config.getoption("timeout") is None:
         for item in items:
             if item.get_closest_marker("timeout") is None:
@@ -60,7 +60,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_collection_finish() -> None:
-    """Spare each later search for garbage the modules and the thousands of tests."""
+    """Exclude the modules and the thousands of collected tests from later garbage collections."""
     gc.collect()
     gc.freeze()
 
@@ -85,9 +85,9 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 @pytest.fixture(autouse=True)
 def _signals_as_before() -> Iterator[None]:
-    """Undo what a command that ran in this process did to signals.
+    """Restore the signal handlers that an in-process command changed.
 
-    Each process of a later test would inherit an ignored one.
+    Otherwise the child processes of later tests would inherit an ignored signal.
     """
     numbers = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM, signal.SIGUSR1, signal.SIGUSR2)
     before = {number: signal.getsignal(number) for number in numbers}
@@ -100,8 +100,8 @@ def _signals_as_before() -> Iterator[None]:
 def _no_client_is_left() -> Iterator[None]:
     """Close the clients that a file of tests has left open, such as those that a process shares.
 
-    They would go on dialing servers that are gone. A later test would find them in its log, among its threads and in
-    what it patches.
+    They would keep reconnecting to servers that are gone. A later test would find them in its log, among its threads
+    and in what it patches.
     """
     yield
     shared._table.clear()  # noqa: SLF001 - a program keeps these until it ends.

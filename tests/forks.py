@@ -1,7 +1,7 @@
-"""Run `redpaxos` commands as processes that start at once: forks of one process that has already imported everything.
+"""Run `redpaxos` commands quickly, by forking a process that has already imported everything.
 
-To start Python and import redpaxos takes half a second of computing for each node. tests/cli starts some nodes as users
-do.
+Starting Python and importing redpaxos takes half a second of CPU time for each node. tests/cli starts some nodes as
+users do.
 """
 
 import atexit
@@ -29,7 +29,7 @@ class Fork:
 
     def __init__(self, arguments, output, errors=None):
         """Start `redpaxos ARGUMENTS`, which writes to these descriptors."""
-        # Only this kind of object takes a descriptor along.
+        # Only this kind of object can carry a file descriptor to the fork.
         outputs = [Connection(os.dup(descriptor), readable=False) for descriptor in (output, errors or output)]
         self._process = _FORKS.Process(target=_run, args=(list(arguments), *outputs, dict(os.environ)), daemon=True)
         self._process.start()
@@ -41,7 +41,7 @@ class Fork:
         return self
 
     def __exit__(self, error, *_):
-        """Wait for its end, unless the test has failed."""
+        """Wait for the process to exit, unless the test has failed."""
         if error is not None:
             self.kill()
         self.wait()
@@ -68,7 +68,7 @@ class Fork:
 
 def _run(arguments, output, errors, environment):
     """Do in the fork what `python -m redpaxos` does."""
-    # A search for garbage among the inherited modules would make the kernel copy all their memory.
+    # A garbage collection of the inherited modules would make the kernel copy all their memory.
     gc.freeze()
     threading.Thread(target=_end_with_the_tests, daemon=True).start()
     os.setsid()

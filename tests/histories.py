@@ -1,8 +1,7 @@
-"""What the clients of a cluster were told, judged: does one order explain it, for the log, for each decree, each key
-and each lock?
+"""Record the operations of a cluster's clients, and check that the log and each decree, key and lock are linearizable.
 
-A `Chronicle` hands out clients that write down every operation and its outcome, whichever test uses them and for what.
-Left out is what promises no order: reads that may be stale, watches, and machines of one's own.
+A `Chronicle` creates clients that record every operation and its outcome, whichever test uses them. Operations that
+promise no order are omitted: stale reads, watches, and custom state machines.
 """
 
 import json
@@ -48,7 +47,7 @@ from redpaxos.transport.open import open_transport
 from tests.simulation.fenced_lock import FencedLock
 
 LOG, DECREE, KV, LOCK = "log", "decree", "kv", "lock"
-"""The first part of an operation's key, and the model that judges it."""
+"""The model that checks each prefix of an operation's key."""
 
 MODELS: dict[str, Model[Any]] = {
     LOG: AppendOnlyLog(),
@@ -61,7 +60,7 @@ _DELETE_PREFIX: Input = ("delete prefix",)
 
 
 def contradictions(history: Iterable[Operation]) -> Iterator[str]:
-    """A line for each area whose history is not linearizable, or could not be judged."""
+    """Yield a line for each area whose history is not linearizable, or could not be checked."""
     parts: dict[str, list[Operation]] = {area: [] for area in MODELS}
     for operation in history:
         parts[operation.key.partition("/")[0]].append(operation)
@@ -72,14 +71,12 @@ def contradictions(history: Iterable[Operation]) -> Iterator[str]:
 
 
 def label_of(id: str, text: bytes) -> str:
-    """A command as histories have it: the same value under another id is another one, the same JSON written otherwise
-    is not.
-    """
+    """Return a command's label in histories. It depends on the id and the value, but not on the JSON formatting."""
     value = json.loads(text, parse_int="number {}".format, parse_float="number {}".format)
     return f"{id}: {json.dumps(value, sort_keys=True)}"
 
 
-# ---- writing down ----------------------------------------------------------------------------------------------------
+# ---- recording -------------------------------------------------------------------------------------------------------
 
 
 class Recorder:
@@ -117,43 +114,43 @@ class Recorder:
 
 
 class Chronicle:
-    """The history of one cluster from its beginning on; safe to share between threads."""
+    """The complete history of one cluster. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._recorder = Recorder()
-        # Every key of the key-value store that somebody named.
+        # Every key of the key-value store that any operation has named.
         self._keys: set[str] = set()
 
     def connect(self, url: str, *, cluster: str) -> Client:
-        """What redpaxos.connect() does, for a client that is recorded."""
+        """Return a recorded client, like redpaxos.connect()."""
         return self.client(open_transport(url), cluster)
 
     def client(self, transport: Transport, cluster: str, **options: Any) -> Client:
-        """A client that is recorded."""
+        """Return a recorded client on this transport."""
         return _RecordedClient(self, transport, cluster, **options)
 
     def begin(self, client: str, key: str, input: Input, invoked: int | None = None) -> int:
-        """Write down an operation, which is unknown until it ends; the number to end it under."""
+        """Record the start of an operation, which is unknown until it ends, and return its number."""
         with self._lock:
             if key.startswith(f"{KV}/") and input != _DELETE_PREFIX:
                 self._keys.add(key)
             return self._recorder.invoke(client, key, input, time.monotonic_ns() if invoked is None else invoked)
 
     def done(self, number: int, output: Output) -> None:
-        """It took effect, and this is what its client was told."""
+        """Record that the operation took effect, with this result."""
         with self._lock:
             self._recorder.done(number, output, time.monotonic_ns())
 
     def not_done(self, *numbers: int) -> None:
-        """They had no effect, and never will have."""
+        """Record that these operations had no effect, and never will."""
         with self._lock:
             for number in numbers:
                 self._recorder.not_done(number, time.monotonic_ns())
 
     @contextmanager
     def asking(self, *numbers: int) -> Iterator[None]:
-        """Whoever is told here that it was refused, or is not done, was told so of these operations."""
+        """Record these operations as not done if the block raises a rejection or NotDoneError."""
         try:
             yield
         except (RejectedError, NotDoneError):
@@ -161,15 +158,15 @@ class Chronicle:
             raise
 
     def saw(self, client: str, key: str, input: Input, output: Output, invoked: int) -> None:
-        """A reading that is over."""
+        """Record a completed read."""
         self.done(self.begin(client, key, input, invoked), output)
 
     def saw_page(self, client: str, question: Range, found: Found, invoked: int) -> None:
-        """A page tells of every key in its range.
+        """Record a page as a read of every key in its range.
 
-        One that nobody has named yet was absent, which need not be judged.
+        A key that no operation has named yet was absent, which needs no check.
         """
-        # Keys of locks come and go by other ways.
+        # Lock keys are created and deleted in other ways.
         items = {
             f"{KV}/{item.key}": (_text(item.value), item.revision)
             for item in found.items
@@ -181,12 +178,12 @@ class Chronicle:
             self.saw(client, key, ("get",), items.get(key, (None, 0)), invoked)
 
     def operations(self) -> list[Operation]:
-        """All that was written down, for the chronicle of another process to take in."""
+        """Return all recorded operations, for merging into the chronicle of another process."""
         with self._lock:
             return self._recorder.operations()
 
     def take_in(self, operations: Iterable[Operation]) -> None:
-        """What another chronicle of the same cluster has written down."""
+        """Merge the operations from another chronicle of the same cluster."""
         for operation in operations:
             number = self.begin(operation.client, operation.key, operation.input, operation.invoked)
             with self._lock:
@@ -197,11 +194,11 @@ class Chronicle:
                         self._recorder.not_done(number, operation.responded or 0)
 
     def contradictions(self) -> list[str]:
-        """What no order explains; empty if all is well."""
+        """Return the linearizability violations, if any."""
         return list(contradictions(self._history()))
 
     def _history(self) -> Iterator[Operation]:
-        """What was written down, as the models know it."""
+        """Yield the recorded operations in the form that the models expect."""
         proposals: dict[Input, list[Operation]] = {}
         for operation in self._recorder.operations():
             if operation.input[0] == "propose":
@@ -216,7 +213,7 @@ class Chronicle:
 
 
 def _executed_once(attempts: Sequence[Operation]) -> Iterator[Operation]:
-    """Proposals of one command under one id are one operation; who was told of it after another has read it."""
+    """Merge the proposals of one command with one id into one operation. Later responses count as reads."""
     invoked = min(attempt.invoked for attempt in attempts)
     done = sorted(
         (attempt for attempt in attempts if attempt.outcome is RecordedOutcome.DONE),
@@ -230,7 +227,7 @@ def _executed_once(attempts: Sequence[Operation]) -> Iterator[Operation]:
 
 
 def _covers(question: Range, found: Found, key: str) -> bool:
-    """Whether a page would have this key, if it was there."""
+    """Return whether a page would include this key if it existed."""
     last = found.items[-1].key if found.items else ""
     in_range = key.startswith(question.first) if question.end is None else question.first <= key < question.end
     return in_range and (question.after is None or key > question.after) and (not found.more or key <= last)
@@ -240,7 +237,7 @@ def _covers(question: Range, found: Found, key: str) -> bool:
 
 
 class _RecordedClient(Client):
-    """Writes down what it is asked and what it answers."""
+    """A client that records its requests and their results."""
 
     def __init__(self, chronicle: Chronicle, transport: Transport, cluster: str, **options: Any) -> None:
         super().__init__(transport, cluster, **options)
@@ -300,7 +297,7 @@ class _RecordedClient(Client):
                 seen.append(label_of(entry.id, entry.value))
                 yield entry
         finally:
-            # Without a quorum a node may be behind: that there was no more says nothing.
+            # Without a quorum read, a node may be behind, so the end of its log proves nothing.
             if seen:
                 self._saw(LOG, ("read", from_revision, len(seen)), tuple(seen), invoked)
 
@@ -309,7 +306,7 @@ class _RecordedClient(Client):
 
 
 class _RecordedLock(Lock):
-    """Writes down who had the lock, each time under a name of its own."""
+    """A lock that records each acquisition under a unique name."""
 
     def __init__(
         self, chronicle: Chronicle, client: str, store: KeyValueStore, name: str, holder: str, **options: Any
@@ -328,7 +325,7 @@ class _RecordedLock(Lock):
             self._chronicle.done(number, self.token)
             self._owner = owner
         else:
-            # Who was ahead need not have held it: that may have been somebody who had just given up.
+            # The claim ahead need not have held the lock: its owner may just have given up.
             self._chronicle.not_done(number)
         return has_it
 
@@ -344,7 +341,7 @@ class _RecordedLock(Lock):
 
 
 class _RecordedStore(KeyValueStore):
-    """Writes down every command, and every question whose answer must be fresh."""
+    """A store that records every command and every linearizable query."""
 
     def __init__(self, chronicle: Chronicle, client: str, session: SessionHandle, questions: QueryClient) -> None:
         super().__init__(session, questions)
@@ -372,7 +369,7 @@ class _RecordedStore(KeyValueStore):
     def _begin(
         self, asked: KeyValueCommand | KeyValueQuestion
     ) -> Callable[[Callable[[], KeyValueResult]], KeyValueResult]:
-        """Write down what is asked; what comes back gets the result, and writes that down."""
+        """Record the request, and return a function that records its result."""
         invoked = time.monotonic_ns()
         numbers = [
             self._chronicle.begin(self._client, f"{KV}/{key}", operation) for key, operation in _operations(asked)
@@ -392,7 +389,7 @@ class _RecordedStore(KeyValueStore):
 
 
 def _operations(asked: KeyValueCommand | KeyValueQuestion) -> list[tuple[str, Input]]:
-    """What it does to which key. Of a transaction all that it may write, which is then left unknown."""
+    """Return a request's operation on each key. A transaction's possible writes are recorded as unknown."""
     match asked:
         case Put(key, value):
             return [(key, ("put", _text(value)))]
@@ -411,12 +408,12 @@ def _operations(asked: KeyValueCommand | KeyValueQuestion) -> list[tuple[str, In
             # The model has no addition, so tests read a counter only through the results of add().
             return []
         case Range() | Changes() | Append():
-            # What is appended has a key that nobody knows before; locks have histories of their own.
+            # An appended key is not known in advance, and locks have their own histories.
             return []
 
 
 def _told(result: KeyValueResult) -> Output:
-    """The result of an operation on one key, in the words of its model."""
+    """Convert the result of a single-key operation to the model's output."""
     match result:
         case Written(revision):
             return revision
@@ -429,5 +426,5 @@ def _told(result: KeyValueResult) -> Output:
 
 
 def _text(value: bytes) -> str:
-    """One text for each value."""
+    """Return a distinct string for each value."""
     return value.decode("latin-1")

@@ -21,7 +21,7 @@ from redpaxos.simulation.runs.campaign import core_count, side_by_side, write_wh
 
 
 class Ended(Struct, frozen=True):
-    """What came of a part, in words for people."""
+    """A part's result, in human-readable form."""
 
     text: str
     is_wrong: bool = False
@@ -85,7 +85,7 @@ def command_of(part: Part) -> str:
 
 def parse_arguments(parser: ArgumentParser, default_count: int) -> Namespace:
     """Read a command line that ends as that of every engine: `[COUNT [FILE [SEED]]]`."""
-    # The parts are functions of a __main__.py, which only a fork knows. Since Python 3.14, a worker is no fork by
+    # The parts are functions of a __main__.py, which only a fork knows. Since Python 3.14, workers are not forked by
     # default.
     multiprocessing.set_start_method("fork", force=True)
     parser.add_argument(
@@ -109,6 +109,6 @@ def read_kept(kept: Path) -> dict[str, Ended]:
 
 
 def write_json(path: Path, content: object) -> None:
-    """Write a file of JSON whole or not at all, and make its folder."""
+    """Write a JSON file atomically, and create its folder."""
     path.parent.mkdir(parents=True, exist_ok=True)
     write_whole(path, msgspec.json.format(msgspec.json.encode(content), indent=1) + b"\n")

@@ -31,7 +31,7 @@ class Proxy:
         self._listener.close()
 
     def cut(self) -> None:
-        """Carry nothing and tell neither side, as a network that drops all packets."""
+        """Silently drop all traffic, like a network partition."""
         self._is_open.clear()
 
     def drop(self, *, silently: bool) -> None:
@@ -51,7 +51,7 @@ class Proxy:
         self._delays = (to_server_seconds, from_server_seconds)
 
     def heal(self) -> None:
-        """Carry everything at once, first what was held."""
+        """Forward everything immediately, starting with the held data."""
         self.slow_down(0.0, 0.0)
         self._is_open.set()
 

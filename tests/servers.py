@@ -106,19 +106,19 @@ class RedisServer:
         self._await_ready(time.monotonic() + READY_SECONDS)
 
     def kill(self) -> None:
-        """End it at once, without a farewell."""
+        """Kill the server with SIGKILL."""
         self._end(signal.SIGKILL)
 
     def stop(self) -> None:
-        """End it in an orderly way."""
+        """Shut the server down cleanly."""
         self._end(signal.SIGTERM)
 
     def freeze(self) -> None:
-        """Let it do nothing, with all its connections open."""
+        """Suspend the server, with all its connections open."""
         freeze(self.pid)
 
     def thaw(self) -> None:
-        """Let it go on."""
+        """Resume the server."""
         self._running().send_signal(signal.SIGCONT)
 
     def restart(self) -> None:
@@ -220,7 +220,7 @@ class RedisServer:
 
 
 class Sentinel(RedisServer):
-    """A Sentinel that alone decides on the fail-over of the service `main`."""
+    """A Sentinel that alone decides on the failover of the service `main`."""
 
     def __init__(self, primary_port: int, *options: str, down_milliseconds: int = 30_000) -> None:
         super().__init__(*options)
@@ -231,7 +231,7 @@ class Sentinel(RedisServer):
         )
 
     def knows_replica(self) -> bool:
-        """Return whether it has heard from a replica that it could promote."""
+        """Return whether it has discovered a replica that it could promote."""
         return "b'ok'" in repr(self.cli("SENTINEL", "REPLICAS", "main"))
 
     def _program(self) -> list[str]:
@@ -267,9 +267,9 @@ def server_of_the_wheel() -> str:
 
 
 def freeze(pid: int) -> None:
-    """Stop a process with SIGSTOP, and return when all its threads stand still.
+    """Suspend a process with SIGSTOP, and return once all its threads have stopped.
 
-    A thread that is in a write ends that first.
+    A thread that is in a write finishes that first.
     """
     os.kill(pid, signal.SIGSTOP)
     deadline = time.monotonic() + READY_SECONDS
@@ -279,9 +279,7 @@ def freeze(pid: int) -> None:
 
 
 def free_port() -> int:
-    """A port of the loopback that is free; below those that the kernel gives to clients, so that a restart finds it
-    free again.
-    """
+    """Return a free loopback port below the ephemeral range, so that it is still free after a restart."""
     for port in random.SystemRandom().sample(range(20000, 32000), 100):
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))

@@ -28,7 +28,7 @@ def shrink_journals() -> None:
 
 
 def admitted(store: Kept) -> Kept:
-    """A store of a member whose first start is over, which needed nearly all of the others."""
+    """Return the store, marked as that of a member which has been admitted."""
     store.write((PeerStore(ADMITTED, store.identity.store_id),), sync=True)
     return store
 

@@ -1,4 +1,4 @@
-"""The house: what the wheel ships, and that the import contracts catch what they are there for."""
+"""The layout: what the wheel ships, and whether the import contracts catch violations."""
 
 import ast
 import os
@@ -57,7 +57,7 @@ PLANTED_IMPORTS = (
 
 @pytest.fixture(scope="module")
 def complaints(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """What each contract says, by its id, about a copy of the package in which every mistake is planted."""
+    """Return each contract's output, by id, for a copy of the package with every forbidden import added."""
     tree = tmp_path_factory.mktemp("spoiled")
     shutil.copy(ROOT / "pyproject.toml", tree)
     for folder in ("redpaxos", *PARTS):
@@ -114,7 +114,7 @@ def test_a_new_folder_needs_a_layer(complaints: dict[str, str]) -> None:
     assert "- redpaxos.annex" in complaints["layers"].partition("not listed as layers")[2]
 
 
-def test_a_circle_deep_in_the_tree_is_found(complaints: dict[str, str]) -> None:
+def test_an_import_cycle_deep_in_the_tree_is_found(complaints: dict[str, str]) -> None:
     assert "No cycles are allowed in redpaxos.transport.redis." in complaints["circles"]
 
 

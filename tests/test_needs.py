@@ -83,7 +83,7 @@ def test_a_variable_chooses_the_server_and_a_wrong_choice_is_an_error(monkeypatc
 
 
 @pytest.mark.server
-def test_a_fault_that_hits_nobody_fails_at_once(redis_server):
+def test_a_fault_that_affects_no_connection_fails_immediately(redis_server):
     with pytest.raises(AssertionError, match="cut off no subscriber of unheard"):
         redis_server.overflow("unheard")
     with pytest.raises(AssertionError, match="no connection matches ID 999999999"):

@@ -1,4 +1,4 @@
-"""Parts are done side by side, each once however often the work is stopped, and what went wrong again."""
+"""Parts run in parallel, each only once across interruptions, and failed parts run again."""
 
 import os
 import shlex
@@ -15,7 +15,7 @@ from tests.parts import REPEAT, Ended, Part, work_off
 
 
 def note(name: str, directory: str, wrong_until: int = 0) -> Ended:
-    """Leave a mark in a file for each time that this was done; it goes wrong so many times."""
+    """Record each run in a file, and fail the first `wrong_until` times."""
     marks = Path(directory, name)
     with marks.open("a") as file:
         file.write(".")

@@ -6,16 +6,16 @@ The gateway implements neither data commands nor Lua. It uses optimistic concurr
 Redis on cached values of its keys (*guesses*), and commits the result in one transaction if those were current
 (data/commits.py). The embedded Redis runs the *computed* commands, and the gateway handles the others itself.
 
-    serving/     listens, and takes each connection's commands in order
+    serving/     accepts connections, and processes each connection's commands in order
     data/        what commands do in the cluster: keys, scripts, messages and locks
     embedded_redis/  the private Redis or Valkey that computes each command
-    users        who may log in, and which names each user may use
-    passwords    makes and checks the hashes of passwords
-    commands     which commands the gateway has, where their keys are, and why it refuses the others
+    users        authentication and permissions
+    passwords    creates and verifies password hashes
+    commands     the table of supported commands and their key positions
     contents     how strings, hashes, sets and sorted sets are stored
     patterns     the wildcards of KEYS, SCAN and PSUBSCRIBE
     resp         reads and writes the Redis protocol
-    refusals     from an exception to the error that a client gets
-    counts       what the gateway counts for its metrics
+    refusals     converts exceptions to error replies
+    counts       the counters behind the metrics
     limits       every limit of the gateway
 """

@@ -1,19 +1,19 @@
 """Run a node.
 
-options      makes a node from the options of the command line or of serve()
+options      creates a node from the options of the command line or of serve()
 node         a node's lifecycle, across all its restarts
-retries      whether a node that cannot run tries again, and when
-uwsgi        refuses the options of uWSGI with which no node can run
+retries      standby, and the backoff after a failure
+uwsgi        rejects uWSGI configurations in which a node cannot run
 config       its configuration
 stores       its directory and its stores
-joining joins the cluster, or waits to be admitted, before the node starts
-incarnation  makes the actors and timers of one start, and connects them
-vitals       what an actor's report says about its host: disk, memory, syncs, clock
+joining      joins the cluster, or waits to be admitted, before the node starts
+incarnation  creates and wires the actors and timers of one run
+vitals       the host metrics in an actor's report: disk, memory, syncs, clock
 memory_limit  the memory that its cgroups allow, and how much of it is in use
 monitor      watches one node: logs its warnings, and knows whether it is ready
-metrics      reports as metrics for Prometheus
+metrics      converts reports to Prometheus metrics
 server       serves metrics, probes and the page over HTTP
-page/        the page
+page/        the status page
 
 A node holds the lock on its directory, its HTTP port and its monitor across all incarnations. It is on *standby* while
 another process has locked its directory. A *duplicate node* is any other process with its name. An actor's *host* holds

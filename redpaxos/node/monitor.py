@@ -42,7 +42,7 @@ class ActorStalledError(TimeoutError):
     """An actor has not reported in time."""
 
     def __init__(self, reports: list[RawReport], disk_wait_seconds: dict[str, float]) -> None:
-        """Takes the other actors' reports, and how long each stalled actor has been in a disk write (0 if it is not)."""
+        """`disk_wait_seconds` is how long each stalled actor has been in a disk write, or 0 if it is not."""
         super().__init__(f"no report from the {' and the '.join(disk_wait_seconds)} in time")
         self.reports = reports
         self.disk_wait_seconds = disk_wait_seconds

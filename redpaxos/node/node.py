@@ -184,7 +184,7 @@ class Node:
             _log.warning(line, self.config.name, seconds, extra={"event": "short_id_retention"})
 
     def _outlives_first_start(self, error: BaseException) -> bool:
-        """Go on standby or fail after this startup error. Return False if start() must raise it instead."""
+        """Enter standby or fail after this startup error. Return False if start() must raise it instead."""
         if self._standby.tries_again_after(error):
             return True
         is_failure = isinstance(error, Exception) and not is_wrong_option(error)
@@ -419,7 +419,7 @@ class Node:
                 self._stopping.wait(_LOOK_SECONDS)  # An actor that is blocked on its disk must not delay stop().
 
     def _recover(self, error: Exception) -> None:
-        """Prepare to go on standby or to rejoin, or re-raise the error."""
+        """Prepare to enter standby or to rejoin, or re-raise the error."""
         if self._standby.tries_again_after(error):
             self._give_up_place()
             self._end_failure("is on standby")

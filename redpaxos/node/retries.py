@@ -47,7 +47,7 @@ class Standby:
         self.pause_seconds = _STANDBY_SECONDS
 
     def tries_again_after(self, error: BaseException) -> bool:
-        """Return whether the node goes on standby after this error, and log the reason if it is new."""
+        """Return whether the node enters standby after this error, and log the reason if it is new."""
         if self._is_allowed and isinstance(error, StoreInUseError):
             self._note(logging.INFO, "another process has locked its data directory")
             return True

@@ -33,7 +33,7 @@ from redpaxos.transport.open import open_transport
 
 T = TypeVar("T")
 
-_DEADLINE_SECONDS = 30.0  # It only bounds a failure, so it suits a slow machine.
+_DEADLINE_SECONDS = 30.0  # Only a failure waits this long, so it can be generous for slow machines.
 _POLL_SECONDS = 0.01
 # Heartbeats and the jitter decide how soon a new cluster has a leader. The election timeout keeps its default, so that
 # a slow machine keeps its leader.
@@ -86,13 +86,13 @@ class LocalCluster:
         self.members = tuple(members)
         self._open = partial(MemoryTransport, MemoryHub()) if transport == "memory" else _opener(client)
         self._settings = changed_settings(_SETTINGS, settings)
-        self._nodes: dict[str, Node] = {}  # Those that have not been stopped.
-        # By node and name of the store. They outlast their node's stop, as disks do.
+        self._nodes: dict[str, Node] = {}  # The nodes that have not been stopped.
+        # Keyed by node and store name. Like disks, they survive a node's stop.
         self._stores: dict[tuple[str, str], MemoryStorage] = {}
         self._links: dict[str | Client, _Link] = {member: _Link(self._open) for member in self.members}
-        # What the nodes have published on these two JSON channels, until it is read.
+        # The unread messages of these two JSON channels.
         self._answers: dict[str, SimpleQueue[bytes]] = {"chosen": SimpleQueue(), "rejected": SimpleQueue()}
-        self._held = ExitStack()  # All that close() has to close or stop.
+        self._held = ExitStack()  # Everything that close() must close or stop.
         # If the start fails, stop what has started. pop_all() cancels that after a success.
         with ExitStack() as undo:
             undo.callback(self.close)
@@ -110,7 +110,7 @@ class LocalCluster:
         self.close()
 
     def close(self) -> None:
-        """Close the clients of connect(), and stop the nodes; idempotent.
+        """Close the clients from connect(), and stop the nodes; idempotent.
 
         Raises NodeFailedError if a node has failed.
         """
@@ -140,9 +140,9 @@ class LocalCluster:
         self._transport.publish(Channels(self.name).json_channel("propose"), json.dumps(proposal).encode())
 
     def chosen(self, *, timeout: float | timedelta = _DEADLINE_SECONDS) -> Any:
-        """Return the next message of the JSON channel `chosen`, from the cluster's start on.
+        """Return the next unread message on the JSON channel `chosen`. Messages are kept from the cluster's start.
 
-        Raises TimeoutError if none comes.
+        Raises TimeoutError if none arrives.
         """
         return self._next("chosen", to_seconds(timeout))
 
@@ -151,7 +151,7 @@ class LocalCluster:
         return self._next("rejected", to_seconds(timeout))
 
     def leader(self, *, timeout: float | timedelta = _DEADLINE_SECONDS) -> str:
-        """Wait until all nodes that run and are not cut off follow one of them, and return its name.
+        """Wait until all running, connected nodes agree on a leader among them, and return its name.
 
         Raises TimeoutError.
         """
@@ -175,7 +175,7 @@ class LocalCluster:
         self._wait_for(lambda: self._nodes[node].is_ready, f"node {node} has not started")
 
     def cut_off(self, who: str | Client) -> None:
-        """Drop all messages from and to a node, or a client of connect(), which keeps running."""
+        """Drop all messages to and from a node or a client from connect(). It keeps running."""
         self._link_of(who).is_cut = True
 
     def reconnect(self, who: str | Client) -> None:
@@ -184,8 +184,8 @@ class LocalCluster:
 
     def _start_cluster(self) -> None:
         """Listen to the JSON channels, start all nodes, and wait until they have a leader."""
-        # Checking one node's configuration refuses a bad name or bad members before anything is opened. Without any
-        # member, "n1" stands in, so that the check can refuse that too.
+        # Validate the name and the members before anything is opened. With no members, "n1" is a placeholder, so that
+        # the check rejects that too.
         NodeConfig(next(iter(self.members), "n1"), self.name, self.members).checked()
         self._transport = self._held.enter_context(closing(self._open()))
         for kind in self._answers:
@@ -208,7 +208,7 @@ class LocalCluster:
         return self._stores[node, name]
 
     def _keep_answer(self, channel: str, payload: bytes) -> None:
-        """Keep a message of a JSON channel for chosen() or rejected()."""
+        """Queue a message from a JSON channel for chosen() or rejected()."""
         _, _, kind = channel.rpartition(":")
         self._answers[kind].put(payload)
 
@@ -232,7 +232,7 @@ class LocalCluster:
         return self._links[self._member(who)]
 
     def _health(self) -> Health:
-        """Return the verdict on the nodes that run and are not cut off. Raises NodeFailedError if a node has failed."""
+        """Return the health of the running, connected nodes. Raises NodeFailedError if a node has failed."""
         for node in self._nodes.values():
             node.wait(0)  # Raises if the node has failed.
         reached = [node for name, node in self._nodes.items() if not self._links[name].is_cut]
@@ -251,7 +251,7 @@ class LocalCluster:
         return len(voters) == len(self.members) and bool(self._common_leader())
 
     def _wait_for(self, find: Callable[[], T], failure: str, timeout: float = _DEADLINE_SECONDS) -> T:
-        """Call `find` until it returns something true, and return that. Raises TimeoutError with the text `failure`."""
+        """Poll `find` until it returns a truthy value, and return it. Raises TimeoutError with `failure`."""
         deadline = time.monotonic() + timeout
         while not (found := find()):
             if time.monotonic() > deadline:
@@ -277,7 +277,7 @@ class _Cuttable:
     def __init__(self, transport: Transport, link: _Link) -> None:
         self._transport = transport
         self._link = link
-        self.stats = getattr(transport, "stats", None)  # A client's messages name the servers.
+        self.stats = getattr(transport, "stats", None)  # A client's error messages name the servers.
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
         def deliver_unless_cut(name: str, payload: bytes) -> None:
@@ -298,7 +298,7 @@ class _Cuttable:
 
 
 def changed_settings(defaults: Settings, given: Settings | Mapping[str, float | timedelta] | None) -> Settings:
-    """Return the defaults with the changes of a mapping. A Settings object replaces them all.
+    """Return the defaults, overridden by a mapping. A Settings object replaces them all.
 
     Raises AddressError if a name or value is invalid.
     """

@@ -19,15 +19,16 @@ _PAYLOADS = [b"", b"\x00", b"\r\n", b"*3\r\n$7\r\nmessage\r\n", bytes(range(256)
 
 
 class TransportContract:
-    """Inherit these tests, and add a fixture `open_transport`. It returns a function that opens one more endpoint::
+    """Inherit these tests, and add a fixture `open_transport`. It returns a function that opens a new endpoint::
 
         class TestMyTransport(TransportContract):
             @pytest.fixture
             def open_transport(self):
                 return lambda: MyTransport("localhost")
 
-    The tests use the transport as nodes do, with what redpaxos adds to its three methods. Their channels have only
-    such names as a cluster's: of letters, digits and `. _ - : / { }`, and with a `*` only after a final colon.
+    The tests use the transport as nodes do, through the wrapper that redpaxos adds to its three methods. They use only
+    channel names that a cluster would: made of letters, digits and `. _ - : / { }`, and with a `*` only after a final
+    colon.
     """
 
     @pytest.fixture
@@ -84,7 +85,7 @@ class TransportContract:
         inbox = Inbox()
         transport = make()
         transport.subscribe("mine", inbox.deliver)
-        # A publisher is heard in order, so a wrong delivery would come before the right one.
+        # A publisher's messages arrive in order, so a wrong delivery would precede the right one.
         for channel in ("min", "mine2", "Mine", "mine:2", "other"):
             transport.publish(channel, b"not for me")
         transport.publish("mine", b"for me")
@@ -111,7 +112,7 @@ class TransportContract:
         assert exact.wait_for(1) == [("both:1", b"x")]
 
     def test_a_star_alone_hears_everything_that_users_publish(self, make: MakeTransport) -> None:
-        """The star stands alone after the name of a cluster, as for a trace."""
+        """The star directly follows the cluster's name, as in a trace's subscription."""
         inbox = Inbox()
         receiver = make()
         sender = make()
@@ -129,7 +130,7 @@ class TransportContract:
         transport = make()
         transport.subscribe(name, exact.deliver)
         transport.subscribe(f"{name}:*", prefix.deliver)
-        # A transport that replaces characters for its broker must still tell these apart.
+        # A transport that replaces characters for its broker must still distinguish these.
         for near_miss in sorted({"a", "ab", "aXb", "a.b", "a_b", "a-b", "a/b", "a:b", "a.0:b"} - {name}):
             transport.publish(near_miss, b"near miss")
             transport.publish(f"{near_miss}:more", b"near miss")

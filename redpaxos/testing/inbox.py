@@ -1,9 +1,9 @@
-"""Keep what is delivered to a subscriber, and wait for it with a deadline."""
+"""Collect a subscriber's deliveries, and wait for them with a deadline."""
 
 import threading
 from collections.abc import Callable
 
-DEADLINE_SECONDS = 30.0  # It only bounds a failure, so it suits a slow machine.
+DEADLINE_SECONDS = 30.0  # Only a failure waits this long, so it can be generous for slow machines.
 
 Deliveries = list[tuple[str, bytes]]
 
@@ -16,7 +16,7 @@ class Inbox:
         self._deliveries: Deliveries = []
 
     def deliver(self, channel: str, payload: bytes) -> None:
-        """Keep one payload."""
+        """Record one delivery."""
         with self._changed:
             self._deliveries.append((channel, payload))
             self._changed.notify_all()
@@ -29,7 +29,7 @@ class Inbox:
 
     @property
     def payloads(self) -> list[bytes]:
-        """Return the payloads alone."""
+        """Return only the payloads."""
         return [payload for _, payload in self.deliveries]
 
     def wait_for(self, count: int, deadline_seconds: float = DEADLINE_SECONDS) -> Deliveries:

@@ -1,4 +1,4 @@
-"""Gateways for tests: on a thread of this process, or as processes. And a client that shows each reply as it is."""
+"""Gateways for tests, on a thread or in a subprocess, and a client that returns raw replies."""
 
 import asyncio
 import json
@@ -33,7 +33,7 @@ def encoded(*words):
 
 
 def write_users(path, **users):
-    """Replace a users' file in one step: write_users(path, shop={"password": "two", "keys": ["shop:"]})."""
+    """Replace a users file atomically: write_users(path, shop={"password": "two", "keys": ["shop:"]})."""
     lines = []
     for name, fields in users.items():
         password = fields["password"]
@@ -105,7 +105,7 @@ class _Reachable:
         return client
 
     def redis(self, **options):
-        """Return a client of redis-py that repeats nothing, and is closed with the gateway."""
+        """Return a redis-py client that never retries, and is closed with the gateway."""
         defaults = {"retry": Retry(NoBackoff(), 0), "socket_timeout": DEADLINE_SECONDS}
         return self._clients.enter_context(redis.Redis("127.0.0.1", self.number, **defaults | options))
 
@@ -139,7 +139,7 @@ class ThreadGateway(_Reachable):
         return pid
 
     def stop(self):
-        """End the gateway as SIGTERM does, and leave its clients open."""
+        """Stop the gateway as SIGTERM does, and leave its clients open."""
         if self._thread.is_alive():
             self._loop.call_soon_threadsafe(self.port.stop)
             self._thread.join(DEADLINE_SECONDS)

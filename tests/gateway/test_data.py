@@ -1,4 +1,4 @@
-"""Commands for keys: what they answer, what they store, and the keys' times."""
+"""Data commands: their replies, their stored form, and TTLs."""
 
 import asyncio
 import math
@@ -97,7 +97,7 @@ def test_a_free_lock_costs_two_writes_and_polling_a_held_one_costs_none(gateway,
     assert gateway.counts.wrong_guesses == wrong_guesses
 
 
-def test_an_error_that_comes_of_a_wrong_guess_is_not_told(gateway, python):
+def test_an_error_caused_by_a_wrong_guess_is_not_returned(gateway, python):
     client = gateway.raw()
     client("SADD", "key", "a")
     python.kv.put("redis/0/key", "7")
@@ -119,7 +119,7 @@ def test_an_error_that_comes_of_a_wrong_guess_is_not_told(gateway, python):
         (("EXPIRE", "k", -1), None),
     ],
 )
-def test_a_write_keeps_sets_or_ends_the_time_as_redis_does(gateway, python, words, seconds):
+def test_a_write_keeps_sets_or_clears_the_ttl_as_redis_does(gateway, python, words, seconds):
     python.kv.put("redis/0/k", "1", ttl=600)
     assert not gateway.raw()(*words).startswith(b"-")
     left = python.kv.ttl("redis/0/k")
@@ -129,7 +129,7 @@ def test_a_write_keeps_sets_or_ends_the_time_as_redis_does(gateway, python, word
 @pytest.mark.parametrize(
     "words", [("PTTL", "k"), ("EVAL", "redis.call('pexpire', KEYS[1], redis.call('pttl', KEYS[1]) + 9)", 1, "k")]
 )
-def test_a_time_that_stood_still_while_no_node_led_is_neither_told_nor_extended_too_short(gateway, python, words):
+def test_a_ttl_that_paused_without_a_leader_is_reported_and_extended_in_full(gateway, python, words):
     client, guesses = gateway.raw(), gateway.port.parts.commits._guesses  # noqa: SLF001
     client("SET", "k", 1, "EX", 600)
     (guess,) = guesses.of(["redis/0/k"]).values()
@@ -146,7 +146,7 @@ def test_a_time_that_stood_still_while_no_node_led_is_neither_told_nor_extended_
         "redis.call('set', KEYS[2], 1, 'px', redis.call('pttl', KEYS[1])) return redis.call('pttl', KEYS[2])",
     ],
 )
-def test_a_write_that_only_looks_at_an_old_time_gets_the_true_one(gateway, script):
+def test_a_write_that_only_reads_an_outdated_ttl_gets_the_actual_one(gateway, script):
     client, guesses = gateway.raw(), gateway.port.parts.commits._guesses  # noqa: SLF001
     client("SET", "k", 1, "EX", 600), client("DEL", "copy")
     (guess,) = guesses.of(["redis/0/k"]).values()
@@ -154,7 +154,7 @@ def test_a_write_that_only_looks_at_an_old_time_gets_the_true_one(gateway, scrip
     assert int(client("EVAL", script, 2, "k", "copy")[1:]) > 500_000
 
 
-def test_an_answer_that_was_long_under_way_does_not_make_a_later_pttl_too_high(gateway, python, monkeypatch):
+def test_a_delayed_response_does_not_make_a_later_pttl_too_high(gateway, python, monkeypatch):
     client, store = gateway.raw(), gateway.port.parts.store
     read = store.read
 
@@ -170,8 +170,8 @@ def test_an_answer_that_was_long_under_way_does_not_make_a_later_pttl_too_high(g
     assert int(client("PTTL", "k")[1:]) <= left * 1000 + 1
 
 
-def test_a_key_whose_time_is_over_exists_until_the_store_ends_it(gateway, python):
-    """Its time in the embedded Redis is a millisecond, which the script outlasts."""
+def test_an_overdue_key_exists_until_the_store_expires_it(gateway, python):
+    """Its TTL in the embedded Redis is a millisecond, which the script outlasts."""
     client = gateway.raw()
     slow = "local n = 0 for i = 1, 500000 do n = n + i end return redis.call('get', KEYS[1])"
     revision = python.kv.ls(limit=0).revision
@@ -238,7 +238,7 @@ def test_exec_does_nothing_after_a_watch_that_has_failed(gateway, monkeypatch):
 
 @pytest.mark.parametrize("others", [[], ["elsewhere"]], ids=["alone", "with another key"])
 @pytest.mark.parametrize(("key", "reply"), [("a", b"*-1\r\n"), ("ab", b"*1\r\n:1\r\n")])
-def test_watch_sees_a_missing_key_that_was_made_and_removed_again(gateway, python, others, key, reply):
+def test_watch_sees_a_missing_key_that_was_created_and_deleted(gateway, python, others, key, reply):
     client = gateway.raw()
     client("SET", "a", 1), client("DEL", "a"), client("WATCH", "a", *others)
     python.kv.put(f"redis/0/{key}", "read by the client")
@@ -247,7 +247,7 @@ def test_watch_sees_a_missing_key_that_was_made_and_removed_again(gateway, pytho
     assert client("EXEC") == reply
 
 
-def test_scan_goes_on_at_any_gateway_and_finds_each_key_once(gateway, other_gateway, python):
+def test_scan_continues_at_any_gateway_and_finds_each_key_once(gateway, other_gateway, python):
     names = {f"k{number}".encode() for number in range(2100)}
     for written in [python.kv.submit(Put(f"redis/0/{name.decode()}", b"")) for name in names]:
         written.result()

@@ -74,7 +74,7 @@ def test_the_sidecar_has_the_nodes_image_and_cluster_and_is_not_taken_for_a_node
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_the_gateway_of_compose_becomes_healthy_and_wants_its_password(redis_server, tmp_path):
+def test_the_compose_gateway_becomes_healthy_and_requires_its_password(redis_server, tmp_path):
     """It starts two interpreters."""
     number, http = free_port(), free_port()
     replacements = {"$$": "$", "0.0.0.0": "127.0.0.1", "6380": number, "9400": http, "/tmp/": f"{tmp_path}/"}

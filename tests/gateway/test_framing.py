@@ -1,4 +1,4 @@
-"""No output of one command is taken for the reply to another, by the gateway or by its clients."""
+"""Neither the gateway nor its clients ever mistake one command's output for the reply to another."""
 
 import asyncio
 import time

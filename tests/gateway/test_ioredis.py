@@ -12,7 +12,7 @@ from tests.needs import NODE_PATH
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.needs("redis-semaphore")]
 
 
-def test_a_mutex_stays_held_while_its_client_takes_1000_locks_at_once(gateway, python):
+def test_a_mutex_stays_held_while_its_client_takes_1000_locks_concurrently(gateway, python):
     """It runs for longer than the mutex's TTL."""
     first_slot = python.end_slot()
     command = ["node", Path(__file__).with_name("burst.js"), str(gateway.number)]

@@ -33,23 +33,21 @@ def test_lock_and_pythons_lock_exclude_each_other_and_share_their_tokens(gateway
         assert (one("LOCK", "job", "me", 60_000), one("UNLOCK", "job", "me")) == (NIL, b":0\r\n")
 
 
-def test_a_repeated_lock_has_the_same_token_and_its_whole_time(gateway, other_gateway, python):
+def test_a_repeated_lock_returns_the_same_token_with_a_full_ttl(gateway, other_gateway, python):
     assert gateway.raw()("LOCK", "job", "me", 60_000) == other_gateway.raw()("LOCK", "job", "me", 600_000) != NIL
     await_holders(python, "me")
     assert seconds_left(python) > 500
 
 
-def test_a_repeated_lock_never_shortens_the_time(gateway, python):
-    """It may be one that a paused gateway carries out after the owner has renewed the lock."""
+def test_a_repeated_lock_never_shortens_the_ttl(gateway, python):
+    """A paused gateway may execute it after the owner has renewed the lock."""
     client = gateway.raw()
     assert client("LOCK", "job", "me", 600_000) == client("LOCK", "job", "me", 1)
     assert seconds_left(python) > 500
 
 
 @pytest.mark.parametrize("words", [("UNLOCK", "job", "me"), ("RENEW", "job", "me", 1)])
-def test_a_command_that_is_executed_late_does_not_end_what_the_owner_was_granted_since(
-    gateway, python, monkeypatch, words
-):
+def test_a_command_that_is_executed_late_does_not_revoke_a_later_grant(gateway, python, monkeypatch, words):
     client, delayed = gateway.raw(), []
     client("LOCK", "job", "me", 600_000)
 
@@ -79,7 +77,7 @@ def test_waiters_get_the_lock_in_order_and_cannot_renew_before(gateway, other_ga
     assert sorted(set(tokens), key=lambda token: int(token[1:])) == tokens
 
 
-def test_a_waiter_leaves_the_queue_when_its_time_is_over_or_its_connection_closes(gateway, python, monkeypatch):
+def test_a_waiter_leaves_the_queue_when_it_times_out_or_its_connection_closes(gateway, python, monkeypatch):
     monkeypatch.setattr(locks, "_WAITING_SECONDS", 600)
     gateway.raw()("LOCK", "job", "holder", 600_000)
     waiter = gateway.raw()
@@ -91,7 +89,7 @@ def test_a_waiter_leaves_the_queue_when_its_time_is_over_or_its_connection_close
     await_holders(python, "holder")
 
 
-def test_a_waiter_that_asks_again_keeps_its_place_when_its_former_connection_closes(gateway, other_gateway, python):
+def test_a_waiter_that_retries_keeps_its_place_when_its_previous_connection_closes(gateway, other_gateway, python):
     holder, former, again = gateway.raw(), gateway.raw(), other_gateway.raw()
     holder("LOCK", "job", "holder", 600_000)
     former.send("LOCK", "job", "me", 600_000, 60_000)
@@ -106,7 +104,7 @@ def test_a_waiter_that_asks_again_keeps_its_place_when_its_former_connection_clo
     await_holders(python, "me")
 
 
-def test_a_waiter_that_gives_up_while_the_cluster_is_away_leaves_the_queue_afterwards(gateway, python, monkeypatch):
+def test_a_waiter_that_gives_up_during_an_outage_leaves_the_queue_afterwards(gateway, python, monkeypatch):
     store, errors = gateway.port.parts.store, [OutcomeUnknownError("no answer", request_id="")]
     execute = store.execute
 
@@ -137,7 +135,7 @@ def test_a_waiter_renews_its_place(gateway, python, monkeypatch):
     await_holders(python, "holder")
 
 
-def test_the_lock_of_a_silent_owner_ends_with_its_time(gateway):
+def test_the_lock_of_a_silent_owner_expires(gateway):
     assert gateway.raw()("LOCK", "job", "silent", 1) != NIL
     assert gateway.raw()("LOCK", "job", "next", 60_000, 20_000).startswith(b":")
 
@@ -181,7 +179,7 @@ def test_a_waiter_joins_renews_and_acquires_without_reading_a_long_queue(gateway
     assert max(sizes) == 2
 
 
-def test_an_owner_that_waits_at_two_gateways_at_once_gets_one_token(gateway, other_gateway, python):
+def test_an_owner_that_waits_at_two_gateways_concurrently_gets_one_token(gateway, other_gateway, python):
     clients = [at.raw() for at in (gateway, other_gateway) * 2]
     with python.lock("job", holder="me"):
         for client in clients:

@@ -61,7 +61,7 @@ def test_subscriptions_are_limited_and_end_with_their_connection(start_gateway):
     eventually(lambda: gateway.port.parts.messages.subscription_count == 0)
 
 
-def test_a_client_that_does_not_read_is_cut_off_and_the_others_go_on(gateway, monkeypatch):
+def test_a_client_that_does_not_read_is_disconnected_and_the_others_continue(gateway, monkeypatch):
     monkeypatch.setattr(limits, "UNREAD_BYTES", 100_000)
     slow = gateway.raw()
     slow.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)

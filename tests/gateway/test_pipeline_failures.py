@@ -38,7 +38,7 @@ def holder(gateway):
 
 @pytest.fixture
 def fail_next(monkeypatch):
-    """Have the next transactions fail with these errors."""
+    """Make the next transactions fail with these errors."""
     transact, errors = LoopStore.transact, []
 
     async def failing(store, caller, transaction):

@@ -45,7 +45,7 @@ def _whole_groups(monkeypatch):
 
 @pytest.fixture
 def before_transaction(monkeypatch):
-    """Have a function called with each transaction that a gateway is about to send."""
+    """Call a function with each transaction that a gateway is about to send."""
     transact = LoopStore.transact
 
     def install(hook):
@@ -67,7 +67,7 @@ def test_a_pipeline_takes_few_commits_in_its_order_also_after_a_wrong_guess(gate
     assert len(set(revisions)) < 10
 
 
-def test_a_command_sees_the_value_time_and_token_of_those_before_it(gateway, other_gateway, python):
+def test_a_command_sees_the_value_ttl_and_token_of_those_before_it(gateway, other_gateway, python):
     replies = ask(gateway.raw(), "GET a", "GET a", "SET a 1 EX 600", "INCR a", "MULTI", "INCR a", "EXEC", "FENCE a 3")
     token = b":%d\r\n" % python.kv.get("redis/0/a").revision
     assert replies == [NIL, NIL, OK, b":2\r\n", OK, b"+QUEUED\r\n", b"*1\r\n:3\r\n", token]
@@ -190,7 +190,7 @@ def test_after_a_slow_command_a_closed_connection_only_releases(gateway, python,
     assert (gateway.redis().keys(), gateway.redis().zrange("z", 0, -1)) == ([b"z"], [b"you"])
 
 
-def test_the_losers_of_a_race_leave_the_queue_at_once():
+def test_the_losers_of_a_race_leave_the_queue_immediately():
     async def run():
         queues, deadline = {}, time.monotonic() + 30
         winner, *losers, release = (Turn(queues) for _ in range(100))

@@ -68,7 +68,7 @@ def test_requests_are_the_same_however_the_bytes_are_cut_and_a_large_one_is_skip
     ],
     ids=lambda data: repr(data[:20]),
 )
-def test_bytes_that_are_no_request_are_an_error(data):
+def test_invalid_bytes_are_a_protocol_error(data):
     with pytest.raises(ProtocolError):
         parsed([data])
 
@@ -119,7 +119,7 @@ def test_a_marked_value_that_no_gateway_has_written_is_a_string(rest):
     assert from_value(b"\xffredpaxos:" + rest) == Contents(STRING, [b"\xffredpaxos:" + rest])
 
 
-def test_the_guesses_keep_to_their_limit_and_lose_the_oldest():
+def test_the_key_cache_stays_within_its_limit_and_evicts_the_oldest():
     guesses, large = Guesses(), KeyGuess(1, bytes(1024 * 1024))
     for number in range(100):
         guesses.note(str(number), large)
@@ -127,7 +127,7 @@ def test_the_guesses_keep_to_their_limit_and_lose_the_oldest():
     assert kept == list(range(69, 100))
 
 
-def test_a_time_does_not_rise_by_the_moment_until_the_store_starts_it_but_does_after_a_stall():
+def test_a_ttl_does_not_rise_by_the_commit_delay_but_does_after_a_stall():
     guesses = Guesses()
     guesses.note("k", KeyGuess(1, ends_at=10))
     assert [guesses.learn("k", KeyGuess(1, ends_at=told)).ends_at for told in (10.1, 9, 12)] == [10, 9, 12]

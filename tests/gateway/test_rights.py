@@ -34,7 +34,7 @@ def logged_in(gateway, *login):
     return client
 
 
-def test_nothing_works_before_a_login_and_a_wrong_one_tells_no_user_from_another(guarded):
+def test_nothing_works_before_a_login_and_a_failed_login_does_not_reveal_users(guarded):
     client = guarded.raw()
     for words in (("GET", "a"), ("PING",), ("HELLO", 3), ("MULTI",), ("LOCK", "a", "me", 1)):
         assert client(*words).startswith(b"-NOAUTH")
@@ -74,7 +74,7 @@ def test_a_user_has_only_its_prefixes(guarded, words):
     assert shop("EXISTS", "shop:a") == b":0\r\n"
 
 
-def test_a_user_uses_and_lists_what_is_its_own(guarded):
+def test_a_user_can_use_and_list_its_own_names(guarded):
     logged_in(guarded, "one")("SET", "bank:pin", 1234)
     shop = logged_in(guarded, "shop", "two")
     assert shop("SET", "shop:own", 1) == OK
@@ -95,7 +95,7 @@ def test_before_its_login_a_connection_may_send_little_and_not_for_long(guarded,
     assert guarded.raw().read() == b""
 
 
-def test_a_large_command_may_follow_its_login_at_once(guarded):
+def test_a_large_command_may_immediately_follow_its_login(guarded):
     client = guarded.raw()
     client.socket.sendall(encoded("AUTH", "one") + encoded("SET", "large", bytes(100_000)))
     assert (client.read(), client.read()) == (OK, OK)

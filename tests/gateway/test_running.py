@@ -1,4 +1,4 @@
-"""Outcomes, the quota, the probes, the command line, and the gateway's end."""
+"""Outcomes, the quota, the probes, the command line, and shutdown."""
 
 import os
 import signal
@@ -36,7 +36,7 @@ def fetch(gateway, path):
 def test_without_the_cluster_a_write_is_unknown_a_read_not_done_and_the_connection_stays(
     cluster, start_gateway, monkeypatch
 ):
-    """Both commands wait for their time, and the probe for its own."""
+    """Both commands and the probe wait for their timeouts."""
     own = cluster.connect()
     gateway = start_gateway(lambda: own, http="127.0.0.1:0")
     writer, reader = gateway.raw(), gateway.raw()
@@ -86,7 +86,7 @@ def test_in_a_full_store_a_librarys_lock_is_renewed_and_released_and_lock_works(
         python.kv.call(SetQuota(0), DEADLINE_SECONDS)
 
 
-def test_a_connection_beyond_the_limit_is_refused_at_once(start_gateway, monkeypatch):
+def test_a_connection_beyond_the_limit_is_refused_immediately(start_gateway, monkeypatch):
     monkeypatch.setattr(limits, "CONNECTION_COUNT", 1)
     gateway = start_gateway()
     first = gateway.raw()
@@ -126,7 +126,7 @@ def test_a_gateway_that_stops_answers_what_has_begun_and_its_waiters_leave(start
         ((), "the gateway needs Redis or Valkey"),
     ],
 )
-def test_a_wrong_option_is_told_in_one_line(arguments, problem, monkeypatch, tmp_path):
+def test_an_invalid_option_is_reported_in_one_line(arguments, problem, monkeypatch, tmp_path):
     embedded_redis = (
         ("--redis-server-path", find_server()) if arguments and "--redis-server-path" not in arguments else ()
     )
@@ -196,8 +196,8 @@ def test_idle_connections_cost_little_memory(redis_server):
 
 
 @pytest.mark.slow
-def test_a_cluster_that_has_not_turned_to_release_5_is_named(redis_server, tmp_path, releases):
-    """Starts a node of release 4, and waits for a turn that does not come."""
+def test_a_cluster_that_is_not_finalized_at_release_5_is_reported(redis_server, tmp_path, releases):
+    """Starts a node of release 4, and waits for a finalization that never happens."""
     with Cluster(redis_server, tmp_path, name="old-port") as cluster, cluster.client() as client:
         cluster.start("n1", release=releases[4])
         for node in ("n2", "n3"):

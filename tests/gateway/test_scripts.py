@@ -62,7 +62,7 @@ def test_evalsha_finds_the_script_of_an_earlier_eval_in_the_same_multi(gateway, 
     assert gateway.redis().script_exists(sha) == [replies != b"-ERR"]
 
 
-def test_a_gateway_forgets_the_script_that_was_unused_for_longest(gateway, monkeypatch):
+def test_a_gateway_evicts_the_least_recently_used_script(gateway, monkeypatch):
     monkeypatch.setattr(limits, "KNOWN_SCRIPT_BYTES", 500)  # Room for two.
     client, scripts = gateway.redis(), [b"return 'old'", b"return 'middle'", b"return 'new'"]
     for script in scripts:
@@ -96,7 +96,7 @@ def test_in_a_transaction_a_script_has_only_its_own_keys(gateway):
 
 
 @pytest.mark.parametrize("forbidden", ["'set', KEYS[1] .. ':1', 1", "'rpush', KEYS[1], 1"])
-def test_a_script_that_the_gateway_stops_halfway_leaves_no_lock_without_its_time(gateway, python, forbidden):
+def test_a_script_that_the_gateway_stops_halfway_leaves_no_lock_without_its_ttl(gateway, python, forbidden):
     script = f"redis.call('hset', KEYS[1], 'me', 1) redis.call({forbidden}) redis.call('expire', KEYS[1], 30)"
     assert b"so nothing was changed" in gateway.raw()("EVAL", script, 1, "job")
     assert list(python.kv.items()) == []
@@ -169,7 +169,7 @@ def test_multi_cannot_multiply_a_large_script_by_its_sha(gateway):
 
 
 def test_a_pause_of_the_gateway_does_not_count_against_a_script():
-    """The gateway stands still for longer than a script may run, in a turn in which it is about to look at the time."""
+    """The gateway stalls for longer than the script timeout, just before its watchdog runs."""
 
     async def main():
         loop, counts = asyncio.get_running_loop(), GatewayCounts()
@@ -184,7 +184,7 @@ def test_a_pause_of_the_gateway_does_not_count_against_a_script():
             await compute()
             second = loop.create_task(compute())
             loop.call_soon(threading.Event().wait, 2 * limits.SCRIPT_SECONDS)
-            threading.Event().wait(0.05)  # Makes the look due.
+            threading.Event().wait(0.05)  # Makes the watchdog due.
             assert (await second).replies == [b":1\r\n"]
         finally:
             embedded_redis.close()

@@ -1,4 +1,4 @@
-"""Hurt real nodes, a real server and real clients for hours: `python -m tests.nemesis kills 2000 FILE SEED`.
+"""Inject faults into real nodes, servers and clients for hours: `python -m tests.nemesis kills 2000 FILE SEED`.
 
 Some engines need root. A round that finds something keeps its logs, stores and histories, and names their directory.
 """

@@ -1,6 +1,4 @@
-"""Where the nemesis plays: a server, nodes and clients, all of them processes, on hosts of their own where the network
-matters.
-"""
+"""The nemesis's test bed: a server, nodes and clients as processes, on separate hosts for network faults."""
 
 import json
 import signal
@@ -24,12 +22,12 @@ from tests.servers import RedisServer
 
 REDIS = "redis"
 BACK_SECONDS = 5.0
-"""How soon there is progress after Redis or a network is itself again."""
+"""The time within which progress must resume after Redis or the network recovers."""
 _START_SECONDS = 30.0
 
 
 class Fault(Struct, frozen=True):
-    """One thing that the nemesis did, and how long it was until a write that was asked for afterwards was done."""
+    """One injected fault, and the time until the first write that was sent after it completed."""
 
     kind: str
     target: str
@@ -37,7 +35,7 @@ class Fault(Struct, frozen=True):
 
 
 class Round(Struct):
-    """What one run came to."""
+    """The result of one run."""
 
     engine: str
     seed: int
@@ -67,7 +65,7 @@ class Round(Struct):
 
 
 class Arena:
-    """A running cluster with clients; use it in a `with` statement, hurt it, and have it judged."""
+    """A running cluster with clients. Use it in a `with` statement, inject faults, and call judge()."""
 
     def __init__(
         self,
@@ -83,16 +81,16 @@ class Arena:
         self.round = Round(engine, seed, node_count)
         self.members = tuple(f"n{number}" for number in range(1, node_count + 1))
         self.clients = tuple(f"c{number}" for number in range(1, client_count + 1))
-        # Names are given out once.
+        # Names are never reused.
         self._client_count = client_count
-        # What to put before the command of a node when it is started next.
+        # The prefix for a node's command at its next start.
         self.under: dict[str, tuple[str, ...]] = {}
         self._directory = directory
         self._apart = apart
         self._client_module = client_module
-        # Changes before it are not judged: the store does not keep them all, where very many were made.
+        # Earlier changes are not checked, because the store does not keep all changes of a long run.
         self.first_revision = 1
-        # Those from there on that were read already, for the same reason.
+        # The changes from that revision on that were already read, for the same reason.
         self._changes: list[Change] = []
         self._parts = ExitStack()
         self._began = time.monotonic()
@@ -126,12 +124,12 @@ class Arena:
 
     @property
     def url(self) -> str:
-        """Where nodes and clients find the server."""
+        """The server's URL for nodes and clients."""
         return self.server.url if self._apart else self.server.unix_url
 
     @property
     def chronicle(self) -> Chronicle:
-        """What the clients tell."""
+        """The operations that the clients have reported."""
         return self.company.chronicle
 
     def leader(self) -> str:
@@ -148,7 +146,7 @@ class Arena:
         return found[-1]
 
     def await_all(self) -> None:
-        """Until every node answers: only then do the others of a majority suffice again."""
+        """Wait until every node responds. Only then can the cluster tolerate another fault."""
 
         def answer() -> None:
             assert {report["node"] for report in self.client.status(timeout=2.0)} == set(self.members)
@@ -165,7 +163,7 @@ class Arena:
         self.cluster.start(*nodes)
 
     def replace_client(self) -> None:
-        """kill -9 of a client process, whose requests stay unknown for ever, and another one after it."""
+        """Kill a client process, whose requests stay unknown forever, and start another."""
         first, *others = self.clients
         self._client_count += 1
         self.company.kill(first)
@@ -187,18 +185,16 @@ class Arena:
         threading.Event().wait(seconds)
 
     def recovered(self, kind: str, targets: Sequence[str], within_seconds: float) -> None:
-        """From now on there has to be progress within this time; note what was done and how long it took."""
+        """Require progress within this time, and record the fault and the recovery time."""
         took = self.chronicle.await_progress(time.monotonic_ns(), within_seconds)
         self.round.faults.append(Fault(kind, ",".join(targets), round(took, 3)))
 
     def read_changes(self) -> None:
-        """Read what was changed since the last time, before the store drops it; where more is changed than it keeps."""
+        """Read the latest changes before the store compacts them. Long runs need this."""
         self._changes += changes_since(self.client, end_of(self._changes, self.first_revision))
 
     def judge(self, others: Iterable[Operation] = ()) -> Round:
-        """All faults are over: read everything again, and hold the clients' histories against it, and what others were
-        told.
-        """
+        """After all faults, read everything back, and check it against the clients' histories and `others`."""
         history = [*self.company.finish(), *others]
         evidence = gather(self.cluster, self.client, history, self.first_revision, self._changes)
         found = complaints(evidence)

@@ -1,4 +1,4 @@
-"""The clients of a run, each a process of its own that ends with its parent, and what they have told so far."""
+"""The client processes of a run, which exit with their parent, and the operations that they have reported."""
 
 import subprocess
 import sys
@@ -16,8 +16,8 @@ PLAYER = "tests.nemesis.player"
 """The module that a client process runs by default."""
 _END_SECONDS = 30.0
 PATIENCE = 1.0
-"""How many times as long as they say progress may take; more in tests, which a busy machine must not fail."""
-# What no node can answer without a quorum; a decree that it has learned it can tell alone.
+"""A multiplier for the progress deadlines. It is higher in tests, which must pass on a busy machine."""
+# Requests that need a quorum. A node can return a decree that it has learned without one.
 _WRITES = ("propose", "put", "delete", "compare_and_set_revision")
 
 
@@ -27,11 +27,11 @@ class Chronicle:
     def __init__(self) -> None:
         self._changed = threading.Condition()
         self._operations: dict[tuple[str, int], Operation] = {}
-        # When each write that is done was invoked and answered, in the order in which it was heard of.
+        # The invocation and response time of each completed write, in the order of reporting.
         self._done: list[tuple[int, int]] = []
 
     def hear(self, client: str, number: int, operation: Operation) -> None:
-        """Note what an operation is so far."""
+        """Record an operation's current state."""
         with self._changed:
             self._operations[client, number] = operation
             if (
@@ -43,7 +43,7 @@ class Chronicle:
                 self._changed.notify_all()
 
     def history(self) -> list[Operation]:
-        """What is known by now."""
+        """Return the history so far."""
         with self._changed:
             return list(self._operations.values())
 
@@ -54,7 +54,7 @@ class Chronicle:
             return len(self._done)
 
     def await_more(self, count: int, timeout_seconds: float) -> None:
-        """Until so many more writes are done."""
+        """Wait until `count` more writes are done."""
         with self._changed:
             wanted = len(self._done) + count
             came = self._changed.wait_for(lambda: len(self._done) >= wanted, PATIENCE * timeout_seconds)
@@ -63,7 +63,7 @@ class Chronicle:
             )
 
     def await_progress(self, since_nanoseconds: int, timeout_seconds: float) -> float:
-        """Until a write that was invoked after this moment is done; the seconds from that moment to its answer."""
+        """Wait for a write that was invoked after this time, and return the seconds from then until its response."""
         first: list[int] = []
         seen = 0
 
@@ -89,10 +89,10 @@ class Company:
         self._cluster = cluster
         self._members = ",".join(members)
         self._seed = seed
-        # Where each leaves what it has to complain of.
+        # Each process's error output.
         self._directory = directory
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
-        # Who hears each of them.
+        # The reader of each process's output.
         self._threads: dict[str, threading.Thread] = {}
 
     def __enter__(self) -> "Company":
@@ -117,13 +117,13 @@ class Company:
         self._threads[name] = thread
 
     def kill(self, name: str) -> None:
-        """kill -9; what it had under way stays unknown."""
+        """Kill a client with SIGKILL. Its requests in flight stay unknown."""
         with self._processes.pop(name) as process:
             process.kill()
             self._threads.pop(name).join(_END_SECONDS)
 
     def finish(self) -> list[Operation]:
-        """Let everybody finish what is under way, and return the whole history."""
+        """Let all clients finish their requests in flight, and return the whole history."""
         for process in self._processes.values():
             assert process.stdin is not None
             process.stdin.close()

@@ -1,10 +1,8 @@
-"""A crowd: a client process that keeps very many writes of a few keys under way at once, while threads of its own read
-them.
+"""A load generator: a client process that keeps many writes to a few keys in flight, while its threads read them.
 
     python -m tests.nemesis.crowd URL CLUSTER NAME SEED WRITES FILE
 
-What it was told is written to FILE when it has ended, as a history in JSON lines. The end of standard input ends the
-process at once.
+On completion it writes its history to FILE as JSON lines. It exits immediately when standard input closes.
 """
 
 import os
@@ -37,7 +35,7 @@ from tests.nemesis.hosts import REPOSITORY
 KEY_COUNT = 64
 _OUTSTANDING = 128
 _READER_COUNT = 3
-# Nodes are killed one after the other; whoever waits longer than this may call it unknown.
+# Nodes are killed one after another. A request that waits longer than this may be reported as unknown.
 _PATIENCE_SECONDS = 20.0
 _END_SECONDS = 60.0
 
@@ -54,12 +52,12 @@ class Crowd:
         self._seed = f"{seed}/{name}"
         self._room = threading.Semaphore(_OUTSTANDING)
         self._has_written = threading.Event()
-        # Of each key, the revision that was told last, so that many comparisons hold.
+        # The last revision seen for each key, so that many comparisons succeed.
         self._revisions: dict[str, int] = {}
         self._failures: list[BaseException] = []
 
     def run(self, write_count: int) -> None:
-        """So many writes, and as many reads as there is time for; raises what should not have been raised."""
+        """Make `write_count` writes, and as many reads as time allows. Re-raises any unexpected error."""
         readers = [
             threading.Thread(target=self._read, args=(f"{self._name}.{number}",)) for number in range(_READER_COUNT)
         ]
@@ -121,7 +119,7 @@ class Crowd:
         return (item.value.decode(), item.revision) if item is not None else (None, 0)
 
     def _end(self, begun: Operation, tell: Callable[[], Output]) -> None:
-        """Note how it ended."""
+        """Record the operation's outcome."""
         try:
             output, outcome = tell(), RecordedOutcome.DONE
         except NotDoneError:
@@ -173,7 +171,7 @@ class Crowds:
         return any(process.poll() is None for process in self._processes.values())
 
     def finish(self) -> list[Operation]:
-        """Wait for the end, and return what they were told."""
+        """Wait for the processes to exit, and return their histories."""
         for name, process in self._processes.items():
             assert process.wait(_END_SECONDS) == 0, f"{name} was told what it should not have been"
         return [

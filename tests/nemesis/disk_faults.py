@@ -1,7 +1,7 @@
-"""A disk that fails at one system call of a node's life: at each position there is, with each error there is.
+"""Inject a disk fault at one system call of a node's run, for every call and every error.
 
-The node stops and says why. What it said before, promises, votes and what was chosen, its stores still know when the
-disk is mended.
+The node must stop and report why. Once the disk is repaired, its stores must still have every promise, vote and chosen
+value that it announced.
 """
 
 import json
@@ -38,7 +38,7 @@ CALLS = (
 """Every way of changing what is on a disk that a store may use, but for making and removing files."""
 FAILURES = ("EIO", "ENOSPC")
 ERRORS = (*FAILURES, "KILL")
-"""What befalls the call; at KILL the process dies instead of making it."""
+"""The faults to inject. With KILL, the process dies instead of making the call."""
 
 _LIFE_SECONDS = 30.0
 # A node saves a snapshot whenever it ends well.
@@ -48,13 +48,13 @@ _PAGE_BYTES = 2**30
 
 Said = list[dict[str, Any]]
 
-# Lives may be struck by several threads. A child that one of them makes has, until it is another program, every file
-# that is open here, and so the lock of a store that was closed meanwhile.
+# Several threads may inject faults. Until its exec, a child of one of them inherits every open file, including the lock
+# of a store that was closed meanwhile.
 _no_store_is_open = threading.Lock()
 
 
 class Position(NamedTuple):
-    """One system call of a life, and what becomes of it."""
+    """One system call of a run, and the fault to inject there."""
 
     call: str
     number: int
@@ -62,13 +62,13 @@ class Position(NamedTuple):
 
     @property
     def injection(self) -> str:
-        """As strace is told of it."""
+        """The fault in strace's syntax."""
         effect = "signal=KILL" if self.error == "KILL" else f"error={self.error}"
         return f"inject={self.call}:{effect}:when={self.number}"
 
 
 def calls_of_life(storage: str, directory: Path) -> list[tuple[str, int]]:
-    """Every call of a life in which nothing fails, in their order, each with its number among those of its name."""
+    """Return the calls of a fault-free run in order, each numbered among the calls of its name."""
     said, trace = _live(storage, directory, f"trace={','.join(CALLS)}")
     assert said[-1] == {"ended": "well"}, said[-1]
     return numbered(trace)
@@ -86,13 +86,13 @@ def numbered(trace: str) -> list[tuple[str, int]]:
 
 
 def positions(storage: str, directory: Path) -> list[Position]:
-    """Every position of a life in which nothing fails, by call."""
+    """Return every position of a fault-free run, by call."""
     calls = sorted(calls_of_life(storage, directory), key=lambda call: (CALLS.index(call[0]), call[1]))
     return [Position(call, number, error) for call, number in calls for error in ERRORS]
 
 
 def choose(every: list[Position], count: int, seed: int) -> list[Position]:
-    """Draw so many of them, of each call as many as there are or as of the others, with each error in its turn."""
+    """Draw `count` positions, spread evenly over the calls and cycling through the errors."""
     drawn = Random(seed).sample(every, len(every))
     parts = []
     for number, call in enumerate(CALLS):
@@ -121,11 +121,10 @@ def syncs_of_directory(storage: str, directory: Path) -> list[Position]:
 
 
 def strike(position: Position, storage: str, directory: Path, file: str = "") -> str:
-    """Live with this fault; what the node said when it stopped.
+    """Run the node with this fault, and return its reason for stopping.
 
-    AssertionError if it did, said or forgot what it may not.
-
-    If a file is named, only calls that concern it are counted.
+    Raises AssertionError if it did, announced or forgot something that it must not. If a file is given, only calls on
+    that file are counted.
     """
     said, trace = _live(storage, directory, f"trace={position.call},fsync,rename", position.injection, file=file)
     if position.error == "KILL":
@@ -145,11 +144,10 @@ def strike(position: Position, storage: str, directory: Path, file: str = "") ->
 
 
 def _may_go_on(trace: str, directory: Path) -> bool:
-    """Whether a snapshot was given up, without which the log is executed again, or a sync of the directory was made up
-    for.
+    """Return whether the node may continue: only a snapshot failed, or a failed directory sync was repeated.
 
-    SQLite keeps such a failure to itself; then a later sync has to succeed, or the store's own has, between the making
-    of SQLite's log and its first sync.
+    Without a snapshot, the log is replayed. SQLite hides a failed directory sync, so a later sync must succeed, or the
+    store's own must have succeeded between the creation of SQLite's log and its first sync.
     """
     saved = re.findall(r'rename\(.*-snapshot"\) += 0', trace)
     this = re.escape(f"<{directory}>")
@@ -163,7 +161,7 @@ def _may_go_on(trace: str, directory: Path) -> bool:
 
 
 def _live(storage: str, directory: Path, *orders: str, file: str = "") -> tuple[Said, str]:
-    """A life under strace: what was said, and the trace."""
+    """Run the node under strace, and return its announcements and the trace."""
     directory.mkdir(parents=True, exist_ok=True)
     trace = directory / "trace"
     mouth, ear = socket.socketpair()
@@ -225,7 +223,7 @@ def _bare(chosen: dict[str, Any]) -> dict[str, Any]:
 
 
 def strike_afresh(position: Position, storage: str, directory: Path) -> str:
-    """The same in a directory of its own, which is kept where something is wrong."""
+    """Run strike() in a fresh directory, which is kept if something is wrong."""
     place = directory / "-".join(map(str, (storage, *position)))
     why = strike(position, storage, place)
     shutil.rmtree(place)

@@ -1,7 +1,7 @@
 """Other nodes run under the members' names: spares, a second environment, a forgotten clone, a pod's successor.
 
-None of them may found a cluster after hearing this one, take a seat that it has seen in use, or stop a member. A node
-whose disk is really lost has to return.
+None of them may bootstrap a cluster after seeing this one, replace a member that it has seen running, or stop a member.
+A node whose disk is really lost has to return.
 """
 
 import shutil
@@ -18,7 +18,7 @@ from tests.nemesis.arena import Arena, Round, victims_of
 
 _BACK_SECONDS = 15.0
 _RETURN_SECONDS = 60.0
-# Longer than a node's former process may answer, and than a node needs to found a cluster or to take a seat.
+# Longer than a node's previous process may respond, and than a node needs to bootstrap or join a cluster.
 _HARM_SECONDS = 6.0
 
 
@@ -81,7 +81,7 @@ class Namesakes:
         return [victim]
 
     def return_beside_younger_cluster(self) -> list[str]:
-        """Let nodes that never heard this cluster found another during an outage, and then start the members."""
+        """Let nodes that never saw this cluster bootstrap another during an outage, and then start the members."""
         arena = self._arena
         arena.kill(*arena.members)
         with self._beside() as younger, younger.client() as newcomer:
@@ -96,7 +96,7 @@ class Namesakes:
     def lose_volume(self, *, is_asked: bool) -> list[str]:
         """Start a member's successor on an empty disk while the member still runs.
 
-        After a short overlap the successor returns by itself, and after a long one at the operator's word.
+        After a short overlap the successor returns by itself, and after a long one on the operator's command.
         """
         (victim,) = self._draw_one()
         with self._beside() as successor:
@@ -123,7 +123,7 @@ class Namesakes:
         self.await_voters()
 
     def _start_waiting(self, others: Cluster, nodes: Sequence[str], options: Sequence[str]) -> None:
-        """Start nodes on empty disks, and wait until they have heard the cluster. Without an option they stop then."""
+        """Start nodes on empty disks, and wait until they have seen the cluster. Without an option they stop then."""
         others.start(*nodes, options=options)
         for node in nodes:
             if options:
@@ -152,7 +152,7 @@ FAULTS: dict[str, Callable[[Namesakes], list[str]]] = {
 
 
 def namesakes_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
-    """Let each fault happen so many times, in a drawn order."""
+    """Inject each fault `count` times, in random order."""
     chance = Random(seed)
     with Arena("namesakes", seed, directory, node_count=node_count) as arena:
         eventually(lambda: Health(arena.client.status()).release == RELEASE)

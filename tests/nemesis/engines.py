@@ -40,7 +40,7 @@ class Engine(NamedTuple):
 
 
 def positions_round(number: int, seed: int, directory: Path, count: int) -> Round:
-    """Strike positions of one kind of store that earlier rounds have not had, each on a disk of its own."""
+    """Inject faults at positions that earlier rounds have not covered, on one kind of store and fresh disks."""
     began = monotonic()
     storage = STORAGES[number % len(STORAGES)]
     every = positions(storage, directory / "counted")
@@ -52,7 +52,7 @@ def positions_round(number: int, seed: int, directory: Path, count: int) -> Roun
 
 
 def each_position_round(number: int, seed: int, directory: Path, count: int) -> Round:
-    """Let the next calls of a life fail, once with each error and on each kind of store.
+    """Fail the next calls of a node's run, once with each error and on each kind of store.
 
     After the last call, a round has no faults.
     """

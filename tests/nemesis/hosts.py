@@ -1,8 +1,8 @@
 """Several hosts on one machine: network namespaces, each with an address of its own, joined by the wire.
 
-A host is a process that does nothing but hold its namespace, so nothing is left behind whoever dies. Cuts are made by
-iptables in the host that they concern, and drop silently: whoever waits for the other side learns nothing. Delay,
-jitter, loss and repetition are the wire's; a narrow way out is made by tc.
+A host is a process that does nothing but hold its namespace, so nothing is left behind if any process dies. Cuts are
+made by iptables in the host that they concern, and drop silently: whoever waits for the other side learns nothing.
+Delay, jitter, loss and repetition are the wire's; tc limits the outgoing bandwidth.
 """
 
 import json
@@ -22,7 +22,7 @@ _PATIENCE_SECONDS = 5.0
 NEEDS = ("ip", "tc", "iptables", "nsenter", "network namespaces")
 
 HEAR, SPEAK = "INPUT", "OUTPUT"
-"""What a host can be kept from doing."""
+"""The directions that can be cut."""
 
 
 class Hosts:
@@ -50,7 +50,7 @@ class Hosts:
             end_child(holder, _PATIENCE_SECONDS)
 
     def address(self, name: str) -> str:
-        """Where a host is."""
+        """Return a host's IP address."""
         return f"{_NETWORK}.{self._numbers[name]}"
 
     def inside(self, name: str) -> tuple[str, ...]:
@@ -60,7 +60,7 @@ class Hosts:
     # ---- faults ------------------------------------------------------------------------------------------------------
 
     def cut(self, name: str, *ways: str, share: float = 1.0) -> None:
-        """Drop what a host hears or speaks, or a share of it."""
+        """Drop all or a share of a host's incoming or outgoing packets."""
         chance = () if share >= 1.0 else ("-m", "statistic", "--mode", "random", "--probability", str(share))
         for way in ways or (HEAR, SPEAK):
             self.run(name, "iptables", "--wait", "--append", way, *chance, "--jump", "DROP")
@@ -71,12 +71,12 @@ class Hosts:
             self.run(name, "iptables", "--wait", "--flush")
 
     def narrow(self, name: str, kilobits_a_second: int) -> None:
-        """Let a host speak no faster than this."""
+        """Limit a host's outgoing bandwidth."""
         limit = ("rate", f"{kilobits_a_second}kbit", "burst", "4kb", "latency", "400ms")
         self.run(name, "tc", "qdisc", "replace", "dev", self._device(name), "root", "tbf", *limit)
 
     def widen(self, name: str) -> None:
-        """Let it speak as fast as it can."""
+        """Remove a host's bandwidth limit."""
         self.run(name, "tc", "qdisc", "delete", "dev", self._device(name), "root")
 
     def weather(
@@ -87,13 +87,13 @@ class Hosts:
         loss: float = 0.0,
         repetition: float = 0.0,
     ) -> None:
-        """What befalls packets to and from these hosts, or all packets; calm everywhere else."""
+        """Set the faults for packets to and from these hosts, or for all packets, and clear all others."""
         numbers = [self._numbers[name] for name in names] or [0]
         what = (delay_seconds, jitter_seconds, loss, repetition)
         self._order([Weather(*way, *what) for number in numbers for way in dict.fromkeys([(number, 0), (0, number)])])
 
     def calm(self) -> None:
-        """Every packet arrives at once, and once."""
+        """Deliver every packet immediately, and exactly once."""
         self._order([])
 
     def run(self, name: str, *command: str) -> None:

@@ -1,11 +1,11 @@
-"""What is held against a run: every acknowledged write is read again, all nodes tell the same, and every history is
-linearizable.
+"""The checks on a run: all acknowledged writes are readable, all nodes agree, and every history is linearizable.
+
 No healthy node may ever stop.
 
-Of a soak, what was written while the store was filled is judged by its histories, and by what the keys and decrees are
-at the end: the store does not keep so many changes.
+In a soak test, the writes that prefill the store are checked by their histories and by the final keys and decrees,
+because the store does not keep that many changes.
 
-The evidence is gathered when all faults are over; judging it is a function of it, so that a test can doctor it.
+The evidence is gathered after all faults. The verdict is a pure function of it, so that a test can tamper with it.
 """
 
 import contextlib
@@ -30,7 +30,7 @@ _PAGE_SECONDS = 5.0
 
 
 class Evidence(Struct):
-    """What the clients were told, and what the cluster says when all is over."""
+    """The clients' histories, and the cluster's final state."""
 
     history: list[Operation]
     # Revision, id and value of every entry, by node.
@@ -39,14 +39,14 @@ class Evidence(Struct):
     changes: list[Change]
     # Every key, by node.
     items: dict[str, list[Item]]
-    # What each decree is for which somebody was told a winner.
+    # The value of each decree for which a client saw a winner.
     decrees: dict[str, str]
-    # What was changed before is not kept any more, or nobody's concern.
+    # Earlier changes are compacted, or irrelevant.
     first_revision: int = 1
 
     @property
     def acknowledged(self) -> list[Operation]:
-        """Every write that somebody was told is done, and that can be read again."""
+        """Every acknowledged write that can be read back."""
         done = [
             operation
             for operation in self.history
@@ -73,7 +73,7 @@ def require_healthy(cluster: Cluster) -> None:
 def gather(
     cluster: Cluster, client: Client, history: list[Operation], first_revision: int = 1, changes: Sequence[Change] = ()
 ) -> Evidence:
-    """Read everything again, but for the changes from `first_revision` on that were read already."""
+    """Read everything back, except for the changes from `first_revision` on that were already read."""
     require_healthy(cluster)
     logs = dict(zip(cluster.members, cluster.logs(client), strict=True))
     return Evidence(
@@ -91,7 +91,7 @@ def gather(
 
 
 def end_of(changes: Sequence[Change], first_revision: int) -> int:
-    """The first revision of which these changes, which begin at `first_revision`, have nothing."""
+    """Return the first revision after these changes, which begin at `first_revision`."""
     return changes[-1].revision + 1 if changes else first_revision
 
 
@@ -210,7 +210,7 @@ def _on_keys(evidence: Evidence) -> Iterator[str]:
 
 
 def _last_words(evidence: Evidence) -> Iterator[Operation]:
-    """What was read when all was over, as operations that come after all others."""
+    """Yield the final reads, as operations that follow all others."""
     times = [time for one in evidence.history for time in (one.invoked, one.responded or 0)]
     end = max(times, default=0) + 1
     log = next(iter(evidence.logs.values()))
@@ -226,7 +226,7 @@ def _last_words(evidence: Evidence) -> Iterator[Operation]:
 
 
 def _is_write(operation: Operation) -> bool:
-    """Whether it changed something, as its client was told."""
+    """Return whether the operation's result shows that it changed something."""
     match operation.input[0]:
         case "get" | "read" | "length" | "query" | "decide" | "acquire" | "release":
             return False
@@ -251,7 +251,7 @@ def _written(operation: Operation) -> tuple[str, bytes | None]:
 
 
 def keep(evidence: Evidence, directory: Path) -> Sequence[Path]:
-    """Leave the history, and a page for what is not linearizable in it, where people can look at them."""
+    """Save the history, and a page that shows its violations, for debugging."""
     directory.mkdir(parents=True, exist_ok=True)
     path = directory / "history.jsonl"
     path.write_bytes(write_history(evidence.history))

@@ -1,6 +1,4 @@
-"""Nodes are killed, frozen, and started again: leaders, followers, two at once, all; and now and then a client is
-killed.
-"""
+"""Kill, freeze and restart leaders, followers, pairs of nodes or all nodes, and occasionally kill a client."""
 
 from pathlib import Path
 from random import Random
@@ -17,7 +15,7 @@ WHO = ("leader", "follower", "two", "leader", "all")
 
 
 def kill_round(seed: int, kill_count: int, directory: Path, node_count: int = 3) -> Round:
-    """kill -9 of at least so many nodes, with frozen ones in between, and at last of all."""
+    """Kill at least `kill_count` nodes with SIGKILL, freeze some in between, and finally kill all."""
     chance = Random(seed)
     with Arena("kills", seed, directory, node_count=node_count, client_module="tests.nemesis.publishers") as arena:
         killed, turn = node_count, 0
@@ -65,7 +63,7 @@ def kill_count_of(rounds: list[Round]) -> int:
 
 
 def _kill(arena: Arena, who: str, chance: Random) -> list[str]:
-    """Kill some; those that are left go on alone where they can, before the others come back."""
+    """Kill some nodes. The rest must continue if they are a majority, before the others restart."""
     victims = victims_of(arena, who, chance)
     arena.kill(*victims)
     if 2 * len(victims) < len(arena.members) and chance.random() < 0.5:
@@ -78,7 +76,7 @@ def _kill(arena: Arena, who: str, chance: Random) -> list[str]:
 
 
 def freeze(arena: Arena, who: str, chance: Random) -> None:
-    """SIGSTOP for a while, SIGCONT; a majority goes on meanwhile."""
+    """Freeze nodes with SIGSTOP for a while. A majority must continue meanwhile."""
     victims = victims_of(arena, who, chance)
     arena.freeze(*victims)
     if 2 * len(victims) < len(arena.members):

@@ -1,11 +1,10 @@
-"""One life of a node that is its cluster's only member: the production actors on real stores, to be struck at each
-system call.
+"""One run of a single-node cluster, with production actors and real stores, for fault injection at each system call.
 
     python -m tests.nemesis.life DIRECTORY STORAGE DESCRIPTOR
 
-It opens its stores, has values and decrees chosen, and closes them. It tells of everything that it says to others in
-lines of JSON on a socket, and at the end how it ended. On one thread and a clock of its own every life makes the same
-system calls, and nobody but the stores writes.
+It opens its stores, commits values and decrees, and closes the stores. It reports every message that it sends, and
+finally how it ended, as JSON lines on a socket. With one thread and a virtual clock, every run makes the same system
+calls, and only the stores write.
 """
 
 import heapq
@@ -49,7 +48,7 @@ Say = Callable[[dict[str, Any]], None]
 
 
 class Clock:
-    """Time that passes when nothing else happens; the port of timers."""
+    """A virtual clock that advances when the node is idle. It implements the timer interface."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -61,7 +60,7 @@ class Clock:
         heapq.heappush(self._waiting, (self.now + seconds, next(self._order), ring))
 
     def advance(self) -> None:
-        """To the next timer."""
+        """Advance to the next timer."""
         self.now, _, ring = heapq.heappop(self._waiting)
         ring()
 
@@ -82,7 +81,7 @@ class Life:
         self._codec = Codec(CLUSTER)
 
     def live(self, values: tuple[range, range, range]) -> None:
-        """From the opening of the stores to an orderly end; a store that fails raises its StorageError."""
+        """Run from opening the stores to a clean shutdown. A failing store raises its StorageError."""
         alone, together, decrees = values
         stores = self._open()
         listener = MemoryTransport(self._hub)
@@ -103,7 +102,7 @@ class Life:
             store.close()
 
     def _open(self) -> dict[str, Storage]:
-        """As a node does."""
+        """Open the stores as a node does."""
         open_store = disk_stores(self._directory, self._config)
         stores = {kind.store: open_store(kind.store) for kind in actor_kinds(self._config.roles)}
         check_members(NODE, stores, self._config.members)
@@ -133,7 +132,7 @@ class Life:
         return actor
 
     def _run(self) -> None:
-        """Until all that was asked for is chosen."""
+        """Run until every proposal is chosen."""
         while self._wanted - self._chosen:
             self._work()
             assert self._clock.now < _LONGEST_SECONDS, f"not chosen: {self._wanted - self._chosen}"
@@ -155,12 +154,12 @@ class Life:
     _wanted: frozenset[str] = frozenset()
 
     def _ask(self, what: dict[str, str]) -> None:
-        """Propose it as anybody may, in JSON."""
+        """Publish a JSON proposal."""
         self._wanted |= {what.get("id", "") or what["decree"]}
         self._transport.publish(CHANNELS.json_channel("propose"), json.dumps(what).encode())
 
     def _overhear(self, payload: bytes) -> None:
-        """Promises and votes bind whoever speaks of them."""
+        """Report a promise or vote, which binds the node once it is sent."""
         if payload[FLAGS] in SHORT_FLAGS:
             return  # Only heartbeats and the like are repeated.
         for group_message in self._codec.decode(payload).messages:
@@ -178,14 +177,14 @@ class Life:
                     )
 
     def _announced(self, payload: bytes) -> None:
-        """Whoever hears it takes it for chosen."""
+        """Report a value that the node announced as chosen."""
         chosen = json.loads(payload)
         self._chosen.add(chosen.get("decree") or chosen["id"])
         self._say({"said": "chosen"} | chosen)
 
 
 def tell_of_life(directory: Path, storage: str, say: Say) -> None:
-    """Live, close the stores, open them and live again, and say how it ended."""
+    """Run the node twice, reopening its stores in between, and report how it ended."""
     try:
         with overridden((("redpaxos.actors.storage.snapshot_file", "Worker", SynchronousExecutor),)):
             Life(directory, storage, say).live(_FIRST)
@@ -197,7 +196,7 @@ def tell_of_life(directory: Path, storage: str, say: Say) -> None:
 
 
 def main() -> None:
-    """Live once; what is said is sent, not written, so that a fault of writing does not concern it."""
+    """Run once. Reports use send(), not write(), so that injected write faults do not affect them."""
     directory, storage, descriptor = sys.argv[1:]
     with socket.socket(fileno=int(descriptor)) as ear:
         os.set_inheritable(ear.fileno(), False)

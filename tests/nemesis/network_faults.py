@@ -8,12 +8,12 @@ from tests.nemesis.arena import BACK_SECONDS, Arena, Round, victims_of
 from tests.nemesis.hosts import HEAR, SPEAK
 
 _BETWEEN = 10
-# Hosts that go on have this long for one more write while the fault lasts.
+# The unaffected hosts have this long for one more write while the fault lasts.
 _MEANWHILE_SECONDS = 10.0
 
 
 class Trouble:
-    """A kind of fault: whom it may befall, and whether those who are spared have to go on meanwhile."""
+    """A kind of fault: its possible victims, and whether the other hosts must continue meanwhile."""
 
     def __init__(self, begin: Callable[[Arena, Sequence[str], Random], None], *, all_go_on: bool = False) -> None:
         self.begin = begin
@@ -32,20 +32,20 @@ def cut(*ways: str) -> Callable[[Arena, Sequence[str], Random], None]:
 
 
 def lose(arena: Arena, victims: Sequence[str], chance: Random) -> None:
-    """Drop a share of all packets that a host hears and speaks."""
+    """Drop a share of a host's incoming and outgoing packets."""
     for victim in victims:
         arena.hosts.cut(victim, share=chance.uniform(0.01, 0.1))
 
 
 def delay(arena: Arena, victims: Sequence[str], chance: Random) -> None:
-    """Every packet takes a while, and none as long as the other, so that they overtake each other; some come twice."""
+    """Delay packets by random times, so that they are reordered, and duplicate some."""
     arena.hosts.weather(
         *victims, delay_seconds=chance.uniform(0.005, 0.03), jitter_seconds=0.01, loss=0.005, repetition=0.02
     )
 
 
 def narrow(arena: Arena, victims: Sequence[str], chance: Random) -> None:
-    """A host can hardly speak."""
+    """Throttle a host's outgoing bandwidth severely."""
     for victim in victims:
         arena.hosts.narrow(victim, chance.randint(200, 1000))
 
@@ -64,7 +64,7 @@ WHO = ("leader", "follower", "all", "minority")
 
 
 def network_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
-    """Each trouble so many times, in drawn order: the leader's, a follower's, everybody's."""
+    """Inject each fault `count` times in random order, at the leader, a follower or all hosts."""
     chance = Random(seed)
     kinds = [kind for kind in TROUBLES for _ in range(count)]
     chance.shuffle(kinds)
@@ -77,7 +77,7 @@ def network_round(seed: int, count: int, directory: Path, node_count: int = 3) -
 
 
 def befall(arena: Arena, kind: str, who: str, victims: Sequence[str], chance: Random) -> None:
-    """Let it last, with progress meanwhile where a majority is spared; it has to come soon when it is over."""
+    """Apply a fault for a while. Require progress during it if a majority is spared, and soon after it."""
     trouble = TROUBLES[kind]
     trouble.begin(arena, victims, chance)
     if trouble.all_go_on or 2 * len(victims) < len(arena.members):

@@ -1,6 +1,4 @@
-"""Whole clusters in which a node's disk fails or fills up under load: that node stops and says why, the others go on,
-it comes back.
-"""
+"""A node's disk fails or fills up under load: the node stops with a reason, the others continue, and it returns."""
 
 import os
 import subprocess
@@ -23,9 +21,7 @@ _FILLING_BYTES, _FILLING_COUNT = 60_000, 2_000
 
 
 def failing_disk_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
-    """So many times, a node starts with a disk that will fail at a drawn call, and starts again with one
-    that does not.
-    """
+    """Start a node with a disk that fails at a random call, then with a healthy one, `count` times."""
     chance = Random(seed)
     with Arena("disk", seed, directory, node_count=node_count) as arena:
         for number in range(count):
@@ -40,7 +36,7 @@ def failing_disk_round(seed: int, count: int, directory: Path, node_count: int =
 
 
 def _stop_by_fault(arena: Arena, victim: str, error: str, position: int) -> None:
-    """Have it restart on the failing disk, and wait for its end, which it has to explain."""
+    """Restart the node on the failing disk, and wait until it exits with a reason."""
     arena.kill(victim)
     faults = ",".join(("pwrite64", "pwritev", "pwritev2", "fsync", "fdatasync"))
     # With -D the node is our own child, and strace is not.
@@ -60,7 +56,7 @@ def _expect_explained_end(arena: Arena, victim: str) -> str:
 
 
 def full_disk_round(seed: int, directory: Path, node_count: int = 3) -> Round:
-    """A node's disk fills up; there is room again, and it goes on."""
+    """Fill a node's disk, then free space, and require that the node recovers."""
     chance = Random(seed)
     victim = chance.choice([f"n{number}" for number in range(1, node_count + 1)])
     with (

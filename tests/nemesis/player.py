@@ -1,4 +1,4 @@
-"""A client process: asks a cluster for all kinds of things from several threads, and writes down what it was told.
+"""A client process that sends all kinds of requests from several threads, and records their results.
 
     python -m tests.nemesis.player URL CLUSTER MEMBERS NAME SEED
 
@@ -34,14 +34,14 @@ _TTL_SECONDS = 1.0
 
 
 class Voice:
-    """Tells of every operation as it begins and ends."""
+    """Reports the start and end of every operation."""
 
     def __init__(self) -> None:
         self._numbers = itertools.count()
         self._encoder = msgspec.json.Encoder()
 
     def begin(self, client: str, key: str, input: Input) -> tuple[int, Operation]:
-        """Call it unknown until it has ended."""
+        """Report an operation as unknown until it ends."""
         begun = (
             next(self._numbers),
             Operation(client, key, input, invoked=time.monotonic_ns(), outcome=RecordedOutcome.UNKNOWN),
@@ -50,7 +50,7 @@ class Voice:
         return begun
 
     def end(self, begun: tuple[int, Operation], outcome: RecordedOutcome, output: Output = None) -> None:
-        """Tell how it ended; what is still unknown stays as it is."""
+        """Report an operation's outcome, unless it is still unknown."""
         number, operation = begun
         if outcome is not RecordedOutcome.UNKNOWN:
             self._say(
@@ -59,7 +59,7 @@ class Voice:
             )
 
     def _say(self, number: int, operation: Operation) -> None:
-        """One write for each line, so that no two are mixed, and what was said is out whoever kills this process."""
+        """Write each line with one system call, so that lines never interleave and survive a kill."""
         os.write(1, self._encoder.encode([number, operation]) + b"\n")
 
 
@@ -70,14 +70,14 @@ class Table(NamedTuple):
     members: tuple[str, ...]
     seed: str
     voice: Voice
-    # Set when nobody should ask for anything more.
+    # Set when the players should stop.
     stop: threading.Event
     url: str
     cluster: str
 
 
 class Player:
-    """One thread of asking; subclasses say for what."""
+    """One client thread. Subclasses define its requests."""
 
     def __init__(self, table: Table, name: str) -> None:
         self.client = table.client
@@ -89,17 +89,17 @@ class Player:
         self.count = 0
 
     def play(self) -> None:
-        """Until told to stop."""
+        """Send requests until stopped."""
         while not self.stop.wait(self.random.expovariate(1 / _PAUSE_SECONDS)):
             self.count += 1
             self.turn(f"{self.name}-{self.count}")
 
     def turn(self, value: str) -> None:
-        """Ask once."""
+        """Send one request."""
         raise NotImplementedError
 
     def ask(self, key: str, input: Input, act: Callable[[float], Output], *, again: bool = False) -> None:
-        """Ask, with an id perhaps `again` until it is known what became of it, and tell the outcome."""
+        """Send a request and report its outcome. With `again`, retry with the same id until that is known."""
         begun = self.voice.begin(self.name, key, input)
         unknown = False
         while True:
@@ -143,8 +143,7 @@ class LogPlayer(Player):
         entries = itertools.islice(self.client.log(first, node=node, timeout=timeout), _LOG_PAGE)
         values = tuple(entry.value for entry in entries)
         if len(values) < _LOG_PAGE:
-            # A replica may be behind and says so: a shorter page is a reading of less, of which another page would tell
-            # more.
+            # A replica may be behind, so a short page counts only as a read of the entries that it has.
             raise NotDoneError("the page is not full")
         return values
 
@@ -210,7 +209,7 @@ class KeyValuePlayer(Player):
         return swap.revision if swap.succeeded else False
 
     def _last_revision(self, key: str) -> int:
-        """As far as some node knows, so that some comparisons hold; 0 if nobody answers."""
+        """Return a key's revision as some node knows it, so that some comparisons succeed; 0 on timeout."""
         try:
             item = self.client.kv.get(key, consistency="stale", timeout=0.5)
         except NotDoneError:
@@ -252,7 +251,7 @@ CAST: tuple[tuple[str, type[Player]], ...] = (
 
 
 def main(cast: Iterable[tuple[str, type[Player]]] = CAST) -> None:
-    """Play until nobody wants more."""
+    """Run the players until standard input closes."""
     url, cluster, members, name, seed = sys.argv[1:]
     failures: list[BaseException] = []
 

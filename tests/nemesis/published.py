@@ -85,7 +85,7 @@ def kill_under_publisher(seed, kill_count):
             ids = [chance.randbytes(16).hex() for _ in range(600)]
             ids += chance.choices([*publisher.revisions, *ids], k=200)
             chance.shuffle(ids)
-            # Lone proposals take the fast path, whose slots are written lazily.
+            # Single proposals take the fast path, whose slots are written lazily.
             lone_count = chance.randrange(50)
             for each in ids[:lone_count]:
                 publisher.publish([each])

@@ -1,4 +1,4 @@
-"""Redis is killed, emptied, cut, frozen and hidden: no wrong answer, and progress soon after it is itself again."""
+"""Redis is killed, emptied, cut, frozen and hidden: no wrong answer, and progress soon after it recovers."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -23,7 +23,7 @@ def flush(arena: Arena, chance: Random) -> None:
 
 
 def cut_connections(arena: Arena, chance: Random) -> None:
-    """CLIENT KILL of everybody who listens, who speaks, or both."""
+    """Run CLIENT KILL on all subscribers, all publishers, or both."""
     first, *others = chance.choice((("pubsub",), ("normal",), ("normal", "pubsub")))
     arena.server.cut_connections("TYPE", first)
     for kind in others:  # Those who have lost one connection may have closed the other already.
@@ -60,7 +60,7 @@ FAULTS: dict[str, Callable[[Arena, Random], None]] = {
 
 
 def redis_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
-    """Each fault so many times, in drawn order."""
+    """Inject each fault `count` times, in random order."""
     chance = Random(seed)
     kinds = [kind for kind in FAULTS for _ in range(count)]
     chance.shuffle(kinds)

@@ -1,10 +1,7 @@
-"""The soak: for an hour at a time everything befalls five nodes, their server and their hosts, in drawn order, and
-their memory stays
-what it was.
+"""The soak test: an hour of random faults on five nodes, their server and their hosts, with constant memory use.
 
-Two of the nodes are never killed, so that what they hold in memory is as old as the soak. What nodes keep up to a
-bound, the latest changes and decrees above all, is filled before the soak begins: otherwise it would grow for hours,
-and hide what has no bound.
+Two of the nodes are never killed, so that their memory is as old as the test. Bounded caches, above all the latest
+changes and decrees, are filled beforehand. Otherwise they would grow for hours, and hide unbounded growth.
 """
 
 import math
@@ -38,8 +35,7 @@ _FILL_SECONDS = 60.0
 _TIMED_WRITES = 1000
 _STRIKES_BETWEEN_READINGS = 100
 _STRIKES_BETWEEN_WORDS = 10
-# What nodes may take in the last eighth of the time, over the fourth eighth; the first three are for what a process
-# takes until it is warm.
+# The allowed ratio of memory use in the last eighth of the run to the fourth eighth. The first three are warm-up.
 MOST_GROWTH = 1.25
 _EIGHTHS = 8
 
@@ -52,7 +48,7 @@ class Memory(Struct):
 
     @property
     def eighths(self) -> list[list[float]]:
-        """What each node took on average in each eighth of the time; fewer where there was no sample in one."""
+        """Return each node's mean memory in each eighth of the run, omitting eighths without a sample."""
         end = self.samples[-1][0] if self.samples else 0.0
         parts: list[list[list[float]]] = [[] for _ in range(_EIGHTHS)]
         for seconds, megabytes in self.samples:
@@ -61,9 +57,7 @@ class Memory(Struct):
 
     @property
     def growth(self) -> float:
-        """The most that any of them took at the end, over what it took once it was warm; infinite where there is too
-        little to tell.
-        """
+        """Return the largest ratio of a node's final to its warm memory use; infinity with too few samples."""
         eighths = self.eighths
         if len(eighths) < _EIGHTHS:
             return math.inf
@@ -71,9 +65,7 @@ class Memory(Struct):
 
 
 def fill(client: Client, change_count: int, decree_count: int) -> None:
-    """Have so many changes made and decrees decided, of few keys and many names; `check_filled` looks whether they are
-    there.
-    """
+    """Make these numbers of changes to a few keys, and of decrees. `check_filled` verifies them."""
     store, room = client.kv, Semaphore(_OUTSTANDING)
     failures: list[BaseException] = []
 
@@ -124,9 +116,7 @@ def soak_round(
     decree_count: int = DECREE_COUNT,
     tell: Callable[[str], None] = lambda said: None,
 ) -> Round:
-    """Kills, frozen nodes, troubles of the server and of hosts, in drawn order, for so long; `tell` is told now and
-    then how far it is.
-    """
+    """Inject random kills, freezes, server faults and host faults for the duration, and report progress."""
     chance = Random(seed)
     memory = Memory()
     with Arena("soak", seed, directory, node_count=NODE_COUNT, apart=True) as arena:
@@ -152,7 +142,7 @@ def soak_round(
 
 
 def check_memory(done: Round) -> None:
-    """AssertionError if nodes took more and more, or if the soak was too short to tell."""
+    """Raise AssertionError if the nodes' memory kept growing, or if the run was too short to judge."""
     memory = Memory(done.memory)
     assert memory.growth <= MOST_GROWTH, (
         f"seed {done.seed}: memory grew to {memory.growth:.2f} times of what it was: {memory.eighths}"
@@ -171,7 +161,7 @@ def _spared(arena: Arena) -> tuple[str, ...]:
 
 
 def _kill_some(arena: Arena, chance: Random) -> None:
-    """kill -9 of one node or two, which start again at once or after the others have gone on without them."""
+    """Kill one or two nodes, and restart them immediately or after the others have continued without them."""
     victims = chance.sample(arena.members[:-_SPARED_COUNT], chance.randint(1, 2))
     arena.kill(*victims)
     if chance.random() < 0.5:

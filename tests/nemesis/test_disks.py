@@ -1,6 +1,4 @@
-"""Disks that fail at each system call of a node's life, and under running clusters; and that the check of
-it can fail.
-"""
+"""Disk faults at each system call of a node's run and in running clusters, and a self-test of the checker."""
 
 from pathlib import Path
 
@@ -16,7 +14,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.needs("strace"), pytest.mark.ti
 
 @pytest.mark.prove
 @pytest.mark.parametrize("number", [0, 1], ids=STORAGES)
-def test_a_disk_that_fails_at_any_call_stops_the_node_with_a_reason_and_nothing_that_was_said_is_forgotten(
+def test_a_disk_fault_at_any_call_stops_the_node_with_a_reason_and_loses_nothing_announced(
     tmp_path: Path, number: int
 ) -> None:
     """This takes some seconds, because each failure needs a process of its own under strace."""
@@ -26,8 +24,8 @@ def test_a_disk_that_fails_at_any_call_stops_the_node_with_a_reason_and_nothing_
     assert len({fault.kind.split()[2] for fault in done.faults}) == 5
 
 
-def test_each_position_is_struck_in_its_turn_with_each_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two rounds of one call: the first two of a life, none left out and none twice, on both kinds of store."""
+def test_each_position_is_tried_with_each_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two rounds of one call: the first two of a run, none left out and none twice, on both kinds of store."""
     lives = {"journal": [("write", 1), ("fsync", 1), ("write", 2)], "sqlite": [("fsync", 1), ("fsync", 2)]}
     monkeypatch.setattr("tests.nemesis.engines.calls_of_life", lambda storage, directory: lives[storage])
     monkeypatch.setattr("tests.nemesis.engines.strike_afresh", lambda position, storage, directory: "stopped")
@@ -44,10 +42,8 @@ def test_each_position_is_struck_in_its_turn_with_each_error(tmp_path: Path, mon
 
 
 @pytest.mark.parametrize("error", ["EIO", "ENOSPC"])
-def test_a_store_whose_making_was_cut_short_by_its_disk_is_made_again(tmp_path: Path, error: str) -> None:
-    """The third write to the new file is SQLite's, of what its log holds; where that fails while it closes, it says
-    nothing.
-    """
+def test_a_store_whose_creation_a_disk_fault_interrupted_is_created_again(tmp_path: Path, error: str) -> None:
+    """The third write to the new file is SQLite's checkpoint at close, whose failure SQLite does not report."""
     assert "acceptor.sqlite3 " in strike(
         Position("pwrite64", 3, error), "journal", tmp_path, file="acceptor.sqlite3-new"
     )
@@ -77,7 +73,7 @@ def test_a_directory_that_cannot_be_synced_stops_the_node(
     ],
 )
 @pytest.mark.slow
-def test_what_a_node_claims_and_its_stores_do_not_know_is_found(tmp_path: Path, claim: dict[str, object]) -> None:
+def test_an_announcement_that_is_missing_from_the_stores_is_detected(tmp_path: Path, claim: dict[str, object]) -> None:
     said: list[dict[str, object]] = []
     tell_of_life(tmp_path / "n1", "journal", said.append)
     assert list(forgotten(said, "journal", tmp_path)) == []
@@ -87,7 +83,7 @@ def test_what_a_node_claims_and_its_stores_do_not_know_is_found(tmp_path: Path, 
 
 @pytest.mark.prove
 @pytest.mark.server
-def test_the_others_go_on_where_a_disk_fails_and_its_node_comes_back_with_another(tmp_path: Path) -> None:
+def test_the_others_continue_when_a_disk_fails_and_its_node_returns_with_another(tmp_path: Path) -> None:
     """This takes some seconds, because it starts a cluster, and one node of it three times."""
     done = failing_disk_round(seed=1, count=1, directory=tmp_path)
     assert [fault.kind for fault in done.faults] == ["disk fails with EIO"]
@@ -96,6 +92,6 @@ def test_the_others_go_on_where_a_disk_fails_and_its_node_comes_back_with_anothe
 @pytest.mark.prove
 @pytest.mark.server
 @pytest.mark.needs("root", "mount namespaces")
-def test_a_node_whose_disk_is_full_stops_and_goes_on_when_there_is_room(tmp_path: Path) -> None:
+def test_a_node_whose_disk_is_full_stops_and_continues_when_there_is_space(tmp_path: Path) -> None:
     """This takes some seconds, because it starts a cluster, and one node of it twice."""
     assert len(full_disk_round(seed=1, directory=tmp_path).faults) == 1

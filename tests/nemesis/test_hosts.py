@@ -10,8 +10,7 @@ from tests.nemesis.hosts import HEAR, NEEDS, SPEAK, Hosts
 
 pytestmark = [pytest.mark.processes, pytest.mark.prove, pytest.mark.needs(*NEEDS)]
 
-# Sends so many numbered datagrams to an address that sends each back, and prints those that came back before none came
-# for the time.
+# Sends numbered datagrams to an echo server, and prints those that return before a timeout.
 _ECHO = """
 import socket, sys
 with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as echo:
@@ -59,18 +58,18 @@ def _all_is_well_again(hosts: Hosts) -> Iterator[None]:
 
 
 def ask(hosts: Hosts, count: int, seconds: float = 5.0, host: str = "a") -> tuple[float, list[int]]:
-    """Have a host ask b; how long it took, and what came back."""
+    """Send datagrams from a host to b, and return the duration and the echoes."""
     command = [*hosts.inside(host), sys.executable, "-c", _ASK, hosts.address("b"), str(count), str(seconds)]
     took, *heard = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
     return float(took), [int(number) for number in heard]
 
 
-def test_calm_hosts_hear_each_other(hosts: Hosts) -> None:
+def test_hosts_without_faults_reach_each_other(hosts: Hosts) -> None:
     assert ask(hosts, 20)[1] == list(range(20))
 
 
 @pytest.mark.parametrize("ways", [(HEAR,), (SPEAK,), (HEAR, SPEAK)])
-def test_a_cut_host_hears_nothing_and_the_others_go_on(hosts: Hosts, ways: tuple[str, ...]) -> None:
+def test_a_cut_host_receives_nothing_and_the_others_continue(hosts: Hosts, ways: tuple[str, ...]) -> None:
     hosts.cut("a", *ways)
     assert ask(hosts, 3, 0.3)[1] == []
     assert ask(hosts, 3, host="c")[1] == [0, 1, 2]
@@ -100,7 +99,7 @@ def test_packets_are_lost_and_come_twice(hosts: Hosts) -> None:
     assert len(set(heard)) < len(heard)
 
 
-def test_a_narrow_host_speaks_slowly(hosts: Hosts) -> None:
+def test_a_throttled_host_sends_slowly(hosts: Hosts) -> None:
     hosts.narrow("a", 64)
     took, _ = ask(hosts, 300, 0.7)
     hosts.widen("a")

@@ -1,4 +1,4 @@
-"""The judge finds each thing that may not happen, in evidence that was doctored."""
+"""The checker detects each kind of violation in tampered evidence."""
 
 from collections.abc import Callable
 
@@ -115,7 +115,7 @@ def test_a_good_run_is_good() -> None:
 
 
 @pytest.mark.parametrize("doctor", DOCTORED, ids=lambda doctor: doctor.__name__)
-def test_each_thing_that_may_not_happen_is_found(doctor: Callable[[Evidence], None]) -> None:
+def test_each_kind_of_violation_is_detected(doctor: Callable[[Evidence], None]) -> None:
     evidence = sound()
     doctor(evidence)
     assert any(DOCTORED[doctor] in complaint for complaint in complaints(evidence)), complaints(evidence)

@@ -26,7 +26,7 @@ KILL_COUNT = 2
 
 
 def test_nothing_is_lost_if_nodes_are_killed_while_members_are_removed_added_and_replaced(redis_server, tmp_path):
-    """In the end no disk is left that the cluster began with."""
+    """At the end, none of the cluster's original disks is left."""
     seed = int.from_bytes(os.urandom(4))
     chance, decided, members = Random(seed), {}, list(FIVE)
     print(f"seed {seed}")  # noqa: T201
@@ -44,7 +44,7 @@ def test_nothing_is_lost_if_nodes_are_killed_while_members_are_removed_added_and
             yield True
 
     def change(*words):
-        """Carry out a command, and meanwhile kill and restart members."""
+        """Run a command, and meanwhile kill and restart members."""
         with cluster.client() as operator, ThreadPoolExecutor(1) as pool:
             command = pool.submit(methodcaller(*words), MemberCommand(operator, CHANGE_SECONDS))
             for _ in range(KILL_COUNT):

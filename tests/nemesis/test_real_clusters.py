@@ -31,7 +31,7 @@ def test_every_acknowledged_write_survives_kill_9_and_frozen_nodes(tmp_path: Pat
     assert done.acknowledged_count > 60
 
 
-def test_a_node_that_stops_by_itself_is_found_though_the_others_go_on(tmp_path: Path) -> None:
+def test_a_node_that_stops_by_itself_is_detected_though_the_others_continue(tmp_path: Path) -> None:
     """A real cluster starts."""
 
     def lose_a_node(arena: Arena) -> None:
@@ -45,20 +45,20 @@ def test_a_node_that_stops_by_itself_is_found_though_the_others_go_on(tmp_path: 
 
 
 @pytest.mark.timeout(900)
-def test_old_copies_and_clones_stop_alone_and_emptied_disks_fool_no_client(tmp_path: Path) -> None:
+def test_stale_stores_and_clones_stop_alone_and_emptied_disks_fool_no_client(tmp_path: Path) -> None:
     """Each fault starts real nodes, and members need seconds to record each other."""
     done = volumes.volumes_round(seed=1, count=1, directory=tmp_path)
     assert Counter(fault.kind for fault in done.faults) == dict.fromkeys(volumes.FAULTS, 1)
 
 
 @pytest.mark.timeout(900)
-def test_spares_and_namesakes_found_no_cluster_take_no_seat_and_stop_no_member(tmp_path: Path) -> None:
+def test_spares_and_duplicate_nodes_never_bootstrap_take_over_or_stop_a_member(tmp_path: Path) -> None:
     """Each fault starts real nodes, and gives them seconds in which to do harm."""
     done = duplicate_nodes.namesakes_round(seed=1, count=1, directory=tmp_path)
     assert Counter(fault.kind for fault in done.faults) == dict.fromkeys(duplicate_nodes.FAULTS, 1)
 
 
-def test_what_is_lost_is_found_where_all_disks_are_set_back_to_an_old_copy(tmp_path: Path) -> None:
+def test_lost_writes_are_detected_when_all_disks_are_rolled_back(tmp_path: Path) -> None:
     """No node can notice it, and operators are told never to do it; the judge has to notice."""
     with Arena("set back", 1, tmp_path / "cluster") as arena:
         arena.kill(*arena.members)
@@ -73,7 +73,7 @@ def test_what_is_lost_is_found_where_all_disks_are_set_back_to_an_old_copy(tmp_p
             shutil.rmtree(tmp_path / "cluster" / node)
             shutil.copytree(tmp_path / node, tmp_path / "cluster" / node)
         arena.start(*arena.members)
-        # A client that has heard these nodes in later incarnations takes what they say now for old.
+        # A client that has seen later incarnations of these nodes ignores their messages as outdated.
         with arena.cluster.client() as client:
             found = complaints(gather(arena.cluster, client, history))
     assert sum("was acknowledged" in complaint for complaint in found) > 20
@@ -103,7 +103,7 @@ def test_a_soak_strikes_five_nodes_and_sees_their_memory(tmp_path: Path) -> None
     assert done.kept_rate > 0
 
 
-def test_hundreds_of_operations_under_way_at_a_time_are_linearizable_while_nodes_are_killed(tmp_path: Path) -> None:
+def test_hundreds_of_concurrent_operations_are_linearizable_while_nodes_are_killed(tmp_path: Path) -> None:
     """Real nodes are killed and started, and a long history is checked."""
     done = crowd_round(seed=1, write_count=10_000, directory=tmp_path)
     assert done.operation_count >= 10_000

@@ -1,4 +1,4 @@
-"""A soak that grows is told from one that does not."""
+"""The soak test distinguishes growing from constant memory use."""
 
 import math
 
@@ -12,7 +12,7 @@ from tests.nemesis.soak import MOST_GROWTH, Memory, check_memory
     ("megabytes", "growth"),
     [
         ([90.0] * 16, 1.0),
-        # What a process takes until it keeps as much as it ever keeps does not count.
+        # Growth during warm-up does not count.
         ([40.0, 50.0, 60.0, 70.0, 80.0, 85.0] + [90.0] * 10, 1.0),
         ([80.0 + 5.0 * sample for sample in range(16)], (80 * 2 + 5 * 29) / (80 * 2 + 5 * 13)),
         # Too few to tell.
@@ -20,18 +20,18 @@ from tests.nemesis.soak import MOST_GROWTH, Memory, check_memory
         ([], math.inf),
     ],
 )
-def test_growth_is_the_end_over_what_it_was_once_it_was_warm(megabytes: list[float], growth: float) -> None:
+def test_growth_is_the_ratio_of_final_to_warm_memory(megabytes: list[float], growth: float) -> None:
     samples = [(float(second), [80.0, one]) for second, one in enumerate(megabytes)]
     assert Memory(samples).growth == pytest.approx(growth)
 
 
-def test_an_eighth_is_one_of_the_time_however_many_samples_there_were() -> None:
+def test_eighths_divide_the_time_and_not_the_samples() -> None:
     often = [(0.1 * tenth, [80.0]) for tenth in range(400)]
     seldom = [(40.0 + 10 * ten, [160.0]) for ten in range(5)]
     assert Memory([*often, *seldom]).eighths == [[80.0]] * 4 + [[160.0]] * 4
 
 
-def test_a_leak_is_more_than_what_is_let_pass() -> None:
+def test_a_leak_exceeds_the_allowed_growth() -> None:
     assert Memory([(float(second), [80.0 + 2 * second]) for second in range(64)]).growth > MOST_GROWTH
     leaking = Round("soak", 7, 5, memory=[(float(second), [90.0, 80.0 + 2 * second]) for second in range(64)])
     with pytest.raises(AssertionError, match=r"seed 7: memory grew to 1\.\d+ times"):

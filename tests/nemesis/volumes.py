@@ -1,6 +1,6 @@
 """What operators do to volumes: they revert them to snapshots, clone them, empty them all, and move them.
 
-A node on an old copy and a clone have to stop, and to say why. No other node may stop, and no acknowledged write may be
+A node with a stale store and a clone must stop and report why. No other node may stop, and no acknowledged write may be
 lost.
 """
 
@@ -18,9 +18,9 @@ from tests.nemesis.arena import Arena, Round, victims_of
 
 _BETWEEN = 30
 _BACK_SECONDS = 15.0
-# A node that returns starts, waits for a seat, and reads the votes of the others.
+# A returning node starts, waits to rejoin, and reads the votes of the others.
 _RETURN_SECONDS = 60.0
-# Members record how far each other's stores have got from time to time, not at each write.
+# Members record each other's write positions periodically, not at each write.
 _RECORD_SECONDS = 2.0
 # Longer than a client of the arena waits for a call.
 _STRANGE_SECONDS = 5.0
@@ -110,7 +110,7 @@ class Volumes:
         return list(arena.members)
 
     def empty_all_but_one(self) -> list[str]:
-        """Run all nodes but one on empty disks for a while. They hear that one, so they may begin no other history."""
+        """Run all nodes but one on empty disks for a while. They see that one, so they must not bootstrap."""
         arena = self._arena
         (survivor,) = self._draw_one()
         emptied = [node for node in arena.members if node != survivor]
@@ -126,7 +126,7 @@ class Volumes:
     def await_voters(self) -> None:
         """Wait until all members vote.
 
-        The members have changed once for each old copy, so no healthy node was taken for one.
+        The members have changed once for each stale store, so no healthy node was mistaken for one.
         """
         try:
             eventually(partial(await_voters, self._cluster, self._return_count), _RETURN_SECONDS)
@@ -142,7 +142,7 @@ class Volumes:
         self._arena.pause(_RECORD_SECONDS)
 
     def _bring_back(self, node: str) -> None:
-        """Let a node on an old copy take its place again, by itself or at the operator's word."""
+        """Let a node with a stale store rejoin, by itself or on the operator's command."""
         options = self._chance.choice((REJOINS, WAITS))
         self._cluster.start(node, options=options)
         if options == WAITS:
@@ -161,7 +161,7 @@ class Volumes:
         return Cluster(self._arena.server, self._new_place(), self._arena.members, self._cluster.name)
 
     def _cluster_ids(self) -> set[str]:
-        """Return the ids that a new client hears of.
+        """Return the ids that a new client sees.
 
         It ignores the nodes of a second cluster, but those of the first name them.
         """
@@ -212,7 +212,7 @@ FAULTS: dict[str, Callable[[Volumes], list[str]]] = {
 
 
 def volumes_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
-    """Let each fault happen so many times, in a drawn order."""
+    """Inject each fault `count` times, in random order."""
     chance = Random(seed)
     with Arena("volumes", seed, directory, node_count=node_count) as arena:
         eventually(lambda: Health(arena.client.status()).release == RELEASE)

@@ -1,5 +1,4 @@
-"""The wire between hosts: carries IP packets from one network namespace to another, late, lost, twice or out of order
-as it is told.
+"""The wire between hosts: forwards IP packets between network namespaces, with delay, loss, duplication and reordering.
 
     python -m tests.nemesis.wire PID:ADDRESS PID:ADDRESS ...
 
@@ -32,7 +31,7 @@ _TURN = 32
 
 
 class Weather(NamedTuple):
-    """What befalls packets on their way from one host to another."""
+    """The faults that apply to packets from one host to another."""
 
     # The last byte of each address; 0 stands for every host.
     source: int = 0
@@ -47,20 +46,20 @@ CALM = Weather()
 
 
 class Wire:
-    """All hosts' devices, and what is under way between them."""
+    """All hosts' devices, and the packets in flight between them."""
 
     def __init__(self, hosts: dict[int, int], chance: random.Random) -> None:
         # The device's file by the last byte of the host's address.
         self._devices = hosts
         self._chance = chance
-        # By source and destination; the most special one applies.
+        # By source and destination; the most specific one applies.
         self._weather: dict[tuple[int, int], Weather] = {}
         # When each packet is due, a number that keeps the order, where it goes, and the packet.
         self._waiting: list[tuple[float, int, int, bytes]] = []
         self._count = 0
 
     def obey(self, line: str) -> None:
-        """Take an order: the weather of some way; calm everywhere if there is none."""
+        """Apply a command that sets the faults of a route, or clears all faults if it names none."""
         orders = [Weather(*order) for order in json.loads(line)]
         self._weather = {(order.source, order.destination): order for order in orders}
 
@@ -75,7 +74,7 @@ class Wire:
                 self._consider(packet)
 
     def wait_seconds(self) -> float | None:
-        """Until the next packet is due."""
+        """Return the time until the next packet is due."""
         return max(0.0, self._waiting[0][0] - time.monotonic()) if self._waiting else None
 
     def deliver_due(self) -> None:
@@ -131,7 +130,7 @@ def _run(*command: str) -> None:
 
 
 def main() -> None:
-    """Carry until the orders end."""
+    """Forward packets until standard input closes."""
     ctypes.CDLL(None).prctl(1, 9)
     hosts: dict[int, int] = {}
     for argument in sys.argv[1:]:

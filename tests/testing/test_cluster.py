@@ -101,7 +101,7 @@ def test_a_program_connects_by_itself_to_the_tests_own_fakeredis_also_from_async
 
 
 @pytest.mark.parametrize("kind", ["fakeredis", pytest.param("server", marks=pytest.mark.server)])
-def test_two_clusters_at_once_share_nothing(kind, request):
+def test_two_concurrent_clusters_share_nothing(kind, request):
     transport = request.getfixturevalue("redis_server").url if kind == "server" else kind
     with LocalCluster(transport) as one, LocalCluster(transport) as other:
         assert one.connect().decide("colour", "red").mine

@@ -113,7 +113,7 @@ def test_serve_and_connect_take_a_transport_or_a_function(open_transport, tmp_pa
     assert is_function or (own.close_count, clients.close_count) == (1, 1)
 
 
-def test_the_textbook_takes_one(open_transport):
+def test_the_textbook_actors_accept_a_custom_transport(open_transport):
     network = Network(open_transport)
     with Acceptor.start(network, "a1", ["a1"]), Proposer.start(network, "p1", ["a1"]) as proposer:
         assert proposer.propose("blue").mine
@@ -208,7 +208,7 @@ class Odd:
         (Bus, "Bus needs arguments to open a transport: pass a function without any, as lambda: Bus(…)"),
     ],
 )
-def test_what_is_missing_is_named_at_once(given, line, tmp_path):
+def test_a_missing_method_is_reported_immediately(given, line, tmp_path):
     with pytest.raises(AddressError) as of_connect:
         redpaxos.connect(transport=given, cluster="own")
     with pytest.raises(AddressError) as of_serve:

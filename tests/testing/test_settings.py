@@ -40,6 +40,6 @@ class TestOverriddenSettings:
         return {"value_bytes": 100}
 
     @pytest.mark.parametrize("redpaxos_transport", ["memory"])
-    def test_the_cluster_fixture_takes_them(self, redpaxos_nodes):
+    def test_the_cluster_fixture_takes_settings(self, redpaxos_nodes):
         with pytest.raises(RejectedError, match="100"):
             redpaxos_nodes.connect().propose("x" * 200)

@@ -8,10 +8,10 @@ scripts      finds scripts by their SHA-1
 listing      SCAN, KEYS, FLUSHDB and FLUSHALL
 messages     watches the store for messages, and hands them to subscribers
 locks        LOCK, RENEW and UNLOCK: the cluster's own fair lock
-lock_groups  runs consecutive ones in one transaction
+lock_groups  runs consecutive lock commands in one transaction
 owners       finds an owner's claims in the queue of a lock
 ordering     keeps an unknown write from being executed after a later one
 store        the cluster's key-value store, for the gateway's event loop
-caller a command's user, connection and deadline
+caller       a command's user, connection and deadline
 names        the names of the gateway's keys in the store
 """

@@ -4,7 +4,7 @@ It keeps no state between computations, and nothing is committed before it repli
 any time.
 
     batches      sends computations in batches, and replaces a server that fails
-    computation  one computation: loads the keys, passes the commands on, and reads the keys back
+    computation  one computation: loads the keys, runs the commands, and reads the keys back
     framing      delimits the server's output by command, and makes one reply of each
-    process      starts the server, talks to it, and ends it
+    process      starts, communicates with and stops the server
 """

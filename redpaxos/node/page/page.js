@@ -1,4 +1,4 @@
-// Shows what /overview says. Names come from users, so they reach the page only as textContent.
+// Renders the data from /overview. Names come from users, so they reach the page only as textContent.
 const PAUSE_MILLISECONDS = 1000;
 const ROW_COUNT = 25;
 const SAMPLE_COUNT = 60;
@@ -14,9 +14,9 @@ const WARNINGS = { sync: "sync_slow", "disk free": "disk_low" };
 const find = (selector) => document.querySelector(selector);
 const numberText = (number, digits = 0) => number.toLocaleString("en", { maximumFractionDigits: digits });
 const samples = { rate: [], read: [] };
-let former = null; // The figures of the overview before, from which the rate of slots is computed.
+let former = null; // The previous overview's figures, for computing the slot rate.
 
-// Invisible characters are shown as the terminal shows them. Text that stays the same is not touched, so that it can be copied.
+// Invisible characters are shown as the terminal shows them. Unchanged text is not touched, so that it can be copied.
 function setText(element, text) {
   const shown = text.replace(/[\p{Cc}\p{Cf}]/gu, (character) => `\\x${character.codePointAt(0).toString(16).padStart(2, "0")}`);
   if (element.textContent !== shown) element.textContent = shown;
@@ -36,7 +36,7 @@ function showVerdict(tone, headline, line) {
   document.title = [headline, find("#cluster").textContent, "redpaxos"].filter(Boolean).join(" · ");
 }
 
-// Show a figure, above a curve of what it was since the page was opened.
+// Show a figure, above a chart of its history since the page was opened.
 function showCurve(name, value, unit) {
   setText(find(`#${name} b`), Number.isFinite(value) ? numberText(value, value < 10 ? 1 : 0) + unit : "–");
   const values = (samples[name] = [...samples[name], value].filter(Number.isFinite).slice(-SAMPLE_COUNT));
@@ -134,7 +134,7 @@ function show(overview) {
   showLocks(locks);
 }
 
-// Fetch and show the overview, and do so again after a pause, whatever happens. A hidden tab asks nothing.
+// Fetch and show the overview, and repeat after a pause, even after an error. A hidden tab sends no requests.
 async function refresh() {
   try {
     if (document.hidden) return;

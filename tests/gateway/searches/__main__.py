@@ -16,7 +16,7 @@ from tests.servers import RedisServer
 
 
 def compare_commands(seed: int, first: int, end: int) -> Ended:
-    """Compare the replies to so many commands with a real server's."""
+    """Compare the replies to a range of commands with a real server's."""
     with (
         LocalCluster(transport="memory") as cluster,
         ThreadGateway(cluster.connect) as one,
@@ -32,7 +32,7 @@ def compare_commands(seed: int, first: int, end: int) -> Ended:
 
 
 def check_history(seed: int, first: int, end: int) -> Ended:
-    """Check the history of clients that work through so many kills."""
+    """Check the clients' history across a range of kills."""
     with tempfile.TemporaryDirectory() as directory:
         crowd = run_under_kills(Path(directory), f"{seed} {first}", end - first)
     if contradictions := crowd.contradictions():
@@ -42,7 +42,7 @@ def check_history(seed: int, first: int, end: int) -> Ended:
 
 
 def parse_streams(seed: int, first: int, end: int) -> Ended:
-    """Parse these streams, and describe the first that is taken wrongly."""
+    """Parse these streams, and describe the first one that is parsed incorrectly."""
     for number in range(first, end):
         try:
             check_stream(f"{seed} {number}")
@@ -51,7 +51,7 @@ def parse_streams(seed: int, first: int, end: int) -> Ended:
     return Ended("each was taken as it should be")
 
 
-# Each with the size of a part.
+# Each search with its part size.
 _SEARCHES = {"commands": (compare_commands, 5_000), "kills": (check_history, 10), "streams": (parse_streams, 20_000)}
 
 if __name__ == "__main__":

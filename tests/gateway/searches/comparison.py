@@ -1,7 +1,8 @@
 """Send the same random commands to two gateways and to a real server, and compare every reply.
 
-The gateways get each pipeline first. What they refuse for a stated limit is kept from the server, so that both go on
-with the same keys. The server has to be of the same kind as the embedded Redis, which words errors and scores.
+The gateways get each pipeline first. A command that they reject for a documented limit is not sent to the server, so
+that both keep the same keys. The server has to be of the same kind as the embedded Redis, because the text of errors
+and scores varies.
 """
 
 from collections import Counter
@@ -22,13 +23,13 @@ local found = redis.call(ask, KEYS[1], ARGV[1])
 return found and found ~= 0 and 1
 """
 _MOST_FOR_ALL_COUNT = 4000
-"""Among so many commands, each form has been dealt several times."""
+"""This many commands cover each form several times."""
 _END = b"end of the replies"
 _QUEUED = Reply(b"+", b"QUEUED")
 
 
 class DifferenceError(AssertionError):
-    """The gateway has answered otherwise than the server, and no stated difference explains it."""
+    """The gateway's reply differs from the server's, and no documented difference explains it."""
 
 
 class _Pair:
@@ -59,7 +60,7 @@ def _ask(client, requests):
 
 
 def _ask_listener(client, *requests):
-    """Return all that a subscriber has got until these requests are answered, which may have many replies each."""
+    """Return everything that a subscriber receives until these requests are answered, each perhaps many times."""
     for request in (*requests, plain("PING", _END)):
         client.send(*request.words)
     replies = []
@@ -84,7 +85,7 @@ class Comparison:
         self._trail = []
 
     def run(self, count):
-        """Compare at least so many commands, each of the gateway's table, and then all keys. Raises DifferenceError."""
+        """Compare at least `count` commands, covering the command table, then all keys. Raises DifferenceError."""
         # On a busy machine the gateway would stop a script, or give up on a command.
         patience = patch.multiple(limits, SCRIPT_SECONDS=DEADLINE_SECONDS, ANSWER_SECONDS=DEADLINE_SECONDS)
         with closing(self), patience:
@@ -105,7 +106,7 @@ class Comparison:
     # ---- episodes ----------------------------------------------------------------------------------------------------
 
     def _commands(self, pair):
-        """A pipeline. A mistake about a key's time shows in no other reply than that of PTTL."""
+        """Compare a pipeline. A wrong TTL shows only in the reply to PTTL."""
         requests = []
         for _ in range(self._random.randint(1, self._random.choice([6, 6, 40]))):
             request = self._drawing.anything()
@@ -127,7 +128,7 @@ class Comparison:
         self._transaction(pair, may_miss=bool(self._absent(pair, absent_keys)))
 
     def _transaction(self, pair, *, may_miss=False):
-        """MULTI until its end. With `may_miss`, a watched key was absent, and is so now."""
+        """Compare a whole MULTI block. With `may_miss`, a watched key was absent and still is."""
         queued = [self._drawing.computed() for _ in range(self._random.randint(0, 4))]
         # The gateway queues a word more for these two, as Redis 7.2 does. Redis 7.0 would abort the transaction.
         queued = [each for each in queued if each.command not in (b"ZRANK", b"ZREVRANK") or len(each.words) <= 3]
@@ -171,7 +172,7 @@ class Comparison:
             self._expect(request, ours, theirs)
 
     def _compare_messages(self):
-        """Wait for the messages that the server's subscribers have got. One too many shows as a later reply."""
+        """Wait for the messages that the server's subscribers received. A surplus one shows up as a later reply."""
         for pair in self._listeners:
             theirs = _ask_listener(pair.theirs)
             ours = [decoded(pair.ours.read()) for _ in theirs]
@@ -229,7 +230,7 @@ class Comparison:
             self._compare(pair, part, our_part, their_part, **options)
 
     def _check_lock(self, request, ours):
-        """No server has these commands, so a table of the holders stands in."""
+        """Check a lock command against a table of holders, because no real server has these commands."""
         name, owner = request.words[1:3]
         if request.command == b"LOCK" and name not in self._holders:
             self._expect(request, ours.kind == b":" and int(ours.content) > self._last_tokens[name], True)

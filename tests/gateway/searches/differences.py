@@ -1,11 +1,11 @@
-"""Compare a reply of the gateway with a real server's. They have to be equal, but for these named differences."""
+"""Compare a reply of the gateway with a real server's. They must be equal, except for these named differences."""
 
 import io
 from typing import NamedTuple
 
 from tests.gateway.searches.drawing import TIME_STEP_SECONDS
 
-# What the gateway refuses and a real server may do. Each has the words of its error, and what a request needs to earn
+# Requests that the gateway rejects and a real server may accept, each with its error text and the condition that causes
 # it.
 _REFUSALS = {
     "commands beyond the scope are refused": (
@@ -126,7 +126,7 @@ def _unsigned(reply):
 
 
 def _are_near(ours, theirs, most):
-    """Negative numbers say that a key has no time, or does not exist."""
+    """Negative numbers mean that a key has no TTL, or does not exist."""
     numbers = int(ours.content), int(theirs.content)
     return min(numbers) > 0 and max(numbers) - min(numbers) <= most
 

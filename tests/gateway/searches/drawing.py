@@ -14,7 +14,7 @@ from typing import NamedTuple
 _RANGE = "[BYSCORE|BYLEX] [REV] [LIMIT index index]"
 _WEIGHED = "[WEIGHTS score score] [AGGREGATE SUM|AGGREGATE MIN|AGGREGATE MAX]"
 _TIME = "EX seconds|PX milliseconds|EXAT date|PXAT millidate"
-# With this COUNT a real server, too, returns everything at once.
+# With this COUNT a real server also returns everything in one reply.
 _WHOLE = "0 COUNT 1000"
 
 DATA_FORMS = f"""
@@ -144,7 +144,7 @@ _POOLS = {
     "script": [*_SCRIPTS, _BROKEN_SCRIPT],
     "sha": [*map(sha_of, _SCRIPTS), sha_of(_SCRIPTS[0]).upper(), sha_of(_BROKEN_SCRIPT), b"short"],
 }
-# It has no small number, which could become a time that ends during the run.
+# It has no small number, which could become a TTL that expires during the run.
 _JUNK = [
     *b"x -1 0 -0 1.5 +0 00 nan NX COUNT 9223372036854775807 9223372036854775808".split(),
     b"",
@@ -153,7 +153,7 @@ _JUNK = [
     b"\n",
 ]
 _UNSPOILED_COUNTS = {b"SCAN": 4, b"HSCAN": 5, b"SSCAN": 5, b"ZSCAN": 5}
-# A real server would wait for ever, carry out half of HELLO, run a script on other keys, or lacks the command.
+# With these, a real server would block forever, execute half of HELLO, run a script on other keys, or lack the command.
 _NEVER_SPOILED = b"WAIT HELLO EVAL EVAL_RO EVALSHA EVALSHA_RO FENCE LOCK RENEW UNLOCK".split()
 
 TIME_STEP_SECONDS = 1000
@@ -182,7 +182,7 @@ def plain(*words):
 
 
 class Drawing:
-    """The commands of one seed. Forms are dealt as cards are, so a short run has them all."""
+    """Generates the commands of one seed. Forms are drawn without replacement, so a short run covers them all."""
 
     def __init__(self, seed):
         self.random = random.Random(seed)
@@ -208,7 +208,7 @@ class Drawing:
         return self._deal(_LISTENING_FORMS)
 
     def one_of(self, form):
-        """Return a command of this form, without a mistake."""
+        """Return a valid command of this form."""
         names = _GROUP.sub(self._expand, form).split()
         words = [self._word(name) for name in names]
         return Request(words, tuple(word for name, word in zip(names, words, strict=True) if name in (*_KEYS, "key")))

@@ -1,7 +1,7 @@
-"""Record what clients of two gateways are told while processes are killed, and check that it is linearizable.
+"""Record the history of clients of two gateways while processes are killed, and check that it is linearizable.
 
 -TRYAGAIN counts as not done. After -UNKNOWN or a closed connection, a command may take effect at any later time. No key
-has a time that ends during a run.
+has a TTL that expires during a run.
 """
 
 import itertools
@@ -102,7 +102,7 @@ class _Caller:
 
         def execute():
             if self._ask("EXEC") is None:
-                raise _NotDoneError  # The key may have the same value again, so this tells nothing of it.
+                raise _NotDoneError  # The key may have the same value again, so this reveals nothing about it.
             return True
 
         self._ask("UNWATCH")
@@ -135,7 +135,7 @@ class _Caller:
         self._record("both", ("get",), read)
 
     def _pipeline(self, _key, _value):
-        """Send several commands at once. Their increments have to take effect in order."""
+        """Send several commands in one pipeline. Their increments must take effect in order."""
         steps = [self._pipeline_step() for _ in range(self._random.randint(2, 4))]
         invoked = time.monotonic_ns()
         replies = self._exchange([words for words, *_ in steps])
@@ -175,7 +175,7 @@ class _Caller:
             self._crowd.reversed_pairs.add(pair)
 
     def _hold_lock(self, _key, owner):
-        """Only an owner that is told its token counts as a holder. The tokens are the model's revisions."""
+        """Only an owner that receives its token counts as a holder. The tokens are the model's revisions."""
         invoked = time.monotonic_ns()
         try:
             token = self._ask("LOCK", "fair", owner, _HOUR_MILLISECONDS)
@@ -188,7 +188,7 @@ class _Caller:
             self._note("fair", ("compare_and_set", owner, None), invoked, self._unlock(owner))
 
     def _unlock(self, owner):
-        """Ask until a gateway answers, and return whether the owner may have held the lock."""
+        """Retry until a gateway replies, and return whether the owner may have held the lock."""
         may_be_done = False
         while not self._crowd.is_over.is_set():
             self._number = self._random.choice(self._numbers)
@@ -302,12 +302,12 @@ class Crowd:
             self.counts[what] += 1
 
     def await_more(self, what, count=1):
-        """Wait until this has been counted so many more times, or a client has failed."""
+        """Wait until this counter has risen by `count`, or a client has failed."""
         goal = self.counts[what] + count
         eventually(lambda: self.counts[what] >= goal or any(run.done() for run in self._runs), _PATIENCE_SECONDS)
 
     def await_writes(self, count):
-        """Wait until each gateway has acknowledged so many more increments."""
+        """Wait until each gateway has acknowledged `count` more increments."""
         for number in self._numbers:
             self.await_more(number, count)
 
@@ -362,7 +362,7 @@ class _Stage:
 
 
 def run_under_kills(directory, seed, kill_count):
-    """Have a crowd work through so many kills, and return it. Both gateways have to take writes again after each."""
+    """Run clients through `kill_count` kills, and return them. Both gateways must accept writes after each kill."""
     drawn = random.Random(seed)
     troubles = itertools.chain.from_iterable(drawn.sample(TROUBLES, len(TROUBLES)) for _ in itertools.count())
     with ExitStack() as stack:

@@ -14,7 +14,7 @@ from redpaxos.gateway.resp import ProtocolError, RequestParser
 
 _TOO_LARGE = "too large"
 _WORD_OVERHEAD_BYTES = 6
-# A hundred times what the parser needs, and a second for a search for garbage.
+# A hundred times what the parser needs, plus a second for garbage collection.
 _SECONDS_A_BYTE = 0.0002
 _SPARE_SECONDS = 1.0
 _PIECES = [
@@ -47,7 +47,7 @@ def check_stream(seed):
 
 
 def _request(drawn, most_bytes):
-    """Return the bytes of a valid request, and what the parser has to make of them."""
+    """Return the bytes of a valid request, and the parser's expected result."""
     if drawn.random() < 0.2:
         words = drawn.choices([b"PING", b"a", b"\xff", b"$1", b"x" * 1000], [9, 9, 9, 9, 1], k=drawn.randint(0, 4))
         return drawn.choice([b" ", b"\t "]).join(words) + drawn.choice([b"\n", b"\r\n"]), words
@@ -69,7 +69,7 @@ def _size(words):
 
 
 def _damaged(drawn, stream):
-    """Replace a few bytes, or none, by others, or by none."""
+    """Insert, delete or replace a few bytes."""
     start = drawn.randint(0, len(stream))
     end = start + drawn.choice([0, 0, 1, 1, 2, 7])
     others = [
@@ -109,7 +109,7 @@ def _parsed(pieces, most_bytes, skips):
 
 
 def _drain(parser, found):
-    """Take all that is complete. Return False after an error that ends the connection."""
+    """Consume all complete requests. Return False after an error that closes the connection."""
     for _ in range(len(parser.buffer) + 1):
         try:
             words = parser.next_request()

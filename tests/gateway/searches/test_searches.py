@@ -1,4 +1,4 @@
-"""A short run of each search. tests/mutations/catalogue/gateway.py has mistakes that they find."""
+"""A short run of each search. tests/mutations/catalogue/gateway.py has mutants that they find."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.gateway.searches.histories import TROUBLES, Crowd, run_under_kills
 from tests.gateway.searches.streams import check_stream
 from tests.servers import RedisServer
 
-# The trial of a planted mistake would allow less, which is too little on a busy machine.
+# A mutant's test run has a shorter timeout, which is too short on a busy machine.
 pytestmark = pytest.mark.timeout(300)
 
 
