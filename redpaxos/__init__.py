@@ -37,7 +37,7 @@ Inside
     iteration      keeps a watch or another iteration from ending silently after an exception
     invalid        explains why a value has the wrong type
     variables      warns of unknown environment variables
-    support/       the lowest layer: helpers for durations, threads and text
+    support/       the lowest layer: helpers for durations, signatures, threads and text
     version        the version of the package, which is `redpaxos.__version__`
     cli/           the command line
 

@@ -473,9 +473,9 @@ class KeyValueStore(AdvisesOnNames, Described):
     def _watch(self, prefix: str, revision: int, node: str, timeout: float | None) -> Iterator[Change]:
         """Yield the changes starting at this revision, until none has arrived for `timeout` seconds."""
         position = Changes(prefix, revision)
-        patience_ends = time.monotonic() + (FOREVER_SECONDS if timeout is None else timeout)
+        deadline = time.monotonic() + (FOREVER_SECONDS if timeout is None else timeout)
         while True:
-            left = patience_ends - time.monotonic()
+            left = deadline - time.monotonic()
             is_time_over = left <= 0
             if is_time_over:
                 # Silence may mean that no node could respond, so a final read must confirm that nothing changed.
@@ -494,7 +494,7 @@ class KeyValueStore(AdvisesOnNames, Described):
             # A page may end within a revision. `next_skip` is how many changes of that revision have come already.
             position = Changes(prefix, page.next_revision, page.next_skip)
             if page.changes and timeout is not None:
-                patience_ends = time.monotonic() + timeout
+                deadline = time.monotonic() + timeout
 
     # ---- sending commands and queries --------------------------------------------------------------------------------
 

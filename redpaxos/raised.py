@@ -68,8 +68,8 @@ def _known_classes(raised: Raised, details: Details | None, replicated: type) ->
     classes = [_loaded(module, name) for module, name in details.classes] if details else []
     bases = replicated.__mro__
     places = (*bases, *(sys.modules.get(base.__module__) for base in bases), builtins)
-    namesakes = [getattr(place, "__dict__", {}).get(raised.type_name) for place in places]
-    found = [kind for kind in (*classes[:1], *namesakes, *classes[1:]) if isinstance(kind, type)]
+    same_named = [getattr(place, "__dict__", {}).get(raised.type_name) for place in places]
+    found = [kind for kind in (*classes[:1], *same_named, *classes[1:]) if isinstance(kind, type)]
     # A copy is an Exception anyway. It must not be a KeyboardInterrupt or SystemExit, which would end the caller.
     exceptions = [kind for kind in found if issubclass(kind, Exception) and kind is not Exception]
     return [kind for kind in exceptions if not issubclass(kind, _NEVER_MATCHED)]

@@ -22,7 +22,7 @@ class GatewayCounts:
     calculator_restarts: int = 0
     failed_logins: int = 0
 
-    def note_duration(self, seconds: float) -> None:
+    def record_duration(self, seconds: float) -> None:
         """Record a command's duration in the histogram."""
         self.durations[bisect_left(DURATION_BUCKETS, seconds)] += 1
         self.duration_sum_seconds += seconds

@@ -29,7 +29,7 @@ def is_hash(text: str) -> bool:
     return _FORM.fullmatch(text) is not None
 
 
-def has_hash(password: bytes, hashed: str) -> bool:
+def verify_password(password: bytes, hashed: str) -> bool:
     """Return whether the password matches the hash. The comparison takes constant time."""
     _, cost, salt, digest = hashed.split(":")
     return hmac.compare_digest(_digest(password, bytes.fromhex(salt), int(cost)), bytes.fromhex(digest))

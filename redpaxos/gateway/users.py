@@ -19,7 +19,7 @@ from msgspec import Struct
 from redpaxos.config import read_toml
 from redpaxos.errors import NotDoneError
 from redpaxos.gateway.commands import checked_name
-from redpaxos.gateway.passwords import DECOY, has_hash, is_hash
+from redpaxos.gateway.passwords import DECOY, is_hash, verify_password
 from redpaxos.gateway.refusals import RefusalError, shown
 from redpaxos.paxos.errors import ConfigurationError
 
@@ -129,7 +129,7 @@ class Logins:
             return True
         if time.monotonic() > deadline:
             raise NotDoneError("too many pending authentication attempts")
-        if not has_hash(password, hashed):
+        if not verify_password(password, hashed):
             return False
         self._signatures[hashed] = signature
         return True

@@ -48,25 +48,25 @@ _MOMENT_SECONDS = 4.0
 _REFUSALS = (NotAMemberError, PeerStoreMismatchError, StaleStoreError, BannedStoreError)
 
 
-class Namesake:
+class DuplicateNode:
     """Distinguishes a node's previous process, which exits shortly, from a running member with the same name."""
 
-    def __init__(self, *, was_heard: bool = False) -> None:
-        """The flag is true if an earlier run of the node saw a duplicate node."""
+    def __init__(self, *, was_seen: bool = False) -> None:
+        """`was_seen` is true if an earlier run of the node saw a duplicate node."""
         # When the duplicate first responded, in seconds; None if it never has.
-        self._first_heard_at = -math.inf if was_heard else None
+        self._first_seen_at = -math.inf if was_seen else None
         # Whether the duplicate is assumed to be the real member, even while it is silent.
-        self.has_member_id = was_heard
+        self.has_member_id = was_seen
 
     def note_answer(self, now: float) -> None:
         """Record that a duplicate node has responded."""
         self.has_member_id = True
-        if self._first_heard_at is None:
-            self._first_heard_at = now
+        if self._first_seen_at is None:
+            self._first_seen_at = now
 
     def note_silence(self, asked_at: float) -> None:
         """Record that members responded to a status query, and no duplicate node did."""
-        if self._first_heard_at is not None and asked_at - self._first_heard_at <= _MOMENT_SECONDS:
+        if self._first_seen_at is not None and asked_at - self._first_seen_at <= _MOMENT_SECONDS:
             self.has_member_id = False
 
 
@@ -85,12 +85,12 @@ class Joiner:
         self._connect = connect
         self._open_transport = open_transport
         # Whether the node requests membership immediately. Such a node is never an initial member.
-        self._asks_itself = bool(config.replaces) or config.joins
+        self._requests_membership = bool(config.replaces) or config.joins
         # Whether the node waits where it would otherwise be refused.
         self._may_wait = config.seeks_seat and (config.waits or config.rejoins)
         self.was_refused = False  # Once the members have refused the node, it never starts as an initial member.
-        self._has_heard_cluster = False  # Whether the acceptor's store records that it has seen a bootstrapped cluster.
-        self._namesake = Namesake()
+        self._has_seen_cluster = False  # Whether the acceptor's store records that it has seen a bootstrapped cluster.
+        self._duplicate = DuplicateNode()
         self._client: Client | None = None
         self._stopped = threading.Event()
         self._is_asked = threading.Event()  # Wakes a waiting node.
@@ -106,25 +106,25 @@ class Joiner:
             return None
         with closing(self._open_store(ACCEPTOR_STORE)) as acceptor:
             store = acceptor.identity
-            seat = joined_membership(name, acceptor)
+            membership = joined_membership(name, acceptor)
             facts = StoreFacts(acceptor)
         is_admitted = facts.is_admitted
-        self._has_heard_cluster = facts.has_seen_cluster
-        self._namesake = Namesake(was_heard=facts.has_seen_duplicate_name)
+        self._has_seen_cluster = facts.has_seen_cluster
+        self._duplicate = DuplicateNode(was_seen=facts.has_seen_duplicate_name)
         # A voting store that did not join through a membership change belongs to an initial member.
-        is_first_member = is_admitted and seat is None
-        wants_new_seat = self._asks_itself and self._config.replaces != name
-        if is_first_member and wants_new_seat:
+        is_initial_member = is_admitted and membership is None
+        joins_as_new_member = self._requests_membership and self._config.replaces != name
+        if is_initial_member and joins_as_new_member:
             raise RejectedError(f"{name} was a member on this directory: joining as a new member requires an empty one")
         # A store may have recorded its membership but not vote yet. That holds until the members refuse the store.
-        has_valid_seat = seat is not None and not self.was_refused
-        if is_admitted or has_valid_seat:
-            return seat
+        has_valid_membership = membership is not None and not self.was_refused
+        if is_admitted or has_valid_membership:
+            return membership
         try:
-            if self._asks_itself:
-                seat = self._join(store.store_id)
-                if seat is not None or self._stopped.is_set():
-                    return seat
+            if self._requests_membership:
+                membership = self._join(store.store_id)
+                if membership is not None or self._stopped.is_set():
+                    return membership
             with closing(self._open_transport()) as transport:
                 return self._wait(store.store_id, WaitingNode(transport, store, self._config.secret))
         finally:
@@ -176,15 +176,15 @@ class Joiner:
         """
         self.was_refused = True
         cause = error.__cause__ or error
-        may_have_namesake = self._config.rejoins and isinstance(cause, ReplacedMemberError | CloneRunsError)
-        if may_have_namesake and self._stays_name_in_use():
+        may_have_duplicate = self._config.rejoins and isinstance(cause, ReplacedMemberError | CloneRunsError)
+        if may_have_duplicate and self._is_name_still_in_use():
             self._remember(StoreFacts.note_duplicate_name)
         if self._facts().is_admitted or isinstance(cause, CloneRunsError):
             raise error
         # The actors have already recorded the refusing cluster, unless their store has since been set aside.
         self._remember_cluster("")
 
-    def _stays_name_in_use(self) -> bool:
+    def _is_name_still_in_use(self) -> bool:
         """Return whether another node responds under this node's name, both now and after the grace period."""
         if not self._is_name_in_use():
             return False
@@ -214,7 +214,7 @@ class Joiner:
     def _remember_cluster(self, cluster_id: str) -> None:
         """Persist that the node has seen a bootstrapped cluster. `cluster_id` may be empty."""
         self._remember(lambda facts: facts.record_seen_cluster(cluster_id))
-        self._has_heard_cluster = True
+        self._has_seen_cluster = True
 
     def _connected(self) -> Client:
         """Return the client, connecting if necessary. After stop() the client is closed, so that calls fail fast."""
@@ -262,7 +262,7 @@ class Joiner:
             return join(client, self._config.name, store_id, lost=self._config.replaces)
         finally:
             # The node may be started without --joins or --replaces next time.
-            if client.cluster_id and not self._has_heard_cluster:
+            if client.cluster_id and not self._has_seen_cluster:
                 self._remember_cluster(client.cluster_id)
 
     def _wait(self, store_id: str, waiting: WaitingNode) -> Membership | None:
@@ -287,18 +287,18 @@ class Joiner:
         is_asked = waiting.is_asked.is_set()
         waiting.is_asked.clear()
         reports = self._ask(client, store_id, _ASK_SECONDS)
-        if self._may_be_first_member(reports, store_id):
+        if self._may_be_initial_member(reports, store_id):
             return None
         # All members restart after a membership change, and are briefly silent.
         reports = reports or self._ask(client, store_id, _RESTART_SECONDS)
-        if self._has_heard_cluster and not _has_members(reports):
+        if self._has_seen_cluster and not _has_members(reports):
             raise NotDoneError(
                 f"the cluster that it detected is unresponsive, and it will not bootstrap another: {RESET_ADVICE}"
             )
         members = reported_members(reports)
         # An operator's command queries the waiting nodes, so a change may just have been decided.
-        awaits_seat = is_asked and members.store_of(name) != store_id
-        if awaits_seat and any(report.release < MEMBER_ID_RELEASE for report in reports):
+        awaits_admission = is_asked and members.store_of(name) != store_id
+        if awaits_admission and any(report.release < MEMBER_ID_RELEASE for report in reports):
             # Nodes of earlier releases count new members only after they receive a message from one.
             members = decided_members(client, reports, time.monotonic() + _QUERY_SECONDS)
         if members.store_of(name) == store_id:
@@ -311,7 +311,7 @@ class Joiner:
                 "the members know a different disk under its name; if that is permanently lost, run member replace "
                 f"{name}, which needs a running majority"
             )
-        if self._namesake.has_member_id:
+        if self._duplicate.has_member_id:
             raise NotDoneError(
                 "another node has run under its name; if that node's disk is permanently lost, run member replace "
                 f"{name}, which needs a running majority"
@@ -326,22 +326,22 @@ class Joiner:
         reports = read_reports(client.status(timeout=timeout_seconds))
         cluster_id = max((report.cluster_id for report in reports), default="")
         # Without an id, the cluster is known to be bootstrapped only if its members exclude this store.
-        is_founded = bool(cluster_id) or (_has_members(reports) and _rule_out(reports, name, store_id))
-        if is_founded and not self._has_heard_cluster:
+        is_bootstrapped = bool(cluster_id) or (_has_members(reports) and _rule_out(reports, name, store_id))
+        if is_bootstrapped and not self._has_seen_cluster:
             self._remember_cluster(cluster_id)
         if any(report.node == name and report.has_acceptor for report in reports):
-            if not self._namesake.has_member_id:
+            if not self._duplicate.has_member_id:
                 self._remember(StoreFacts.note_duplicate_name)
-            self._namesake.note_answer(time.monotonic())
+            self._duplicate.note_answer(time.monotonic())
         elif _has_members(reports):
-            self._namesake.note_silence(asked_at)
+            self._duplicate.note_silence(asked_at)
         return reports
 
-    def _may_be_first_member(self, reports: Reports, store_id: str) -> bool:
+    def _may_be_initial_member(self, reports: Reports, store_id: str) -> bool:
         """Return whether the node may start as an initial member: of a new cluster, or late, of the running one."""
         name = self._config.name
         is_listed = name in self._config.members and not self.was_refused
-        awaits_cluster = self._has_heard_cluster and not _has_members(reports)
+        awaits_cluster = self._has_seen_cluster and not _has_members(reports)
         return is_listed and not awaits_cluster and not _rule_out(reports, name, store_id)
 
 

@@ -18,11 +18,11 @@ from redpaxos.support.threads import make_thread
 _log = logging.getLogger("redpaxos")
 
 # The interval between checks for early warnings.
-_LOOK_SECONDS = 5.0
+_CHECK_SECONDS = 5.0
 # The other nodes are queried at each of the first N checks, while they may be starting, and then at every Nth.
-_WIDE_LOOK_COUNT = 6
+_CLUSTER_CHECK_COUNT = 6
 # A healthy cluster is queried only at every Nth check, because reports are large and clocks drift slowly.
-_WELL_LOOK_COUNT = 60
+_HEALTHY_CHECK_COUNT = 60
 # The other nodes are queried immediately if this machine's clock jumps by more than this.
 _JUMP_SECONDS = 1.0
 _ANSWER_SECONDS = 3.0
@@ -77,10 +77,10 @@ class Monitor:
         self._client: Client | None = None
         self._overview: dict[str, Any] = {}
         self._overview_at = -math.inf
-        self._clock_troubles: list[Trouble] = []
+        self._clock_warnings: list[Trouble] = []
         self._unstored_text = ""
         self._compared_offset_seconds = _clock_offset_seconds()  # As of the last clock comparison.
-        self._was_well = False  # Whether the last check of the other nodes found no problem.
+        self._was_healthy = False  # Whether the last check of the other nodes found no problem.
         # The kinds of warning that were logged and have not ended. Each is logged once, and again when it ends.
         self._logged_kinds: set[str] = set()
         self._without_acceptor = ""  # The last finding about members without an acceptor, which is logged once.
@@ -109,7 +109,7 @@ class Monitor:
 
     def troubles(self, health: Health) -> list[Trouble]:
         """Return the warnings about this node."""
-        return health.troubles() + self._clock_troubles
+        return health.troubles() + self._clock_warnings
 
     def why_not_ready(self, health: Health) -> str:
         """Return why the node is not ready, or an empty string if it is."""
@@ -154,21 +154,21 @@ class Monitor:
         with self._lock:
             health = Health((self._borrow() or self._connected()).reports())
         self._compared_offset_seconds = _clock_offset_seconds()
-        self._clock_troubles = [
+        self._clock_warnings = [
             trouble for trouble in health.troubles() if (trouble.node, trouble.kind) == (self.name, "clock_apart")
         ]
         found = health.without_acceptor()
         if found and found != self._without_acceptor:
             _log.warning("node %s: %s", self.name, found, extra={"event": "no_acceptor"})
         self._without_acceptor = found
-        self._was_well = health.healthy and not found and not self._clock_troubles
+        self._was_healthy = health.healthy and not found and not self._clock_warnings
 
-    def is_wide_look(self, look_count: int) -> bool:
+    def is_wide_look(self, check_count: int) -> bool:
         """Return whether the check with this number also queries the other nodes."""
         has_clock_jumped = abs(_clock_offset_seconds() - self._compared_offset_seconds) > _JUMP_SECONDS
-        if has_clock_jumped or look_count <= _WIDE_LOOK_COUNT:
+        if has_clock_jumped or check_count <= _CLUSTER_CHECK_COUNT:
             return True
-        return look_count % (_WELL_LOOK_COUNT if self._was_well else _WIDE_LOOK_COUNT) == 0
+        return check_count % (_HEALTHY_CHECK_COUNT if self._was_healthy else _CLUSTER_CHECK_COUNT) == 0
 
     def _connected(self) -> Client:
         """Return the monitor's own client, connecting if necessary."""
@@ -187,12 +187,12 @@ class Monitor:
 
     def _watch(self) -> None:
         """The monitor's thread: check for early warnings every few seconds, until stop()."""
-        look_count = 0
-        while not self._stopped.wait(_LOOK_SECONDS):
-            look_count += 1
+        check_count = 0
+        while not self._stopped.wait(_CHECK_SECONDS):
+            check_count += 1
             try:
                 # If the node is busy or disconnected, a later check retries.
-                if self.is_wide_look(look_count):
+                if self.is_wide_look(check_count):
                     with suppress(RedpaxosError):
                         self.look_at_others()
                 with suppress(TimeoutError, RedpaxosError):

@@ -51,7 +51,7 @@ _RETRY_WINDOW_SECONDS = 3600
 _log = logging.getLogger("redpaxos")
 
 # How often the node's thread checks whether an actor that is blocked on its disk has exited.
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 
 
 class Node:
@@ -128,7 +128,7 @@ class Node:
         self._has_seen_stores = False
         self._timeout = timeout
         self._process = os.getpid()
-        self._seat = Joiner(self.config, self._open_store_for_seat, self.connect, self._open_transport)
+        self._joiner = Joiner(self.config, self._open_store_for_joining, self.connect, self._open_transport)
         self._held: ExitStack | None = None  # The directory, the monitor and the port.
         self._incarnation: Incarnation | None = None
         self._thread: threading.Thread | None = None
@@ -159,12 +159,12 @@ class Node:
             self._warn_of_short_id_retention()
             try:
                 fill_standard_descriptors()
-                self._take_place()
+                self._acquire_resources()
                 if not self.config.seeks_seat:
                     self._start_incarnation(self._membership)
             except BaseException as error:
                 # Any exception, Ctrl-C too, frees the directory and the port.
-                self._give_up_place()
+                self._release_resources()
                 if not self._outlives_first_start(error):
                     raise
             try:
@@ -316,7 +316,7 @@ class Node:
         if self._is_forked:
             return  # The node runs in the parent, whose files and sockets this child must leave alone.
         self._stopping.set()
-        self._seat.stop()  # The node's thread may be waiting to join.
+        self._joiner.stop()  # The node's thread may be waiting to join.
         with self._starting:
             incarnation = self._incarnation
         if incarnation is not None:
@@ -361,7 +361,7 @@ class Node:
         try:
             while self._has_busy_actor:
                 self._announce(error)  # An actor that is blocked on its disk must not delay wait() or stop().
-                if self._stopping.wait(_LOOK_SECONDS):
+                if self._stopping.wait(_POLL_SECONDS):
                     return
             self._free()
             self.replica = None
@@ -404,9 +404,9 @@ class Node:
     def _serve(self) -> None:
         """Run one incarnation after another, until the node is stopped. Raises the cause of a failure."""
         if self._held is None:
-            self._take_place()
+            self._acquire_resources()
         if self._incarnation is None:
-            found = self._seat.find()  # Blocks until the node has joined, if it needs to.
+            found = self._joiner.find()  # Blocks until the node has joined, if it needs to.
             self._start_incarnation(found or self._membership)
         while (ended := self._incarnation) is not None:
             ended.wait()
@@ -416,20 +416,20 @@ class Node:
                 self._close_incarnation()
                 self._start_incarnation(ended.next_membership)
             else:
-                self._stopping.wait(_LOOK_SECONDS)  # An actor that is blocked on its disk must not delay stop().
+                self._stopping.wait(_POLL_SECONDS)  # An actor that is blocked on its disk must not delay stop().
 
     def _recover(self, error: Exception) -> None:
         """Prepare to enter standby or to rejoin, or re-raise the error."""
         if self._standby.tries_again_after(error):
-            self._give_up_place()
+            self._release_resources()
             self._end_failure("is on standby")
-        elif self._seat.may_wait_after(error):
+        elif self._joiner.may_wait_after(error):
             # The members have refused this node's stores, so it drops its state and waits to rejoin.
             self._close_incarnation()
             self.replica = None
-            if self._seat.is_behind(error):
+            if self._joiner.is_behind(error):
                 self._set_aside(error)
-            self._seat.note_refusal(error)
+            self._joiner.note_refusal(error)
         else:
             raise error
 
@@ -444,7 +444,7 @@ class Node:
         line = "node %s has moved its stale stores to %s, and continues with empty ones"
         _log.warning(line, self.config.name, place, extra={"event": "set_aside"})
 
-    def _take_place(self) -> None:
+    def _acquire_resources(self) -> None:
         """Lock the directory, listen at `http`, and start the monitor."""
         config = self.config
         held = ExitStack()
@@ -454,7 +454,7 @@ class Node:
                 self._require_seen_stores(self._make_storage)
             held.enter_context(self._make_storage.locked())
             # If all nodes have set their stores aside, their next start must not bootstrap an empty cluster.
-            self._seat.was_refused |= self._make_storage.has_set_aside
+            self._joiner.was_refused |= self._make_storage.has_set_aside
         # The directory is free, but the port or a store may still be taken, perhaps for long. Each attempt that gets
         # this far writes a log line, so the next one comes later.
         self._standby.slow_down()
@@ -503,7 +503,7 @@ class Node:
         self._has_seen_stores = True
         return store
 
-    def _open_store_for_seat(self, name: str) -> Storage:
+    def _open_store_for_joining(self, name: str) -> Storage:
         """Open a store in order to join. This clears a failure, because joining may take forever."""
         store = self._open_store(name)
         self._end_failure("starts again")
@@ -538,7 +538,7 @@ class Node:
             self.replica = incarnation.replica
             self._has_searched = incarnation.has_searched
 
-    def _give_up_place(self) -> None:
+    def _release_resources(self) -> None:
         """Close the stores, and then release the port, the monitor and the directory."""
         held = self._held
         self._held = None
@@ -549,7 +549,7 @@ class Node:
 
     def _free(self) -> None:
         """Release the node's resources, and close the transport unless it is kept for retries."""
-        self._give_up_place()
+        self._release_resources()
         if not self._retries:
             self._close_transport()
 

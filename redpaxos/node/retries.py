@@ -20,7 +20,7 @@ _STANDBY_SECONDS = 0.1
 _FIRST_RETRY_SECONDS = 1.0
 _LONGEST_PAUSE_SECONDS = 10.0
 # The backoff is reset after this long without a failure.
-_CALM_SECONDS = 60.0
+_BACKOFF_RESET_SECONDS = 60.0
 
 # These errors indicate a fault of the host, not a wrong directory or port.
 _FAULTS_OF_THE_HOST = (
@@ -83,7 +83,7 @@ class RetryPauses:
     def after_failure(self) -> float:
         """Record a failure, and return how many seconds to wait before the retry."""
         now = time.monotonic()
-        if now - self._failed_at > _CALM_SECONDS:
+        if now - self._failed_at > _BACKOFF_RESET_SECONDS:
             self._next_seconds = _FIRST_RETRY_SECONDS
         self._failed_at = now
         seconds = self._next_seconds

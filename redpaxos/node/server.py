@@ -47,7 +47,7 @@ class MonitorServer(socketserver.ThreadingTCPServer):
         self._registry = CollectorRegistry()
         self._registry.register(NodeMetrics(monitor))
         # Counts how many more connections may be served at the same time.
-        self._room = threading.Semaphore(_CONNECTION_COUNT)
+        self._free_connections = threading.Semaphore(_CONNECTION_COUNT)
         self._thread = make_thread("redpaxos-http", partial(self.serve_forever, _STOP_SECONDS))
 
     def start(self) -> None:
@@ -63,7 +63,7 @@ class MonitorServer(socketserver.ThreadingTCPServer):
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
         """Accept a connection only below the connection limit. finish_request() releases the semaphore."""
-        return self._room.acquire(blocking=False)
+        return self._free_connections.acquire(blocking=False)
 
     def process_request(self, request: Any, client_address: Any) -> None:
         """Serve a connection on a redpaxos thread, which does not continue in a forked child."""
@@ -71,7 +71,7 @@ class MonitorServer(socketserver.ThreadingTCPServer):
             start_thread("redpaxos-http-request", partial(self.process_request_thread, request, client_address))
         except RuntimeError:
             # No thread could be started.
-            self._room.release()
+            self._free_connections.release()
             raise
 
     def finish_request(self, request: Any, client_address: Any) -> None:
@@ -82,7 +82,7 @@ class MonitorServer(socketserver.ThreadingTCPServer):
             # The client has disconnected.
             return
         finally:
-            self._room.release()
+            self._free_connections.release()
 
     def answer(self, path: str) -> tuple[HTTPStatus, str, bytes]:
         """Return the status, the type and the content for a path."""

@@ -14,7 +14,7 @@ import redis
 from click.testing import CliRunner
 
 from redpaxos.cli import cli
-from redpaxos.gateway.passwords import has_hash
+from redpaxos.gateway.passwords import verify_password
 from redpaxos.testing import LocalCluster
 from tests.gateway.gateways import DEADLINE_SECONDS
 from tests.servers import find_server, free_port
@@ -35,7 +35,7 @@ def test_both_extras_install_the_same_packages():
 
 
 def test_the_alias_hashes_a_password():
-    assert has_hash(b"two", CliRunner().invoke(cli, ["port", "hash"], input="two\n").stdout.strip())
+    assert verify_password(b"two", CliRunner().invoke(cli, ["port", "hash"], input="two\n").stdout.strip())
 
 
 @both_names

@@ -13,10 +13,10 @@ from redpaxos.gateway import limits
 from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.commits import Commits
-from redpaxos.gateway.data.drafts import Order
+from redpaxos.gateway.data.drafts import AtomicUnit
 from redpaxos.gateway.data.ordering import OrderedStore
 from redpaxos.gateway.data.store import LoopStore
-from redpaxos.gateway.data.turns import Turn
+from redpaxos.gateway.data.turns import KeyLock
 from tests.gateway.gateways import encoded
 from tests.integration.cluster import eventually
 
@@ -154,8 +154,8 @@ def test_lock_commands_share_their_commits(gateway, python):
 
 
 def test_a_grouped_lock_that_loses_a_race_is_not_granted(gateway, other_gateway, python, before_transaction):
-    rival = other_gateway.raw()
-    before_transaction(lambda transaction: "late" in repr(transaction) and rival("LOCK", "a", "rival", 600_000))
+    contender = other_gateway.raw()
+    before_transaction(lambda transaction: "late" in repr(transaction) and contender("LOCK", "a", "rival", 600_000))
     lost, granted = ask(gateway.raw(), "LOCK a late 600000", "LOCK b late 600000")
     assert (lost, granted[:1]) == (NIL, b":")
     assert [claim.holder for claim in python.lock("a").claims()] == ["rival"]
@@ -193,7 +193,7 @@ def test_after_a_slow_command_a_closed_connection_only_releases(gateway, python,
 def test_the_losers_of_a_race_leave_the_queue_immediately():
     async def run():
         queues, deadline = {}, time.monotonic() + 30
-        winner, *losers, release = (Turn(queues) for _ in range(100))
+        winner, *losers, release = (KeyLock(queues) for _ in range(100))
         assert [each.take(["k"]) for each in (winner, *losers, release)] == [True] + [False] * 99
         waits = asyncio.gather(
             *(each.wait(deadline, lambda: True) for each in losers), release.wait(deadline, lambda: False)
@@ -220,7 +220,7 @@ def test_a_shared_read_that_times_out_fails_no_command_with_time_left(monkeypatc
             return [SimpleNamespace(items=(), more=False)]
 
         commits = Commits(SimpleNamespace(read=read), SimpleNamespace(flush=lambda: None), GatewayCounts())
-        runs = [commits.run(caller, [Order.of_fence(caller, b"k", b"me")]) for caller in (old, new)]
+        runs = [commits.run(caller, [AtomicUnit.of_fence(caller, b"k", b"me")]) for caller in (old, new)]
         return await asyncio.gather(*runs, return_exceptions=True)
 
     failed, answered = asyncio.run(run())

@@ -11,9 +11,9 @@ from redpaxos.gateway.contents import STRING, Contents, from_value
 from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.commits import Commits
-from redpaxos.gateway.data.drafts import Order
+from redpaxos.gateway.data.drafts import AtomicUnit
 from redpaxos.gateway.data.guesses import ABSENT, Guesses, KeyGuess
-from redpaxos.gateway.passwords import has_hash, make_hash
+from redpaxos.gateway.passwords import make_hash, verify_password
 from redpaxos.gateway.patterns import Glob
 from redpaxos.gateway.refusals import RefusalError
 from redpaxos.gateway.resp import ProtocolError, ReplySplitter, RequestParser
@@ -130,13 +130,13 @@ def test_the_key_cache_stays_within_its_limit_and_evicts_the_oldest():
 def test_a_ttl_does_not_rise_by_the_commit_delay_but_does_after_a_stall():
     guesses = Guesses()
     guesses.note("k", KeyGuess(1, ends_at=10))
-    assert [guesses.learn("k", KeyGuess(1, ends_at=told)).ends_at for told in (10.1, 9, 12)] == [10, 9, 12]
+    assert [guesses.learn("k", KeyGuess(1, ends_at=reported)).ends_at for reported in (10.1, 9, 12)] == [10, 9, 12]
 
 
 def test_a_hash_has_its_own_salt_and_one_of_this_release_stays_valid():
     assert make_hash(b"two", cost=10) != make_hash(b"two", cost=10)
     kept = "scrypt:10:77893e85a51ab1fc09f39369de000090:bbec805ab87d683bdccc9d7e7b1d2be5ef1f494d7a913eee7b5a4c7e7ccdf46f"
-    assert (has_hash(b"two", kept), has_hash(b"one", kept)) == (True, False)
+    assert (verify_password(b"two", kept), verify_password(b"one", kept)) == (True, False)
 
 
 def test_a_command_does_not_share_a_read_that_began_before_it():
@@ -149,7 +149,7 @@ def test_a_command_does_not_share_a_read_that_began_before_it():
             return await answer
 
         commits = Commits(SimpleNamespace(read=read), SimpleNamespace(flush=lambda: None), GatewayCounts())
-        fence = Order.of_fence(Caller.of_gateway(), b"lock", b"me")
+        fence = AtomicUnit.of_fence(Caller.of_gateway(), b"lock", b"me")
         early = asyncio.create_task(commits.run(Caller.of_gateway(), [fence]))
         stale_answer = await reads.get()
         late = asyncio.create_task(commits.run(Caller.of_gateway(), [fence]))

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from redpaxos.cli import cli
 from redpaxos.gateway import limits
-from redpaxos.gateway.passwords import has_hash
+from redpaxos.gateway.passwords import verify_password
 from redpaxos.paxos.machines.kv.messages import SetQuota
 from redpaxos.testing import LocalCluster
 from tests.gateway.gateways import DEADLINE_SECONDS, ProcessGateway, ThreadGateway, children_of
@@ -160,7 +160,7 @@ def test_a_server_that_a_wrapper_has_started_ends_with_the_gateway(start_gateway
 
 
 def test_hash_prints_the_hash_of_standard_input():
-    assert has_hash(b"two", CliRunner().invoke(cli, ["gateway", "hash"], input="two\n").stdout.strip())
+    assert verify_password(b"two", CliRunner().invoke(cli, ["gateway", "hash"], input="two\n").stdout.strip())
     assert CliRunner().invoke(cli, ["gateway", "hash"], input="\n").exit_code == 2
 
 

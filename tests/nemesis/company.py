@@ -30,7 +30,7 @@ class Chronicle:
         # The invocation and response time of each completed write, in the order of reporting.
         self._done: list[tuple[int, int]] = []
 
-    def hear(self, client: str, number: int, operation: Operation) -> None:
+    def record(self, client: str, number: int, operation: Operation) -> None:
         """Record an operation's current state."""
         with self._changed:
             self._operations[client, number] = operation
@@ -140,4 +140,4 @@ class Company:
         decoder = msgspec.json.Decoder(tuple[int, Operation])
         for line in said:
             if line.endswith(b"\n"):
-                self.chronicle.hear(name, *decoder.decode(line))
+                self.chronicle.record(name, *decoder.decode(line))

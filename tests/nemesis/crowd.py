@@ -36,7 +36,7 @@ KEY_COUNT = 64
 _OUTSTANDING = 128
 _READER_COUNT = 3
 # Nodes are killed one after another. A request that waits longer than this may be reported as unknown.
-_PATIENCE_SECONDS = 20.0
+_TIMEOUT_SECONDS = 20.0
 _END_SECONDS = 60.0
 
 Ended = Future[object]
@@ -87,7 +87,7 @@ class Crowd:
         begun = Operation(
             self._name, f"{KV}/{key}", asked, invoked=time.monotonic_ns(), outcome=RecordedOutcome.UNKNOWN
         )
-        self._store.submit(command, timeout=_PATIENCE_SECONDS).add_done_callback(partial(self._written, key, begun))
+        self._store.submit(command, timeout=_TIMEOUT_SECONDS).add_done_callback(partial(self._written, key, begun))
 
     def _written(self, key: str, begun: Operation, ended: Ended) -> None:
         self._end(begun, lambda: self._told(key, ended.result()))
@@ -115,13 +115,13 @@ class Crowd:
             self._end(begun, partial(self._get, key))
 
     def _get(self, key: str) -> Output:
-        item = self._store.get(key, timeout=_PATIENCE_SECONDS)
+        item = self._store.get(key, timeout=_TIMEOUT_SECONDS)
         return (item.value.decode(), item.revision) if item is not None else (None, 0)
 
-    def _end(self, begun: Operation, tell: Callable[[], Output]) -> None:
+    def _end(self, begun: Operation, report: Callable[[], Output]) -> None:
         """Record the operation's outcome."""
         try:
-            output, outcome = tell(), RecordedOutcome.DONE
+            output, outcome = report(), RecordedOutcome.DONE
         except NotDoneError:
             output, outcome = None, RecordedOutcome.NOT_DONE
         except OutcomeUnknownError:

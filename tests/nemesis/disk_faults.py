@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from redpaxos.node import NodeConfig, disk_stores
 from redpaxos.paxos.ballot import Ballot
 from tests.nemesis.hosts import REPOSITORY
-from tests.nemesis.life import CLUSTER, NODE, tell_of_life
+from tests.nemesis.life import CLUSTER, NODE, run_and_report
 
 CALLS = (
     "write",
@@ -135,7 +135,7 @@ def strike(position: Position, storage: str, directory: Path, file: str = "") ->
         assert said, f"{position}: it ended without a word"
         why = str(said[-1].get("why", "went on"))
         stopped = said[-1].get("ended") == "stopped"
-        assert stopped or _may_go_on(trace, directory / NODE), f"{position}: it went on: {said[-1]}"
+        assert stopped or _may_continue(trace, directory / NODE), f"{position}: it went on: {said[-1]}"
         assert not stopped or str(directory) in why, f"{position}: it does not say where: {why}"
     with _no_store_is_open:
         complaints = list(forgotten(said, storage, directory))
@@ -143,7 +143,7 @@ def strike(position: Position, storage: str, directory: Path, file: str = "") ->
     return why
 
 
-def _may_go_on(trace: str, directory: Path) -> bool:
+def _may_continue(trace: str, directory: Path) -> bool:
     """Return whether the node may continue: only a snapshot failed, or a failed directory sync was repeated.
 
     Without a snapshot, the log is replayed. SQLite hides a failed directory sync, so a later sync must succeed, or the
@@ -209,7 +209,7 @@ def forgotten(said: Said, storage: str, directory: Path) -> Iterator[str]:
                 yield f"forgotten: {one}"
     acceptor.close()
     again: Said = []
-    tell_of_life(directory / NODE, storage, again.append)
+    run_and_report(directory / NODE, storage, again.append)
     if again[-1] != {"ended": "well"}:
         yield f"it does not come back: {again[-1]}"
     known = [_bare(one) for one in again if one.get("said") == "chosen"]
@@ -222,7 +222,7 @@ def _bare(chosen: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in chosen.items() if name != "repeated"}
 
 
-def strike_afresh(position: Position, storage: str, directory: Path) -> str:
+def strike_in_new_directory(position: Position, storage: str, directory: Path) -> str:
     """Run strike() in a fresh directory, which is kept if something is wrong."""
     place = directory / "-".join(map(str, (storage, *position)))
     why = strike(position, storage, place)

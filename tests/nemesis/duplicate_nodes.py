@@ -22,7 +22,7 @@ _RETURN_SECONDS = 60.0
 _HARM_SECONDS = 6.0
 
 
-class Namesakes:
+class DuplicateNodes:
     """The faults. Each begins and ends with all members voting."""
 
     def __init__(self, arena: Arena, chance: Random) -> None:
@@ -51,7 +51,7 @@ class Namesakes:
             self.await_voters()
         return list(arena.members)
 
-    def restart_beside_namesake(self) -> list[str]:
+    def restart_beside_duplicate(self) -> list[str]:
         """Keep a member down for a while, although a node with --rejoins has seen it run. That may restart too."""
         (victim,) = self._draw_one()
         with self._beside() as second:
@@ -141,26 +141,26 @@ class Namesakes:
         return victims_of(self._arena, self._chance.choice(("leader", "follower")), self._chance)
 
 
-FAULTS: dict[str, Callable[[Namesakes], list[str]]] = {
-    "an outage beside spares": Namesakes.outage_beside_spares,
-    "a restart beside a namesake": Namesakes.restart_beside_namesake,
-    "a restart beside a forgotten clone": Namesakes.restart_beside_clone,
-    "a return beside a younger cluster": Namesakes.return_beside_younger_cluster,
-    "a successor that overlaps for a moment": partial(Namesakes.lose_volume, is_asked=False),
-    "a successor that is asked": partial(Namesakes.lose_volume, is_asked=True),
+FAULTS: dict[str, Callable[[DuplicateNodes], list[str]]] = {
+    "an outage beside spares": DuplicateNodes.outage_beside_spares,
+    "a restart beside a namesake": DuplicateNodes.restart_beside_duplicate,
+    "a restart beside a forgotten clone": DuplicateNodes.restart_beside_clone,
+    "a return beside a younger cluster": DuplicateNodes.return_beside_younger_cluster,
+    "a successor that overlaps for a moment": partial(DuplicateNodes.lose_volume, is_asked=False),
+    "a successor that is asked": partial(DuplicateNodes.lose_volume, is_asked=True),
 }
 
 
-def namesakes_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
+def duplicate_nodes_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
     """Inject each fault `count` times, in random order."""
     chance = Random(seed)
     with Arena("namesakes", seed, directory, node_count=node_count) as arena:
         eventually(lambda: Health(arena.client.status()).release == RELEASE)
-        namesakes = Namesakes(arena, chance)
+        duplicates = DuplicateNodes(arena, chance)
         for kind in chance.sample([*FAULTS] * count, len(FAULTS) * count):
             try:
-                arena.recovered(kind, FAULTS[kind](namesakes), _BACK_SECONDS)
-                namesakes.await_voters()
+                arena.recovered(kind, FAULTS[kind](duplicates), _BACK_SECONDS)
+                duplicates.await_voters()
             except AssertionError as error:
                 raise AssertionError(f"{kind}: {error}") from error
         return arena.judge()

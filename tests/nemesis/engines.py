@@ -11,8 +11,8 @@ import click
 
 from redpaxos.simulation.runs.campaign import core_count
 from tests.nemesis.arena import Fault, Round
-from tests.nemesis.disk_faults import FAILURES, Position, calls_of_life, choose, positions, strike_afresh
-from tests.nemesis.duplicate_nodes import namesakes_round
+from tests.nemesis.disk_faults import FAILURES, Position, calls_of_life, choose, positions, strike_in_new_directory
+from tests.nemesis.duplicate_nodes import duplicate_nodes_round
 from tests.nemesis.kills import crowd_round, kill_round
 from tests.nemesis.network_faults import network_round
 from tests.nemesis.node_disks import failing_disk_round, full_disk_round
@@ -69,7 +69,7 @@ def each_position_round(number: int, seed: int, directory: Path, count: int) -> 
 
 def _strike_one(directory: Path, storage: str, position: Position) -> Fault:
     started = monotonic()
-    strike_afresh(position, storage, directory)
+    strike_in_new_directory(position, storage, directory)
     return Fault(f"{position.error} at {position.call} {position.number}", storage, round(monotonic() - started, 3))
 
 
@@ -79,7 +79,7 @@ def _on_cluster(play: Callable[[int, int, Path, int], Round]) -> Play:
 
 
 def _soak(number: int, seed: int, directory: Path, minutes: int) -> Round:
-    done = soak_round(seed, minutes, directory, tell=click.echo)
+    done = soak_round(seed, minutes, directory, report=click.echo)
     check_memory(done)
     return done
 
@@ -100,6 +100,6 @@ ENGINES = {
         _on_cluster(lambda seed, _, *place: full_disk_round(seed, *place)), 1, "nodes whose disk fills up"
     ),
     "volumes": Engine(_on_cluster(volumes_round), 1, "times each that volumes are reverted, cloned, moved and emptied"),
-    "namesakes": Engine(_on_cluster(namesakes_round), 1, "times each that other nodes have the members' names"),
+    "namesakes": Engine(_on_cluster(duplicate_nodes_round), 1, "times each that other nodes have the members' names"),
     "soak": Engine(_soak, 120, "minutes of five nodes under all faults but those of disks"),
 }

@@ -18,10 +18,10 @@ from tests.nemesis.wire import Weather
 
 REPOSITORY = Path(__file__).parents[2]
 _NETWORK = "10.77.0"
-_PATIENCE_SECONDS = 5.0
+_TIMEOUT_SECONDS = 5.0
 NEEDS = ("ip", "tc", "iptables", "nsenter", "network namespaces")
 
-HEAR, SPEAK = "INPUT", "OUTPUT"
+INBOUND, OUTBOUND = "INPUT", "OUTPUT"
 """The directions that can be cut."""
 
 
@@ -47,7 +47,7 @@ class Hosts:
             with self._wire as wire:
                 wire.kill()
         for holder in self._holders.values():
-            end_child(holder, _PATIENCE_SECONDS)
+            end_child(holder, _TIMEOUT_SECONDS)
 
     def address(self, name: str) -> str:
         """Return a host's IP address."""
@@ -62,7 +62,7 @@ class Hosts:
     def cut(self, name: str, *ways: str, share: float = 1.0) -> None:
         """Drop all or a share of a host's incoming or outgoing packets."""
         chance = () if share >= 1.0 else ("-m", "statistic", "--mode", "random", "--probability", str(share))
-        for way in ways or (HEAR, SPEAK):
+        for way in ways or (INBOUND, OUTBOUND):
             self.run(name, "iptables", "--wait", "--append", way, *chance, "--jump", "DROP")
 
     def heal(self, *names: str) -> None:

@@ -119,12 +119,12 @@ def changes_since(client: Client, first_revision: int) -> Iterator[Change]:
 
 
 def _decided(history: Iterable[Operation]) -> list[str]:
-    told = {
+    results = {
         one.key
         for one in history
         if one.key.startswith(f"{DECREE}/") and one.outcome is RecordedOutcome.DONE and one.output is not None
     }
-    return sorted(key.partition("/")[2] for key in told)
+    return sorted(key.partition("/")[2] for key in results)
 
 
 # ---- judging ---------------------------------------------------------------------------------------------------------

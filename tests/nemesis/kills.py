@@ -50,11 +50,11 @@ def crowd_round(seed: int, write_count: int, directory: Path, node_count: int = 
             hurt = freeze if turn % 2 else _kill
             hurt(arena, WHO[turn // 2 % len(WHO)], chance)
             turn += 1
-        told = crowds.finish()
+        results = crowds.finish()
         arena.kill(*arena.members)
         arena.start(*arena.members)
         arena.recovered("kill -9 of all at the end", arena.members, BACK_AFTER_KILL_SECONDS)
-        return arena.judge(told)
+        return arena.judge(results)
 
 
 def kill_count_of(rounds: list[Round]) -> int:

@@ -183,7 +183,7 @@ class Life:
         self._say({"said": "chosen"} | chosen)
 
 
-def tell_of_life(directory: Path, storage: str, say: Say) -> None:
+def run_and_report(directory: Path, storage: str, say: Say) -> None:
     """Run the node twice, reopening its stores in between, and report how it ended."""
     try:
         with overridden((("redpaxos.actors.storage.snapshot_file", "Worker", SynchronousExecutor),)):
@@ -200,7 +200,7 @@ def main() -> None:
     directory, storage, descriptor = sys.argv[1:]
     with socket.socket(fileno=int(descriptor)) as ear:
         os.set_inheritable(ear.fileno(), False)
-        tell_of_life(Path(directory), storage, lambda what: ear.sendall(json.dumps(what).encode() + b"\n"))
+        run_and_report(Path(directory), storage, lambda what: ear.sendall(json.dumps(what).encode() + b"\n"))
 
 
 if __name__ == "__main__":

@@ -5,20 +5,20 @@ from pathlib import Path
 from random import Random
 
 from tests.nemesis.arena import BACK_SECONDS, Arena, Round, victims_of
-from tests.nemesis.hosts import HEAR, SPEAK
+from tests.nemesis.hosts import INBOUND, OUTBOUND
 
 _BETWEEN = 10
 # The unaffected hosts have this long for one more write while the fault lasts.
 _MEANWHILE_SECONDS = 10.0
 
 
-class Trouble:
+class NetworkFault:
     """A kind of fault: its possible victims, and whether the other hosts must continue meanwhile."""
 
-    def __init__(self, begin: Callable[[Arena, Sequence[str], Random], None], *, all_go_on: bool = False) -> None:
+    def __init__(self, begin: Callable[[Arena, Sequence[str], Random], None], *, all_continue: bool = False) -> None:
         self.begin = begin
         # Nobody is cut off, so there is progress whoever is hurt.
-        self.all_go_on = all_go_on
+        self.all_continue = all_continue
 
 
 def cut(*ways: str) -> Callable[[Arena, Sequence[str], Random], None]:
@@ -50,13 +50,13 @@ def narrow(arena: Arena, victims: Sequence[str], chance: Random) -> None:
         arena.hosts.narrow(victim, chance.randint(200, 1000))
 
 
-TROUBLES: dict[str, Trouble] = {
-    "cannot speak": Trouble(cut(SPEAK)),
-    "cannot hear": Trouble(cut(HEAR)),
-    "cut off": Trouble(cut(HEAR, SPEAK)),
-    "loses packets": Trouble(lose, all_go_on=True),
-    "slow, in disorder": Trouble(delay, all_go_on=True),
-    "narrow": Trouble(narrow),
+NETWORK_FAULTS: dict[str, NetworkFault] = {
+    "cannot speak": NetworkFault(cut(OUTBOUND)),
+    "cannot hear": NetworkFault(cut(INBOUND)),
+    "cut off": NetworkFault(cut(INBOUND, OUTBOUND)),
+    "loses packets": NetworkFault(lose, all_continue=True),
+    "slow, in disorder": NetworkFault(delay, all_continue=True),
+    "narrow": NetworkFault(narrow),
 }
 
 
@@ -66,26 +66,26 @@ WHO = ("leader", "follower", "all", "minority")
 def network_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
     """Inject each fault `count` times in random order, at the leader, a follower or all hosts."""
     chance = Random(seed)
-    kinds = [kind for kind in TROUBLES for _ in range(count)]
+    kinds = [kind for kind in NETWORK_FAULTS for _ in range(count)]
     chance.shuffle(kinds)
     with Arena("network", seed, directory, node_count=node_count, apart=True) as arena:
         for number, kind in enumerate(kinds):
             arena.chronicle.await_more(_BETWEEN, BACK_SECONDS)
             who = WHO[number % len(WHO)]
-            befall(arena, kind, who, victims_of(arena, who, chance), chance)
+            inject(arena, kind, who, victims_of(arena, who, chance), chance)
         return arena.judge()
 
 
-def befall(arena: Arena, kind: str, who: str, victims: Sequence[str], chance: Random) -> None:
+def inject(arena: Arena, kind: str, who: str, victims: Sequence[str], chance: Random) -> None:
     """Apply a fault for a while. Require progress during it if a majority is spared, and soon after it."""
-    trouble = TROUBLES[kind]
-    trouble.begin(arena, victims, chance)
-    if trouble.all_go_on or 2 * len(victims) < len(arena.members):
+    fault = NETWORK_FAULTS[kind]
+    fault.begin(arena, victims, chance)
+    if fault.all_continue or 2 * len(victims) < len(arena.members):
         arena.recovered(f"{kind}: {who}, meanwhile", victims, _MEANWHILE_SECONDS)
     arena.pause(chance.uniform(0.2, 2.0))
     arena.hosts.heal(*victims)
     arena.hosts.calm()
-    if trouble.begin is narrow:
+    if fault.begin is narrow:
         for victim in victims:
             arena.hosts.widen(victim)
     arena.recovered(f"{kind}: {who}", victims, BACK_SECONDS)

@@ -91,7 +91,7 @@ def _fill(arena: Arena, victim: str) -> None:
             time.monotonic_ns(),
             RecordedOutcome.DONE,
         )
-        arena.chronicle.hear("filling", number, filled)
+        arena.chronicle.record("filling", number, filled)
     raise AssertionError(f"{_FILLING_COUNT} values did not fill the disk of {victim}")
 
 

@@ -27,7 +27,7 @@ from tests.histories import DECREE, KV, LOCK, LOG
 _HOT_KEYS = 4
 _DECREE_NANOSECONDS = 300_000_000
 _PAUSE_SECONDS = 0.03
-_PATIENCE_SECONDS = (0.5, 4.0)
+_TIMEOUT_SECONDS = (0.5, 4.0)
 _LOG_PAGE = 10
 _LOCKS = 2
 _TTL_SECONDS = 1.0
@@ -104,7 +104,7 @@ class Player:
         unknown = False
         while True:
             try:
-                self.voice.end(begun, RecordedOutcome.DONE, act(self.random.choice(_PATIENCE_SECONDS)))
+                self.voice.end(begun, RecordedOutcome.DONE, act(self.random.choice(_TIMEOUT_SECONDS)))
                 return
             except NotDoneError:
                 if not unknown:

@@ -86,15 +86,15 @@ def kill_under_publisher(seed, kill_count):
             ids += chance.choices([*publisher.revisions, *ids], k=200)
             chance.shuffle(ids)
             # Single proposals take the fast path, whose slots are written lazily.
-            lone_count = chance.randrange(50)
-            for each in ids[:lone_count]:
+            single_count = chance.randrange(50)
+            for each in ids[:single_count]:
                 publisher.publish([each])
                 publisher.wait()
-            publisher.publish(ids[lone_count:])
+            publisher.publish(ids[single_count:])
             publisher.wait(left_count=chance.randrange(800))
             cluster.kill(*victims)
             cluster.start(*victims, options=options)
-            publisher.publish(ids[:lone_count])
+            publisher.publish(ids[:single_count])
             publisher.wait()
             check_logs(client, publisher.revisions, first_revision)
             first_revision = client.trim(chance.randint(first_revision, len(publisher.revisions)), timeout=60)

@@ -5,7 +5,7 @@ from pathlib import Path
 from random import Random
 
 from tests.nemesis.arena import BACK_SECONDS, REDIS, Arena, Round
-from tests.nemesis.hosts import HEAR, SPEAK
+from tests.nemesis.hosts import INBOUND, OUTBOUND
 
 _BETWEEN = 10
 
@@ -44,7 +44,7 @@ def freeze(arena: Arena, chance: Random) -> None:
 
 def hide(arena: Arena, chance: Random) -> None:
     """Packets to it, from it, or both are dropped for a while, with every connection open."""
-    arena.hosts.cut(REDIS, *chance.choice(((HEAR,), (SPEAK,), (HEAR, SPEAK))))
+    arena.hosts.cut(REDIS, *chance.choice(((INBOUND,), (OUTBOUND,), (INBOUND, OUTBOUND))))
     arena.pause(chance.uniform(0.3, 2.5))
     arena.hosts.heal(REDIS)
 

@@ -20,7 +20,7 @@ from redpaxos.kv import Put
 from redpaxos.paxos.machines.kv.messages import KeyValueResult
 from tests.nemesis.arena import BACK_SECONDS, REDIS, Arena, Round, victims_of
 from tests.nemesis.kills import BACK_AFTER_KILL_SECONDS, freeze
-from tests.nemesis.network_faults import TROUBLES, WHO, befall
+from tests.nemesis.network_faults import NETWORK_FAULTS, WHO, inject
 from tests.nemesis.redis_faults import FAULTS
 
 NODE_COUNT = 5
@@ -114,7 +114,7 @@ def soak_round(
     *,
     change_count: int = CHANGE_COUNT,
     decree_count: int = DECREE_COUNT,
-    tell: Callable[[str], None] = lambda said: None,
+    report: Callable[[str], None] = lambda said: None,
 ) -> Round:
     """Inject random kills, freezes, server faults and host faults for the duration, and report progress."""
     chance = Random(seed)
@@ -131,7 +131,7 @@ def soak_round(
                 (round(elapsed, 1), [arena.cluster.resident_megabytes(node) for node in _spared(arena)])
             )
             if len(memory.samples) % _STRIKES_BETWEEN_WORDS == 0:
-                tell(f"soak: {elapsed / 60:.0f} of {minutes:.0f} minutes, {len(memory.samples)} strikes")
+                report(f"soak: {elapsed / 60:.0f} of {minutes:.0f} minutes, {len(memory.samples)} strikes")
             if len(memory.samples) % _STRIKES_BETWEEN_READINGS == 0:
                 arena.read_changes()
         arena.round.kept_rate = seconds_before / _seconds_for_writes(arena)
@@ -183,7 +183,7 @@ def _hurt_the_server(arena: Arena, chance: Random) -> None:
 
 def _trouble_hosts(arena: Arena, chance: Random) -> None:
     who = chance.choice(WHO)
-    befall(arena, chance.choice(tuple(TROUBLES)), who, victims_of(arena, who, chance), chance)
+    inject(arena, chance.choice(tuple(NETWORK_FAULTS)), who, victims_of(arena, who, chance), chance)
 
 
 STRIKES: tuple[Callable[[Arena, Random], None], ...] = (_kill_some, _freeze_some, _hurt_the_server, _trouble_hosts)

@@ -6,7 +6,7 @@ import pytest
 
 from tests.nemesis.disk_faults import ERRORS, FAILURES, Position, forgotten, strike, syncs_of_directory
 from tests.nemesis.engines import STORAGES, each_position_round, positions_round
-from tests.nemesis.life import tell_of_life
+from tests.nemesis.life import run_and_report
 from tests.nemesis.node_disks import failing_disk_round, full_disk_round
 
 pytestmark = [pytest.mark.processes, pytest.mark.needs("strace"), pytest.mark.timeout(240)]
@@ -28,7 +28,7 @@ def test_each_position_is_tried_with_each_error(tmp_path: Path, monkeypatch: pyt
     """Two rounds of one call: the first two of a run, none left out and none twice, on both kinds of store."""
     lives = {"journal": [("write", 1), ("fsync", 1), ("write", 2)], "sqlite": [("fsync", 1), ("fsync", 2)]}
     monkeypatch.setattr("tests.nemesis.engines.calls_of_life", lambda storage, directory: lives[storage])
-    monkeypatch.setattr("tests.nemesis.engines.strike_afresh", lambda position, storage, directory: "stopped")
+    monkeypatch.setattr("tests.nemesis.engines.strike_in_new_directory", lambda position, storage, directory: "stopped")
     monkeypatch.setattr("tests.nemesis.engines._CALLS_A_ROUND", 1)
     rounds = [each_position_round(number, seed=0, directory=tmp_path / str(number), count=1) for number in range(2)]
     struck = [(fault.target, fault.kind) for done in rounds for fault in done.faults]
@@ -75,7 +75,7 @@ def test_a_directory_that_cannot_be_synced_stops_the_node(
 @pytest.mark.slow
 def test_an_announcement_that_is_missing_from_the_stores_is_detected(tmp_path: Path, claim: dict[str, object]) -> None:
     said: list[dict[str, object]] = []
-    tell_of_life(tmp_path / "n1", "journal", said.append)
+    run_and_report(tmp_path / "n1", "journal", said.append)
     assert list(forgotten(said, "journal", tmp_path)) == []
     (complaint,) = forgotten([*said, claim], "journal", tmp_path)
     assert "forgotten" in complaint

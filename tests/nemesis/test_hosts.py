@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.nemesis.hosts import HEAR, NEEDS, SPEAK, Hosts
+from tests.nemesis.hosts import INBOUND, NEEDS, OUTBOUND, Hosts
 
 pytestmark = [pytest.mark.processes, pytest.mark.prove, pytest.mark.needs(*NEEDS)]
 
@@ -60,15 +60,15 @@ def _all_is_well_again(hosts: Hosts) -> Iterator[None]:
 def ask(hosts: Hosts, count: int, seconds: float = 5.0, host: str = "a") -> tuple[float, list[int]]:
     """Send datagrams from a host to b, and return the duration and the echoes."""
     command = [*hosts.inside(host), sys.executable, "-c", _ASK, hosts.address("b"), str(count), str(seconds)]
-    took, *heard = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
-    return float(took), [int(number) for number in heard]
+    took, *received = subprocess.run(command, capture_output=True, text=True, check=True).stdout.split()
+    return float(took), [int(number) for number in received]
 
 
 def test_hosts_without_faults_reach_each_other(hosts: Hosts) -> None:
     assert ask(hosts, 20)[1] == list(range(20))
 
 
-@pytest.mark.parametrize("ways", [(HEAR,), (SPEAK,), (HEAR, SPEAK)])
+@pytest.mark.parametrize("ways", [(INBOUND,), (OUTBOUND,), (INBOUND, OUTBOUND)])
 def test_a_cut_host_receives_nothing_and_the_others_continue(hosts: Hosts, ways: tuple[str, ...]) -> None:
     hosts.cut("a", *ways)
     assert ask(hosts, 3, 0.3)[1] == []
@@ -78,15 +78,15 @@ def test_a_cut_host_receives_nothing_and_the_others_continue(hosts: Hosts, ways:
 
 
 def test_a_share_is_lost(hosts: Hosts) -> None:
-    hosts.cut("a", SPEAK, share=0.5)
+    hosts.cut("a", OUTBOUND, share=0.5)
     assert 20 < len(ask(hosts, 100, 0.5)[1]) < 80
 
 
 def test_delayed_packets_take_their_time_and_overtake_each_other(hosts: Hosts) -> None:
     hosts.weather("a", delay_seconds=0.1, jitter_seconds=0.05)
-    took, heard = ask(hosts, 50)
+    took, received = ask(hosts, 50)
     assert took > 0.2
-    assert sorted(heard) == list(range(50)) != heard
+    assert sorted(received) == list(range(50)) != received
     # A packet that is not delayed can be late only where this machine is busy.
     assert any(ask(hosts, 1, host="c")[0] < 0.2 for _ in range(20))
 
@@ -95,8 +95,8 @@ def test_packets_are_lost_and_come_twice(hosts: Hosts) -> None:
     hosts.weather("a", loss=0.3)
     assert 20 < len(ask(hosts, 100, 0.5)[1]) < 80
     hosts.weather("a", repetition=0.5)
-    heard = ask(hosts, 100)[1]
-    assert len(set(heard)) < len(heard)
+    received = ask(hosts, 100)[1]
+    assert len(set(received)) < len(received)
 
 
 def test_a_throttled_host_sends_slowly(hosts: Hosts) -> None:

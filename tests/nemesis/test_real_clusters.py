@@ -16,7 +16,7 @@ from tests.nemesis.arena import Arena
 from tests.nemesis.hosts import NEEDS
 from tests.nemesis.judge import complaints, gather
 from tests.nemesis.kills import crowd_round, kill_count_of, kill_round
-from tests.nemesis.network_faults import TROUBLES, network_round
+from tests.nemesis.network_faults import NETWORK_FAULTS, network_round
 from tests.nemesis.redis_faults import FAULTS, redis_round
 from tests.nemesis.soak import soak_round
 
@@ -54,7 +54,7 @@ def test_stale_stores_and_clones_stop_alone_and_emptied_disks_fool_no_client(tmp
 @pytest.mark.timeout(900)
 def test_spares_and_duplicate_nodes_never_bootstrap_take_over_or_stop_a_member(tmp_path: Path) -> None:
     """Each fault starts real nodes, and gives them seconds in which to do harm."""
-    done = duplicate_nodes.namesakes_round(seed=1, count=1, directory=tmp_path)
+    done = duplicate_nodes.duplicate_nodes_round(seed=1, count=1, directory=tmp_path)
     assert Counter(fault.kind for fault in done.faults) == dict.fromkeys(duplicate_nodes.FAULTS, 1)
 
 
@@ -91,7 +91,7 @@ def test_there_is_progress_after_each_fault_of_redis(tmp_path: Path) -> None:
 def test_hosts_that_are_cut_off_slowed_down_or_lose_packets_disturb_nobody_and_come_back(tmp_path: Path) -> None:
     """Each fault of a real network lasts long enough for an election."""
     done = network_round(seed=1, count=1, directory=tmp_path)
-    assert {fault.kind.partition(":")[0] for fault in done.faults} == set(TROUBLES)
+    assert {fault.kind.partition(":")[0] for fault in done.faults} == set(NETWORK_FAULTS)
 
 
 @pytest.mark.needs(*NEEDS)

@@ -72,7 +72,7 @@ class Volumes:
         originals = list(self._arena.members) if are_all else self._draw_one()
         snapshots = {node: self._snapshot(node) for node in originals}
         self._arena.pause(self._chance.choice((0.0, _RECORD_SECONDS)))
-        self._expect_twins_to_stop(snapshots)
+        self._expect_clones_to_stop(snapshots)
         return originals
 
     def move(self) -> list[str]:
@@ -86,7 +86,7 @@ class Volumes:
         self._cluster.moved |= {node: self._copy(node) for node in moved}
         self._arena.start(*moved)
         self.await_voters()
-        self._expect_twins_to_stop(left)
+        self._expect_clones_to_stop(left)
         return moved
 
     def empty_all(self) -> list[str]:
@@ -149,12 +149,12 @@ class Volumes:
             eventually(lambda: run(self._cluster, f"member replace {node}")[0] == 0, _RETURN_SECONDS)
         self._return_count += 1
 
-    def _expect_twins_to_stop(self, directories: dict[str, Path]) -> None:
-        with self._beside() as twins:
-            twins.moved |= directories
-            twins.start(*directories, options=self._chance.choice(((), REJOINS, WAITS)))
+    def _expect_clones_to_stop(self, directories: dict[str, Path]) -> None:
+        with self._beside() as clones:
+            clones.moved |= directories
+            clones.start(*directories, options=self._chance.choice(((), REJOINS, WAITS)))
             for node in directories:
-                _expect_end(twins, node, "on a copy of this directory")
+                _expect_end(clones, node, "on a copy of this directory")
 
     def _beside(self) -> Cluster:
         """Return a cluster of the same name and members, with processes and directories of its own."""

@@ -133,16 +133,16 @@ def test_a_node_outlives_an_outage_of_its_transport(open_transport, tmp_path):
 
 
 def test_a_failed_payload_stops_no_other_and_an_outage_is_logged_once(open_transport, caplog):
-    transport, heard = completed(open_transport()), []
-    transport.subscribe("news", lambda _, payload: heard.append(payload))
+    transport, received = completed(open_transport()), []
+    transport.subscribe("news", lambda _, payload: received.append(payload))
     with pytest.raises(TransportError, match=r"Bus\.publish raised ConnectionError: no broker"):
         transport.publish_together([("news", b"bad"), ("news", b"bad"), ("news", b"good")])
-    assert heard == [b"good"]
+    assert received == [b"good"]
     assert caplog.messages.count("Bus.publish raised ConnectionError: no broker") == 1
 
 
 def test_subscribers_that_publish_on_two_threads_do_not_wait_for_each_other():
-    subscribers, heard, both_publish = [], [], threading.Barrier(2, timeout=20)
+    subscribers, received, both_publish = [], [], threading.Barrier(2, timeout=20)
 
     class Meeting(Bus):
         def publish(self, channel, payload):
@@ -153,7 +153,7 @@ def test_subscribers_that_publish_on_two_threads_do_not_wait_for_each_other():
     a, b = completed(Meeting(subscribers)), completed(Meeting(subscribers))
     a.subscribe("to a", lambda *_: a.publish("answers", b"of a"))
     b.subscribe("to b", lambda *_: b.publish("answers", b"of b"))
-    a.subscribe("answers", lambda _, payload: heard.append(payload))
+    a.subscribe("answers", lambda _, payload: received.append(payload))
     threads = [
         threading.Thread(target=one.publish, args=(channel, b"ping"), daemon=True)
         for one, channel in ((a, "to b"), (b, "to a"))
@@ -162,11 +162,11 @@ def test_subscribers_that_publish_on_two_threads_do_not_wait_for_each_other():
         thread.start()
     for thread in threads:
         thread.join(5)
-    assert sorted(heard) == [b"of a", b"of b"]
+    assert sorted(received) == [b"of a", b"of b"]
 
 
 def test_a_subscriber_may_publish_although_the_transport_delivers_under_its_own_lock():
-    lock, heard = threading.Lock(), []
+    lock, received = threading.Lock(), []
 
     class Locking(Bus):
         def publish(self, channel, payload):
@@ -176,9 +176,9 @@ def test_a_subscriber_may_publish_although_the_transport_delivers_under_its_own_
 
     transport = completed(Locking([]))
     transport.subscribe("questions", lambda *_: transport.publish("answers", b"pong"))
-    transport.subscribe("answers", lambda _, payload: heard.append(payload))
+    transport.subscribe("answers", lambda _, payload: received.append(payload))
     transport.publish("questions", b"ping")
-    assert heard == [b"pong"]
+    assert received == [b"pong"]
 
 
 class Mute:

@@ -43,7 +43,7 @@ class Caller(Struct, frozen=True):
             raise NotDoneError(f"not done within {limits.ANSWER_SECONDS} s: the cluster is slow, or the key is busy")
         return seconds
 
-    def anew(self) -> "Caller":
+    def with_new_deadline(self) -> "Caller":
         """Return a copy with a fresh deadline, for a blocking command."""
         return replace(self, began_at=time.monotonic())
 

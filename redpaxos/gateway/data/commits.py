@@ -20,10 +20,10 @@ from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError
 from redpaxos.gateway import limits
 from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.data.caller import Caller
-from redpaxos.gateway.data.drafts import Draft, Drafting, Order, WatchedKey, after_write, counted_keys
+from redpaxos.gateway.data.drafts import AtomicUnit, Draft, Drafting, WatchedKey, after_write, counted_keys
 from redpaxos.gateway.data.guesses import ABSENT, Guesses, KeyGuess, guess_from
 from redpaxos.gateway.data.store import LoopStore
-from redpaxos.gateway.data.turns import Turn, TurnQueues
+from redpaxos.gateway.data.turns import KeyLock, KeyLockQueues
 from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.kv import Condition, GetTtl, Subject, TimeLeft, Transaction
 from redpaxos.rpc.kv_messages import expect
@@ -46,90 +46,92 @@ class Commits:
         self._embedded_redis = embedded_redis
         self._counts = counts
         self._guesses = Guesses()
-        self._turns: TurnQueues = {}
+        self._key_queues: KeyLockQueues = {}
         self._reads: dict[tuple[str, ...], _SharedRead] = {}  # The latest in-flight read of each set of keys.
 
-    async def run(self, caller: Caller, orders: Sequence[Order]) -> list[Outcome]:
+    async def run(self, caller: Caller, units: Sequence[AtomicUnit]) -> list[Outcome]:
         """Execute a non-empty prefix of the units, and return their outcomes. A unit that watches keys must run alone.
 
         Raises RejectedError or NotDoneError if nothing was executed. Any of the units may have caused a rejection.
         """
         if not caller.gone.done():
             try:
-                return await self._run(caller, orders, only_releases=False)
+                return await self._run(caller, units, only_releases=False)
             except NotDoneError:
                 if not caller.gone.done():
                     raise
-        return await self._run(caller.detached(), orders, only_releases=True)
+        return await self._run(caller.detached(), units, only_releases=True)
 
     async def watch(self, caller: Caller, names: list[bytes], watched: dict[str, WatchedKey]) -> dict[str, WatchedKey]:
         """Return the watched keys, after adding those with these names."""
         keys = counted_keys([*map(caller.store_key, names), *watched])
         new_keys = tuple(key for key in keys if key not in watched)
         results = await self._store.read(caller, new_keys) if new_keys else []
-        truths = self._learn(caller, new_keys, results)
-        return watched | {key: WatchedKey(truth.revision, results[0].revision) for key, truth in truths.items()}
+        actuals = self._learn(caller, new_keys, results)
+        return watched | {key: WatchedKey(actual.revision, results[0].revision) for key, actual in actuals.items()}
 
-    async def _run(self, caller: Caller, orders: Sequence[Order], *, only_releases: bool) -> list[Outcome]:
-        for key, seen in orders[0].watched.items():
+    async def _run(self, caller: Caller, units: Sequence[AtomicUnit], *, only_releases: bool) -> list[Outcome]:
+        for key, seen in units[0].watched.items():
             # A key that was created and deleted has revision 0 again, but the client may have read it in between.
             if not seen.revision and await self._store.may_have_changed(caller, key, seen.store_revision):
                 return [None]
-        turn = Turn(self._turns)
+        key_lock = KeyLock(self._key_queues)
         try:
-            return await self._settle(caller, _fitting(orders), turn, only_releases=only_releases)
+            return await self._settle(caller, _fitting(units), key_lock, only_releases=only_releases)
         finally:
-            turn.leave()
+            key_lock.leave()
 
     async def _settle(
-        self, caller: Caller, orders: Sequence[Order], turn: Turn, *, only_releases: bool
+        self, caller: Caller, units: Sequence[AtomicUnit], key_lock: KeyLock, *, only_releases: bool
     ) -> list[Outcome]:
         """Retry the computation until the guesses are right. Raises NotDoneError at the caller's deadline."""
-        keys = _keys_of(orders)
+        keys = _keys_of(units)
         guesses = self._guesses.of(keys)
         is_confirmed = not keys  # Whether the guesses were read during this command.
         was_overtaken = False
         miss_count = 0
         while True:
-            if not is_confirmed and any(guess.has_old_time for guess in guesses.values()):
+            if not is_confirmed and any(guess.has_stale_expiry for guess in guesses.values()):
                 # A command may depend on a key's TTL, and no condition would detect a wrong TTL.
                 guesses = await self._read(caller, keys)
                 is_confirmed = True
             # Halve the group on each further miss, so that a hot key does not fail the commands for other keys.
-            tried = orders if miss_count < 2 else orders[: (len(orders) + 1) // 2]
+            tried = units if miss_count < 2 else units[: (len(units) + 1) // 2]
             drafts = await Drafting(self._embedded_redis, caller, guesses, only_releases=only_releases).run(tried)
-            if len(drafts) < len(orders):
-                orders = orders[: len(drafts)]
-                keys = _keys_of(orders)
+            if len(drafts) < len(units):
+                units = units[: len(drafts)]
+                keys = _keys_of(units)
                 guesses = {key: guesses[key] for key in keys}
             if not any(draft.operations for draft in drafts):
-                turn.leave()
-                truths = guesses if is_confirmed or not keys else await self._read(caller, keys)
-                if all(guesses[key].agrees_with(truths[key]) for key in keys):
+                key_lock.leave()
+                actuals = guesses if is_confirmed or not keys else await self._read(caller, keys)
+                if all(guesses[key].agrees_with(actuals[key]) for key in keys):
                     return [draft.outcome for draft in drafts]
-            elif not turn.is_taken and await self._is_overtaken(caller, guesses, turn, is_again=was_overtaken):
+            elif not key_lock.is_taken and await self._is_overtaken(caller, guesses, key_lock, is_again=was_overtaken):
                 guesses = self._guesses.of(keys)
                 is_confirmed = False
                 was_overtaken = True
                 continue
             else:
                 try:
-                    truths = await self._commit(caller, guesses, drafts)
+                    actuals = await self._commit(caller, guesses, drafts)
                 except OutcomeUnknownError as unknown:
                     not_done = NotDoneError("timed out waiting for the cluster")
                     return [unknown if draft.operations else not_done for draft in drafts]
-                if not truths:
+                if not actuals:
                     return [draft.outcome for draft in drafts]
-            self._counts.wrong_guesses += any(guesses[key].revision != truths[key].revision for key in keys)
+            self._counts.wrong_guesses += any(guesses[key].revision != actuals[key].revision for key in keys)
             miss_count += 1
-            guesses = truths
+            guesses = actuals
             is_confirmed = True
 
-    async def _is_overtaken(self, caller: Caller, guesses: dict[str, KeyGuess], turn: Turn, *, is_again: bool) -> bool:
+    async def _is_overtaken(
+        self, caller: Caller, guesses: dict[str, KeyGuess], key_lock: KeyLock, *, is_again: bool
+    ) -> bool:
         """Wait for the key locks, and return whether earlier commands changed a key, which would fail the write."""
-        if not turn.take(tuple(guesses)):
-            await turn.wait(caller.deadline, partial(self._gives_way, guesses, is_again=is_again))
-        return not turn.is_taken or self._guesses.has_changed(guesses)
+        if not key_lock.take(tuple(guesses)):
+            await key_lock.wait(caller.deadline, partial(self._gives_way, guesses, is_again=is_again))
+        return not key_lock.is_taken or self._guesses.has_changed(guesses)
 
     def _gives_way(self, guesses: dict[str, KeyGuess], *, is_again: bool) -> bool:
         """Return whether to leave the queue and recompute: the loser of a race usually has nothing left to write.
@@ -159,7 +161,7 @@ class Commits:
         shared = self._reads.get(keys)
         if shared is None or shared.began_at <= caller.began_at or shared.deadline > caller.deadline:
             # The read continues for the other callers if this connection closes.
-            task = asyncio.create_task(self._read_anew(caller.detached(), keys))
+            task = asyncio.create_task(self._fetch(caller.detached(), keys))
             shared = _SharedRead(time.monotonic(), caller.deadline, task)
             self._reads[keys] = shared
         try:
@@ -167,32 +169,32 @@ class Commits:
         except NotDoneError:
             if shared.deadline == caller.deadline:
                 raise
-            return await self._read_anew(caller, keys)  # An older command has timed out, but this one has time left.
+            return await self._fetch(caller, keys)  # An older command has timed out, but this one has time left.
         finally:
             if self._reads.get(keys) is shared:
                 del self._reads[keys]
 
-    async def _read_anew(self, caller: Caller, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
+    async def _fetch(self, caller: Caller, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
         return self._learn(caller, keys, await self._store.read(caller, keys))
 
     def _learn(self, caller: Caller, keys: Sequence[str], results: list[TimeLeft]) -> dict[str, KeyGuess]:
-        truths = [guess_from(found, asked_at=caller.began_at) for found in results]
-        return {key: self._guesses.learn(key, truth) for key, truth in zip(keys, truths, strict=True)}
+        actuals = [guess_from(found, asked_at=caller.began_at) for found in results]
+        return {key: self._guesses.learn(key, actual) for key, actual in zip(keys, actuals, strict=True)}
 
 
-def _keys_of(orders: Sequence[Order]) -> tuple[str, ...]:
-    if len(orders) == 1:
-        return orders[0].keys
-    return tuple(dict.fromkeys(key for order in orders for key in order.keys))
+def _keys_of(units: Sequence[AtomicUnit]) -> tuple[str, ...]:
+    if len(units) == 1:
+        return units[0].keys
+    return tuple(dict.fromkeys(key for unit in units for key in unit.keys))
 
 
-def _fitting(orders: Sequence[Order]) -> Sequence[Order]:
+def _fitting(units: Sequence[AtomicUnit]) -> Sequence[AtomicUnit]:
     """Return the longest prefix of the units whose keys fit in the conditions of one transaction."""
-    if len(orders) == 1:
-        return orders
+    if len(units) == 1:
+        return units
     keys: set[str] = set()
-    for count, order in enumerate(orders):
-        keys.update(order.keys)
+    for count, unit in enumerate(units):
+        keys.update(unit.keys)
         if len(keys) > limits.KEY_COUNT:
-            return orders[:count]
-    return orders
+            return units[:count]
+    return units

@@ -37,7 +37,7 @@ class WatchedKey(NamedTuple):
     store_revision: int  # Every later change has a higher revision.
 
 
-class Order(Struct, frozen=True):
+class AtomicUnit(Struct, frozen=True):
     """A unit of atomic execution: one command, or the commands of one MULTI."""
 
     instructions: list[Instruction]
@@ -47,13 +47,13 @@ class Order(Struct, frozen=True):
     fence_owner: bytes | None = None  # Only for FENCE, which has one key and no instruction.
 
     @classmethod
-    def of(cls, caller: Caller, instructions: list[Instruction], watched: dict[str, WatchedKey]) -> "Order":
+    def of(cls, caller: Caller, instructions: list[Instruction], watched: dict[str, WatchedKey]) -> "AtomicUnit":
         """Return the unit for these instructions. Raises RefusalError if their keys are not allowed."""
         store_keys = {name: caller.store_key(name) for instruction in instructions for name in instruction.keys}
         return cls(instructions, store_keys, watched, counted_keys([*store_keys.values(), *watched]))
 
     @classmethod
-    def of_fence(cls, caller: Caller, name: bytes, owner: bytes) -> "Order":
+    def of_fence(cls, caller: Caller, name: bytes, owner: bytes) -> "AtomicUnit":
         """Return the unit for FENCE."""
         return cls([], {}, {}, (caller.store_key(name),), owner)
 
@@ -88,27 +88,27 @@ class Drafting:
         self._step_count = 0
         self._size_bytes = 0
 
-    async def run(self, orders: Sequence[Order]) -> list[Draft]:
+    async def run(self, units: Sequence[AtomicUnit]) -> list[Draft]:
         """Return the drafts of a prefix of the units: at least one, and no more than fit in one transaction."""
         self._caller.seconds_left()
-        if len(orders) == 1:  # The fast path for a single command.
-            job = self._submit(orders[0], is_grouped=False)
+        if len(units) == 1:  # The fast path for a single command.
+            job = self._submit(units[0], is_grouped=False)
             self._embedded_redis.flush()
-            draft = await self._draft(orders[0], job)
+            draft = await self._draft(units[0], job)
             assert draft is not None
             return [draft]
         ends_at = time.monotonic() + limits.GROUP_SECONDS
         least_count = 1
         while True:
-            batch = self._next_batch(orders, least_count)
-            jobs = [self._submit(order, is_grouped=True) for order in batch]
+            batch = self._next_batch(units, least_count)
+            jobs = [self._submit(unit, is_grouped=True) for unit in batch]
             self._embedded_redis.flush()
             written: set[str] = set()
             try:
-                for order, job in zip(batch, jobs, strict=True):
-                    if not written.isdisjoint(order.keys):
+                for unit, job in zip(batch, jobs, strict=True):
+                    if not written.isdisjoint(unit.keys):
                         break  # It was computed from outdated keys.
-                    draft = await self._draft(order, job)
+                    draft = await self._draft(unit, job)
                     if draft is None or not self._add(draft):
                         return self._drafts
                     written.update(key for key, _ in draft.writes)
@@ -116,60 +116,60 @@ class Drafting:
                 for job in jobs:
                     if job is not None and not job.cancel() and not job.cancelled():
                         job.exception()  # Otherwise asyncio logs that the exception was never retrieved.
-            if len(self._drafts) == len(orders) or time.monotonic() > ends_at:
+            if len(self._drafts) == len(units) or time.monotonic() > ends_at:
                 return self._drafts
             # Commands that poll a held lock share their key, but write nothing.
             least_count = 1 if written else 4 * len(batch)
 
-    def _next_batch(self, orders: Sequence[Order], least_count: int) -> Sequence[Order]:
+    def _next_batch(self, units: Sequence[AtomicUnit], least_count: int) -> Sequence[AtomicUnit]:
         """Return the next batch of units to compute. Only the first `least_count` may share keys."""
-        batch = orders[len(self._drafts) : len(self._drafts) + _BATCH_COUNT]
+        batch = units[len(self._drafts) : len(self._drafts) + _BATCH_COUNT]
         keys: set[str] = set()
         size_bytes = 0
-        for count, order in enumerate(batch):
-            may_depend = count >= least_count and not keys.isdisjoint(order.keys)
+        for count, unit in enumerate(batch):
+            may_depend = count >= least_count and not keys.isdisjoint(unit.keys)
             if may_depend or size_bytes > limits.GROUP_BYTES:
                 return batch[:count]
-            keys.update(order.keys)
-            size_bytes += sum(len(self._view[key].value) for key in order.keys)
+            keys.update(unit.keys)
+            size_bytes += sum(len(self._view[key].value) for key in unit.keys)
         return batch
 
-    def _submit(self, order: Order, *, is_grouped: bool) -> asyncio.Future[Computed] | None:
+    def _submit(self, unit: AtomicUnit, *, is_grouped: bool) -> asyncio.Future[Computed] | None:
         """Submit a unit's computation. Returns None for FENCE, and for a unit whose watched key has changed."""
         view = self._view
-        has_changed = order.watched and any(view[key].revision != seen.revision for key, seen in order.watched.items())
-        if has_changed or order.fence_owner is not None:
+        has_changed = unit.watched and any(view[key].revision != seen.revision for key, seen in unit.watched.items())
+        if has_changed or unit.fence_owner is not None:
             return None
         loaded = {
             name: Loaded(view[key].value, view[key].ends_at, view[key].date)
-            for name, key in order.store_keys.items()
+            for name, key in unit.store_keys.items()
             if view[key].revision
         }
         try:
-            computation = Computation(order.instructions, loaded, self._caller.protocol)
+            computation = Computation(unit.instructions, loaded, self._caller.protocol)
         except RefusalError as refusal:
             refused = asyncio.get_running_loop().create_future()
             refused.set_exception(refusal)
             return refused
         return self._embedded_redis.submit(computation, self._caller.deadline, is_grouped=is_grouped)
 
-    async def _draft(self, order: Order, job: asyncio.Future[Computed] | None) -> Draft | None:
+    async def _draft(self, unit: AtomicUnit, job: asyncio.Future[Computed] | None) -> Draft | None:
         """Return a unit's draft, or None if the preceding units must be committed first."""
-        if order.fence_owner is not None:
-            return self._fence(self._view[order.keys[0]], order.fence_owner)
+        if unit.fence_owner is not None:
+            return self._fence(self._view[unit.keys[0]], unit.fence_owner)
         if job is None:
             return Draft(None)
-        keys = order.store_keys
+        keys = unit.store_keys
         try:
             computed = await job
             # A key that was created and then deleted needs no write.
             writes = [
                 each for each in computed.writes if each.value is not None or self._view[keys[each.name]].revision
             ]
-            operations = _operations(self._caller, order, writes, computed)
+            operations = _operations(self._caller, unit, writes, computed)
         except RefusalError as refusal:
             return Draft(refusal)
-        if self._only_releases and operations and not self._is_release(order, writes):
+        if self._only_releases and operations and not self._is_release(unit, writes):
             return Draft(NotDoneError("the connection has closed"))
         return Draft(computed.replies, [(keys[each.name], each) for each in writes], operations, computed.messages)
 
@@ -180,11 +180,11 @@ class Drafting:
         is_owner = key.revision and owner in from_value(key.value).names()
         return Draft([resp.integer(key.revision) if is_owner else resp.nil(self._caller.protocol)])
 
-    def _is_release(self, order: Order, writes: list[KeyWrite]) -> bool:
+    def _is_release(self, unit: AtomicUnit, writes: list[KeyWrite]) -> bool:
         """Return whether a unit removes a key or element, using only commands with which libraries release locks."""
-        if any(instruction.words[0] not in _RELEASING for instruction in order.instructions):
+        if any(instruction.words[0] not in _RELEASING for instruction in unit.instructions):
             return False
-        return any(_removes(write, self._view[order.store_keys[write.name]]) for write in writes)
+        return any(_removes(write, self._view[unit.store_keys[write.name]]) for write in writes)
 
     def _add(self, draft: Draft) -> bool:
         """Add a draft to the transaction, or return False if the transaction is full."""
@@ -219,12 +219,12 @@ def after_write(write: KeyWrite, before: KeyGuess, revision: int, sent_at: float
     return KeyGuess(revision, write.value, ends_at=sent_at + write.seconds, timed_at=sent_at, date=write.date)
 
 
-def _operations(caller: Caller, order: Order, writes: list[KeyWrite], computed: Computed) -> tuple[Operation, ...]:
+def _operations(caller: Caller, unit: AtomicUnit, writes: list[KeyWrite], computed: Computed) -> tuple[Operation, ...]:
     """Return the store operations for these writes and messages. Raises RefusalError if they are not allowed."""
     if len(writes) + 2 * len(computed.messages) > limits.STEP_COUNT:
         steps = "each changed key counts as one step, each published message as two"
         raise RefusalError(f"a transaction may have at most {limits.STEP_COUNT} steps, so nothing was changed: {steps}")
-    changes = [_operation(order.store_keys[write.name], write) for write in writes]
+    changes = [_operation(unit.store_keys[write.name], write) for write in writes]
     if computed.messages:
         changes += _publishing(caller, computed)
     return tuple(changes)

@@ -27,14 +27,14 @@ class KeyGuess(NamedTuple):
     date: int = 0  # The expiry in Unix milliseconds, if this gateway set it.
 
     @property
-    def has_old_time(self) -> bool:
+    def has_stale_expiry(self) -> bool:
         """Whether the expiry may be inaccurate: the log's clock pauses without a leader, and a reply may be late."""
         return self.ends_at < math.inf and time.monotonic() - self.timed_at > _EARLY_SECONDS
 
-    def agrees_with(self, truth: "KeyGuess") -> bool:
+    def agrees_with(self, actual: "KeyGuess") -> bool:
         """Return whether a reply computed from this guess is valid for the state that was just read."""
-        has_its_time = truth.ends_at - _EARLY_SECONDS <= self.ends_at <= truth.ends_at + _LATE_SECONDS
-        return self.revision == truth.revision and has_its_time
+        has_same_expiry = actual.ends_at - _EARLY_SECONDS <= self.ends_at <= actual.ends_at + _LATE_SECONDS
+        return self.revision == actual.revision and has_same_expiry
 
 
 ABSENT = KeyGuess(0)
@@ -69,18 +69,18 @@ class Guesses:
         """Return whether the cache now has a different revision for any of these keys."""
         return any(self._by_key.get(key, ABSENT).revision != guess.revision for key, guess in guesses.items())
 
-    def learn(self, key: str, truth: KeyGuess) -> KeyGuess:
+    def learn(self, key: str, actual: KeyGuess) -> KeyGuess:
         """Cache a key that was just read, and return it.
 
         The store starts a TTL shortly after the write. A correct guess keeps its expiry, so that PTTL never increases.
         """
         known = self._by_key.get(key, ABSENT)
-        if known.date and known.revision == truth.revision:
-            truth = truth._replace(date=known.date)
-        if known.agrees_with(truth):
-            truth = truth._replace(ends_at=min(known.ends_at, truth.ends_at))
-        self.note(key, truth)
-        return truth
+        if known.date and known.revision == actual.revision:
+            actual = actual._replace(date=known.date)
+        if known.agrees_with(actual):
+            actual = actual._replace(ends_at=min(known.ends_at, actual.ends_at))
+        self.note(key, actual)
+        return actual
 
     def note(self, key: str, guess: KeyGuess) -> None:
         """Cache a key, and evict the oldest entries if the cache is full."""

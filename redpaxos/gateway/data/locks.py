@@ -144,13 +144,13 @@ class _Waiter:
                 elif time.monotonic() >= wait_until:
                     return None
                 else:
-                    await self._stand_in_line(claim, ahead, revision, wait_until)
+                    await self._wait_in_queue(claim, ahead, revision, wait_until)
             except NotDoneError:
                 # Until its wait time is over, the caller also waits out a cluster outage.
                 if time.monotonic() >= wait_until or self.caller.ending.done():
                     raise
                 await asyncio.sleep(_PAUSE_SECONDS)
-                self.caller = self.caller.anew()
+                self.caller = self.caller.with_new_deadline()
 
     async def _find_place(self, wait_until: float) -> _Place:
         """Find the owner's first claim. After `wait_until`, the queue is not searched beyond its holder."""
@@ -198,7 +198,7 @@ class _Waiter:
         (found,) = await self._store.read(self.caller, [claim.key])
         return min(found.ttl or 0.0, limits.TIME_SECONDS)
 
-    async def _stand_in_line(self, claim: Item | None, ahead: Item, revision: int, wait_until: float) -> None:
+    async def _wait_in_queue(self, claim: Item | None, ahead: Item, revision: int, wait_until: float) -> None:
         """Take one step as a waiter: append a claim, or renew it if due and wait for its predecessor's removal."""
         if claim is None:
             await self._append(_WAITING_SECONDS)
@@ -237,7 +237,7 @@ class _Waiter:
     async def _await_removal(self, ahead: Item, revision: int, until: float) -> None:
         watching = asyncio.create_task(self._store.await_removal(ahead.key, revision, until - time.monotonic()))
         await asyncio.wait([watching, self.caller.ending], return_when=asyncio.FIRST_COMPLETED)
-        self.caller = self.caller.anew()
+        self.caller = self.caller.with_new_deadline()
         if watching.done():
             watching.result()  # Re-raises the watch's exception.
         watching.cancel()

@@ -51,7 +51,7 @@ class MessageWatch:
         """The total number of subscriptions across all connections."""
         return sum(map(len, self._subscribers.values()))
 
-    async def present_revision(self, caller: Caller) -> int:
+    async def current_revision(self, caller: Caller) -> int:
         """Return the current revision. Every later message has a higher one."""
         return (await self._store.page(caller, Range(MESSAGES, limit=0))).revision
 

@@ -41,7 +41,7 @@ class LoopStore:
         self._loop = asyncio.get_running_loop()
         self._loop_thread_id = threading.get_ident()
 
-    def require_contact(self) -> None:
+    def require_connection(self) -> None:
         """Raise NotDoneError if the gateway is cut off from the cluster. This sends nothing."""
         if self.is_cut_off:
             raise NotDoneError("this gateway gets no answer from the cluster: use another, or see redpaxos status")

@@ -9,14 +9,14 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
 
-TurnQueues: TypeAlias = "dict[str, dict[Turn, None]]"
+KeyLockQueues: TypeAlias = "dict[str, dict[KeyLock, None]]"
 """The FIFO queue of each key."""
 
 
-class Turn:
+class KeyLock:
     """One transaction's lock on its keys. It joins all their queues atomically, so deadlock is impossible."""
 
-    def __init__(self, queues: TurnQueues) -> None:
+    def __init__(self, queues: KeyLockQueues) -> None:
         self.is_taken = False  # True from take() until it leaves the queues.
         self._queues = queues
         self._keys: Sequence[str] = ()

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.counts import GatewayCounts
-from redpaxos.gateway.embedded_redis.computation import SECTION_COUNT, Computation, Computed, IrregularError
+from redpaxos.gateway.embedded_redis.computation import SECTION_COUNT, Computation, Computed, UnexpectedOutputError
 from redpaxos.gateway.embedded_redis.process import EmbeddedRedisProcess, Section
 from redpaxos.gateway.refusals import RefusalError
 
@@ -25,7 +25,7 @@ _COMPILED_COUNT = 500
 """Redis 7 caches every script that it has run, so the cache is flushed after this many scripts, or _COMPILED_BYTES."""
 _COMPILED_BYTES = 8 * 1024 * 1024
 _RESTART_SECONDS = 1.0
-_LOOK_SECONDS = 0.02
+_WATCHDOG_SECONDS = 0.02
 """The interval of the watchdog timer while there is work. A timer for each computation would slow commands down."""
 _FORGET_SCRIPTS = resp.word_list([b"SCRIPT", b"FLUSH"])
 
@@ -65,7 +65,7 @@ class EmbeddedRedis:
 
     async def start(self) -> None:
         """Start a server. Raises NotDoneError if that fails."""
-        process = EmbeddedRedisProcess(self._take_answer, self._replace)
+        process = EmbeddedRedisProcess(self._on_response, self._replace)
         await process.start(self._program)
         self._process = process
         self._protocol = 2
@@ -101,20 +101,20 @@ class EmbeddedRedis:
         """Start the queued computations."""
         self._send_batch()
         if self._watchdog is None:
-            self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, time.monotonic())
+            self._watchdog = self._loop.call_later(_WATCHDOG_SECONDS, self._check_timeouts, time.monotonic())
 
-    def _look_at_times(self, former_look_at: float) -> None:
+    def _check_timeouts(self, previous_check_at: float) -> None:
         """Restart a server that takes too long, and fail the computations that are due before the next check."""
         now = time.monotonic()
         # Use the previous check's time: the loop has read its sockets since, so a gateway pause aborts no script.
-        if self._batch and former_look_at - self._sent_at > limits.SCRIPT_SECONDS:
+        if self._batch and previous_check_at - self._sent_at > limits.SCRIPT_SECONDS:
             self._replace(f"it ran for more than {limits.SCRIPT_SECONDS} s")
         jobs = [job for job in (*self._batch, *self._waiting) if not job.result.done()]
         for job in jobs:
-            if job.deadline < now + _LOOK_SECONDS:
+            if job.deadline < now + _WATCHDOG_SECONDS:
                 _fail(job, NotDoneError("the gateway's embedded Redis did not run the command in time"))
         has_work = self._batch or jobs
-        self._watchdog = self._loop.call_later(_LOOK_SECONDS, self._look_at_times, now) if has_work else None
+        self._watchdog = self._loop.call_later(_WATCHDOG_SECONDS, self._check_timeouts, now) if has_work else None
 
     def _send_batch(self) -> None:
         """Send the next batch, if the server is idle."""
@@ -154,7 +154,7 @@ class EmbeddedRedis:
                 self._compiled_bytes += len(script)
         return commands
 
-    def _take_answer(self, outputs: list[bytes], sections: list[Section]) -> None:
+    def _on_response(self, outputs: list[bytes], sections: list[Section]) -> None:
         """Resolve each computation of the batch, and send the next batch."""
         for number, job in enumerate(self._batch):
             assert job.outputs is not None
@@ -163,7 +163,7 @@ class EmbeddedRedis:
                 result = job.computation.result(outputs[job.outputs], loading, running)
             except RefusalError as error:
                 _fail(job, error)
-            except IrregularError as error:
+            except UnexpectedOutputError as error:
                 self._replace(str(error))
                 return
             else:

@@ -105,7 +105,7 @@ class Computed(NamedTuple):
     messages: Section
 
 
-class IrregularError(Exception):
+class UnexpectedOutputError(Exception):
     """The embedded Redis sent an unexpected reply, so it may have retained state from this computation."""
 
 
@@ -147,13 +147,13 @@ class Computation:
     def result(self, outputs: list[bytes], loading: Section, running: Section) -> Computed | None:
         """Return the result, or None if the request must be resent, for example because a loaded key expired.
 
-        Raises RefusalError if the result must not be committed, and IrregularError if the output is unexpected.
+        Raises RefusalError if the result must not be committed, and UnexpectedOutputError if the output is unexpected.
         """
         first = len(outputs) - len(self._commands)
         places = [first + place for place in self._places]
         for place, output in enumerate(outputs):
             if output.startswith(b"-") and place not in places:
-                raise IrregularError(f"unexpected reply from the embedded Redis: {shown(output)}")
+                raise UnexpectedOutputError(f"unexpected reply from the embedded Redis: {shown(output)}")
         if self._has_lost_key(loading, running):
             return None
         for place in self._script_places:
@@ -213,7 +213,7 @@ class Computation:
         """Return the new state of each key that has events."""
         changed = {key for _, key in events}
         if not changed.issubset(self._keys):
-            raise IrregularError("the script changed an undeclared key")
+            raise UnexpectedOutputError("the script changed an undeclared key")
         timed = {key for channel, key in events if channel == _TIME_SET}
         words = resp.words_in(read_back)
         writes = []

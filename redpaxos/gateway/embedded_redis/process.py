@@ -93,8 +93,8 @@ class EmbeddedRedisProcess:
         except BaseException:
             self.close()
             raise
-        self._loop.add_reader(self._commands, self._attend, self._read_outputs)
-        self._loop.add_reader(self._events, self._attend, self._read_events)
+        self._loop.add_reader(self._commands, self._on_readable, self._read_outputs)
+        self._loop.add_reader(self._events, self._on_readable, self._read_events)
 
     def ask(self, commands: list[bytes], section_count: int) -> None:
         """Send commands. The response consists of each command's output and `section_count` sections."""
@@ -129,10 +129,10 @@ class EmbeddedRedisProcess:
             output = Path(directory, "output")
             self._spawn(program, path, output)
             while not _is_listening(path):
-                if complaint := output.read_text(errors="replace").strip():
+                if error_output := output.read_text(errors="replace").strip():
                     await asyncio.sleep(10 * _POLL_SECONDS)  # Wait for the rest of the error, or for the socket.
                     if not _is_listening(path):
-                        raise OSError(" ".join((output.read_text(errors="replace") or complaint).split()))
+                        raise OSError(" ".join((output.read_text(errors="replace") or error_output).split()))
                 await asyncio.sleep(_POLL_SECONDS)
             for connection in (self._commands, self._events):
                 connection.setblocking(False)
@@ -184,7 +184,7 @@ class EmbeddedRedisProcess:
         if not self._unsent:
             self._loop.remove_writer(self._commands)
 
-    def _attend(self, read: Callable[[], None]) -> None:
+    def _on_readable(self, read: Callable[[], None]) -> None:
         """Read from a connection, and notify the owner if the response is complete or the server has failed."""
         try:
             read()

@@ -62,7 +62,7 @@ class Backlog:
     @property
     def is_cut(self) -> bool:
         """Whether the last request has arrived only in part."""
-        return self.parser.has_begun and max((end for _, end in self._unbegun()), default=self.taken) < self.received
+        return self.parser.has_begun and max((end for _, end in self._pending()), default=self.taken) < self.received
 
     def add(self, data: memoryview) -> None:
         """Append received bytes."""
@@ -108,12 +108,12 @@ class Backlog:
         """
         breaks = set(self._breaks)
         is_separate = self.taken in breaks
-        for request, end in self._unbegun():
+        for request, end in self._pending():
             if not isinstance(request, RefusalError):
                 yield request, end, is_separate
             is_separate = is_separate or end in breaks
 
-    def _unbegun(self) -> Iterator[tuple[ParsedRequest, int]]:
+    def _pending(self) -> Iterator[tuple[ParsedRequest, int]]:
         yield from zip(self.requests, self._ends[len(self._ends) - len(self.requests) :], strict=True)
         parser = copy.deepcopy(self.parser)
         while True:

@@ -9,7 +9,7 @@ from typing import cast
 
 from redpaxos.gateway import limits
 from redpaxos.gateway.serving.backlog import Backlog
-from redpaxos.gateway.serving.dialogue import Dialogue
+from redpaxos.gateway.serving.dialogue import Dispatcher
 from redpaxos.gateway.serving.pipelines import PipelineGuard
 from redpaxos.gateway.serving.shared import GatewayParts
 
@@ -33,7 +33,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._gone: asyncio.Future[None] = self._loop.create_future()  # Once it is done, only lock releases commit.
         self._backlog = Backlog()
         self._guard = PipelineGuard(self._backlog)
-        self._dialogue = Dialogue(parts, self, self._guard, ending=self._ending, gone=self._gone)
+        self._dispatcher = Dispatcher(parts, self, self._guard, ending=self._ending, gone=self._gone)
         self._requests = self._backlog.requests
         self._parser = self._backlog.parser
         self._progress_at = 0.0  # When the current group started.
@@ -101,13 +101,13 @@ class GatewayConnection(asyncio.BufferedProtocol):
         """Abort the connection immediately."""
         assert self._transport is not None
         self._counts.cuts[reason] += 1
-        self._begin_no_command()
+        self._stop_taking_commands()
         _set_done(self._gone)
         self._transport.abort()
 
     def end(self) -> None:
         """Close the connection once the current command is answered, without starting another."""
-        self._begin_no_command()
+        self._stop_taking_commands()
         if self.answering is None and self._transport is not None:
             self._close()
 
@@ -124,7 +124,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
 
     def follow_users(self) -> None:
         """Apply the user's current permissions, or close the connection if its login is no longer valid."""
-        if not self._dialogue.greeting.follow_users():
+        if not self._dispatcher.greeting.follow_users():
             self._counts.cuts["user_changed"] += 1
             self.end()
 
@@ -135,9 +135,9 @@ class GatewayConnection(asyncio.BufferedProtocol):
         assert self._transport is not None
         while not self._ending.done() and self._parse():
             self._progress_at = self._loop.time()
-            await self._dialogue.answer(self._requests)
-            if self._dialogue.has_quit or (self._backlog.is_broken and not self._requests):
-                self._begin_no_command()
+            await self._dispatcher.answer(self._requests)
+            if self._dispatcher.has_quit or (self._backlog.is_broken and not self._requests):
+                self._stop_taking_commands()
             self._follow_login()
             if self._requests or self._parser.buffer:
                 await asyncio.sleep(0)  # Yield to the other connections.
@@ -152,7 +152,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
     async def _continue_draining(self) -> None:
         """Stop after the requests received before shutdown, or wait for the rest of a long pipeline."""
         if self._drain_until is not None and self._backlog.taken >= self._drain_until:
-            self._begin_no_command()
+            self._stop_taking_commands()
         while not self._ending.done() and not self._parse() and self._backlog.may_continue and not self._has_left:
             await asyncio.sleep(_POLL_SECONDS)
 
@@ -182,19 +182,19 @@ class GatewayConnection(asyncio.BufferedProtocol):
             self._drain_timer = self._loop.call_later(seconds, self._check_progress)
         else:
             _set_done(self._gone)
-            self._drain_timer = self._loop.call_later(limits.ANSWER_SECONDS, self._begin_no_command)
+            self._drain_timer = self._loop.call_later(limits.ANSWER_SECONDS, self._stop_taking_commands)
 
     def _clean_up(self) -> None:
-        self._begin_no_command()
+        self._stop_taking_commands()
         self.closed.set_result(None)
         self._set_timer(None)
         if self._drain_timer is not None:
             self._drain_timer.cancel()
-        self._dialogue.end()
+        self._dispatcher.end()
 
     def _follow_login(self) -> None:
         """Apply the limits for an authenticated or unauthenticated connection, as appropriate."""
-        has_login = self._dialogue.greeting.user is not None
+        has_login = self._dispatcher.greeting.user is not None
         self._parser.skips = has_login
         self._parser.most_bytes = limits.COMMAND_BYTES if has_login else limits.LOGIN_COMMAND_BYTES
         if has_login:
@@ -211,7 +211,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._counts.cuts["no_login"] += 1
         self.end()
 
-    def _begin_no_command(self) -> None:
+    def _stop_taking_commands(self) -> None:
         _set_done(self._ending)
         self._guard.end_waits()
 

@@ -39,7 +39,7 @@ _GROUPED = frozenset([*KEY_FINDERS, b"FENCE", b"MULTI", b"EXEC", b"DISCARD", b"U
 _WHILE_SUBSCRIBED = (b"SUBSCRIBE", b"PSUBSCRIBE", b"UNSUBSCRIBE", b"PUNSUBSCRIBE", b"PING", b"QUIT", b"RESET")
 
 
-class Dialogue:
+class Dispatcher:
     """The state and command dispatch of one connection."""
 
     def __init__(
@@ -115,7 +115,7 @@ class Dialogue:
             scripts.clear()
             if isinstance(step, PreparedCommand):
                 try:
-                    (outcome,) = await self._parts.commits.run(caller, [step.order])
+                    (outcome,) = await self._parts.commits.run(caller, [step.unit])
                     step = outcome if isinstance(outcome, RedpaxosError) else step.reply_from(outcome)
                 except Exception as failure:
                     step = _error_from(failure)
@@ -240,11 +240,11 @@ class Dialogue:
             if self._ending.done():
                 return
             if replies and steps:
-                caller = caller.anew()
+                caller = caller.with_new_deadline()
 
     async def _commit(self, caller: Caller, commands: list[PreparedCommand]) -> list[RedpaxosError | bytes]:
         """Commit a non-empty prefix of the commands, and return their results."""
-        outcomes = await self._parts.commits.run(caller, [command.order for command in commands])
+        outcomes = await self._parts.commits.run(caller, [command.unit for command in commands])
         return [
             outcome if isinstance(outcome, RedpaxosError) else command.reply_from(outcome)
             for command, outcome in zip(commands, outcomes, strict=False)
@@ -252,7 +252,7 @@ class Dialogue:
 
     def _counted_reply(self, caller: Caller, result: RedpaxosError | bytes, *, is_timed: bool) -> bytes:
         if is_timed:
-            self._counts.note_duration(time.monotonic() - caller.began_at)
+            self._counts.record_duration(time.monotonic() - caller.began_at)
         if isinstance(result, bytes):
             self._counts.outcomes["done"] += 1
             return result
@@ -289,7 +289,7 @@ class Dialogue:
             raise wrong_arity(b"PING")
         if self._only_listens:
             return resp.word_list([b"pong", b"".join(words[1:])])
-        self._parts.store.require_contact()
+        self._parts.store.require_connection()
         return resp.bulk(words[1]) if words[1:] else b"+PONG\r\n"
 
     async def _quit(self, caller: Caller, words: list[bytes]) -> bytes:

@@ -25,7 +25,7 @@ class ChangingFiles(Generic[T]):
         self._read = read
         # Contents are compared, because Kubernetes and certbot replace links, and the modification time may stay the
         # same.
-        self._contents = self._present_contents()
+        self._contents = self._current_contents()
         self.value = read()
         self.is_valid = True
 
@@ -37,7 +37,7 @@ class ChangingFiles(Generic[T]):
                 on_change(self.value)
 
     def _read_if_changed(self) -> bool:
-        contents = self._present_contents()
+        contents = self._current_contents()
         if contents == self._contents:
             return False
         self._contents = contents
@@ -51,7 +51,7 @@ class ChangingFiles(Generic[T]):
             self.is_valid = True
         return self.is_valid
 
-    def _present_contents(self) -> list[bytes]:
+    def _current_contents(self) -> list[bytes]:
         try:
             return list(map(read_file, self._paths))
         except OSError:

@@ -87,7 +87,7 @@ class Gateway:
             if http is not None:
                 held.callback((await self._serve_http(http)).close)
             held.push_async_callback(self._cancel_tasks)
-            self._start_chores()
+            self._start_background_tasks()
             accepting = self._start(self._accept(listener))
             on_up(address_of(listener), "" if http is None else address_of(http))
             await self._stopping.wait()
@@ -108,7 +108,7 @@ class Gateway:
             return "its embedded Redis is restarting"
         try:
             async with asyncio.timeout(_PROBE_SECONDS):
-                await self.parts.messages.present_revision(Caller.of_gateway())
+                await self.parts.messages.current_revision(Caller.of_gateway())
         except TimeoutError:
             return "the cluster does not answer, or its upgrade is not finalized: see redpaxos status"
         except RedpaxosError as error:
@@ -124,7 +124,7 @@ class Gateway:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def _start_chores(self) -> None:
+    def _start_background_tasks(self) -> None:
         self._start(self._greet_cluster())
         self._start(self._monitor_contact())
         if self._users is not None:
@@ -155,7 +155,7 @@ class Gateway:
 
     async def _probe_cluster(self) -> None:
         with suppress(RedpaxosError):
-            await self.parts.messages.present_revision(Caller.of_gateway())
+            await self.parts.messages.current_revision(Caller.of_gateway())
 
     def _take_users(self, users: dict[bytes, User]) -> None:
         self.parts.logins.users = users

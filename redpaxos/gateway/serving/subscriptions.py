@@ -39,7 +39,7 @@ class Topics:
         for topic in topics:
             caller.user.channel(topic.name)
         _check_limits(self.subscribed.keys() | topics)
-        revision = await self._watch.present_revision(caller)
+        revision = await self._watch.current_revision(caller)
         if caller.gone.done():
             return b""
         # There is no await from here until the reply is sent, so no message precedes its confirmation.

@@ -8,7 +8,7 @@ from msgspec import Struct
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
 from redpaxos.gateway.data.caller import Caller
-from redpaxos.gateway.data.drafts import Order, WatchedKey
+from redpaxos.gateway.data.drafts import AtomicUnit, WatchedKey
 from redpaxos.gateway.data.scripts import sha_of
 from redpaxos.gateway.embedded_redis.computation import Instruction
 from redpaxos.gateway.refusals import RefusalError, shown
@@ -23,7 +23,7 @@ _NOT_COMPILED = b"-ERR Error compiling"
 class PreparedCommand(Struct, frozen=True):
     """A command that waits for the commit of its group."""
 
-    order: Order
+    unit: AtomicUnit
     reply_from: Callable[[list[bytes] | None], bytes]  # Takes the unit's outcome.
 
 
@@ -56,7 +56,7 @@ class Transactions:
         prepared = await self._prepared(caller, words)
         if isinstance(prepared, bytes):
             return prepared
-        return PreparedCommand(Order.of(caller, [prepared], {}), partial(self._only_reply, words))
+        return PreparedCommand(AtomicUnit.of(caller, [prepared], {}), partial(self._only_reply, words))
 
     async def queue(self, caller: Caller, words: list[bytes]) -> bytes:
         """Queue a command for EXEC."""
@@ -97,8 +97,8 @@ class Transactions:
         if has_failed_watch:
             return resp.nil_array(caller.protocol)
         prepared = await self._all_prepared(caller, queued)
-        order = Order.of(caller, [each for each in prepared if isinstance(each, Instruction)], watched)
-        return PreparedCommand(order, partial(self._exec_reply, caller, queued, prepared))
+        unit = AtomicUnit.of(caller, [each for each in prepared if isinstance(each, Instruction)], watched)
+        return PreparedCommand(unit, partial(self._exec_reply, caller, queued, prepared))
 
     async def discard(self, caller: Caller, words: list[bytes]) -> bytes:
         """DISCARD"""
@@ -126,7 +126,7 @@ class Transactions:
 
     async def fence(self, caller: Caller, words: list[bytes]) -> PreparedCommand:
         """FENCE key owner"""
-        return PreparedCommand(Order.of_fence(caller, words[1], owner=words[2]), partial(self._only_reply, words))
+        return PreparedCommand(AtomicUnit.of_fence(caller, words[1], owner=words[2]), partial(self._only_reply, words))
 
     async def script(self, caller: Caller, words: list[bytes]) -> bytes:
         """SCRIPT LOAD script, or SCRIPT EXISTS sha [sha ...]"""

@@ -87,8 +87,8 @@ class Comparison:
     def run(self, count):
         """Compare at least `count` commands, covering the command table, then all keys. Raises DifferenceError."""
         # On a busy machine the gateway would stop a script, or give up on a command.
-        patience = patch.multiple(limits, SCRIPT_SECONDS=DEADLINE_SECONDS, ANSWER_SECONDS=DEADLINE_SECONDS)
-        with closing(self), patience:
+        long_timeouts = patch.multiple(limits, SCRIPT_SECONDS=DEADLINE_SECONDS, ANSWER_SECONDS=DEADLINE_SECONDS)
+        with closing(self), long_timeouts:
             self._pipeline(self._callers[0], [plain("SCRIPT", "LOAD", script) for script in LOADED_SCRIPTS])
             for pair in (self._callers[1], self._listeners[1]):
                 self._pipeline(pair, [plain("HELLO", "3")])

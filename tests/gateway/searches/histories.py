@@ -23,11 +23,11 @@ from tests.gateway.searches.differences import decoded
 from tests.integration.cluster import Cluster, eventually
 from tests.servers import RedisServer, free_port
 
-TROUBLES = ("leader", "port", "calculator", "redis", "outage")
+FAULTS = ("leader", "port", "calculator", "redis", "outage")
 """What is killed. In an outage, Redis stays away until a gateway has given up on a command."""
 
 _CLIENT_COUNT = 6
-_PATIENCE_SECONDS = 60.0
+_TIMEOUT_SECONDS = 60.0
 _PAUSE_SECONDS = 0.02
 _HOUR_MILLISECONDS = 3_600_000
 _COUNTER = "counter"
@@ -304,7 +304,7 @@ class Crowd:
     def await_more(self, what, count=1):
         """Wait until this counter has risen by `count`, or a client has failed."""
         goal = self.counts[what] + count
-        eventually(lambda: self.counts[what] >= goal or any(run.done() for run in self._runs), _PATIENCE_SECONDS)
+        eventually(lambda: self.counts[what] >= goal or any(run.done() for run in self._runs), _TIMEOUT_SECONDS)
 
     def await_writes(self, count):
         """Wait until each gateway has acknowledged `count` more increments."""
@@ -335,10 +335,10 @@ class _Stage:
         for _ in range(2):
             self.ports.append(self._start_gateway(free_port()))
 
-    def kill(self, trouble, index, crowd):
+    def kill(self, fault, index, crowd):
         """Kill a process with SIGKILL, and start it again. `index` chooses the gateway."""
         gateway = self.ports[index]
-        match trouble:
+        match fault:
             case "leader":
                 leader = self._cluster.leader(self._client)
                 self._cluster.kill(leader)
@@ -364,12 +364,12 @@ class _Stage:
 def run_under_kills(directory, seed, kill_count):
     """Run clients through `kill_count` kills, and return them. Both gateways must accept writes after each kill."""
     drawn = random.Random(seed)
-    troubles = itertools.chain.from_iterable(drawn.sample(TROUBLES, len(TROUBLES)) for _ in itertools.count())
+    faults = itertools.chain.from_iterable(drawn.sample(FAULTS, len(FAULTS)) for _ in itertools.count())
     with ExitStack() as stack:
         stage = _Stage(stack, directory)
         with Crowd([gateway.number for gateway in stage.ports], seed, _PAUSE_SECONDS).working() as crowd:
-            for trouble in itertools.islice(troubles, kill_count):
+            for fault in itertools.islice(faults, kill_count):
                 crowd.await_writes(drawn.randint(3, 10))
-                stage.kill(trouble, drawn.randrange(2), crowd)
+                stage.kill(fault, drawn.randrange(2), crowd)
             crowd.await_writes(3)
     return crowd

@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.gateway.commands import ARITIES
 from tests.gateway.searches.comparison import Comparison
-from tests.gateway.searches.histories import TROUBLES, Crowd, run_under_kills
+from tests.gateway.searches.histories import FAULTS, Crowd, run_under_kills
 from tests.gateway.searches.streams import check_stream
 from tests.servers import RedisServer
 
@@ -34,7 +34,7 @@ def test_the_history_of_clients_at_two_gateways_is_linearizable(gateway, other_g
 @pytest.mark.server
 def test_the_history_is_linearizable_while_leader_gateway_embedded_redis_and_redis_are_killed(tmp_path):
     """Takes seconds, because processes start, and Redis stays away until a gateway gives up."""
-    crowd = run_under_kills(tmp_path, seed=0, kill_count=len(TROUBLES))
+    crowd = run_under_kills(tmp_path, seed=0, kill_count=len(FAULTS))
     assert crowd.contradictions() == []
     assert crowd.counts["closed"]
 
