@@ -112,9 +112,8 @@ class Node:
         self.failure: BaseException | None = None  # Why the node failed; reset once it runs or is on standby.
         self.last_failure: NodeFailedError | None = None  # A new object for each failure; kept after a recovery.
         self.incarnation_count = 0
-        self._has_searched = (
-            False  # Whether an incarnation has checked for a clone since this process locked the directory.
-        )
+        # Whether an incarnation has checked for a clone since this process locked the directory.
+        self._has_searched = False
         # In both cases, this is a function that returns a new transport on each call.
         self._open_transport = (
             partial(open_own, transport) if callable(transport) else SharedTransport(completed(transport))
