@@ -16,11 +16,11 @@ from redpaxos.apscheduler.timetable import Due, Stored, Timetable
 _OFFER_COUNT = 200
 """A scheduler offers at most this many jobs of its backlog, and the cluster picks a batch among them."""
 _REFUSED_SECONDS = 10.0
-"""How long a scheduler leaves a job to other schedulers after it has failed to reserve or to start the job."""
+"""How long a scheduler skips a job after it has failed to reserve or start the job."""
 
 
 class Backlog:
-    """The due jobs that one scheduler has listed and not tried yet, the earliest first."""
+    """The due jobs that one scheduler has listed but not yet tried, earliest first."""
 
     def __init__(self, timetable: Callable[[], Timetable]) -> None:
         self._timetable = timetable
@@ -34,7 +34,7 @@ class Backlog:
         self._await_read: Callable[[], list[Stored]] = list
         # The jobs that this scheduler could not start, each with a function that tells whether it can now.
         self._skipped: dict[Due, Callable[[], object]] = {}
-        self._refused_until: dict[str, float] = {}  # By job id, on the monotonic clock.
+        self._refused_until: dict[str, float] = {}  # By job id, in monotonic time.
 
     def __bool__(self) -> bool:
         return bool(self._untried or self._picked)
@@ -44,7 +44,7 @@ class Backlog:
         self._untried = deque(self._timetable().due(now))
         self.listed_at = now
         self.has_met_another = False
-        # A job that has changed is another Due, and so loses its skip.
+        # A modified job has a different Due, so it is no longer skipped.
         self._skipped = {due: self._skipped[due] for due in self._untried if due in self._skipped}
         self._refused_until = {
             job_id: until for job_id, until in self._refused_until.items() if until > time.monotonic()
@@ -55,13 +55,13 @@ class Backlog:
         if not self._picked:
             finish_picking = self.start_picking(count)
             finish_picking()
-        # If the jobs are large, only the first few fit into one answer, so the read may be shorter than the batch.
+        # Large jobs may not all fit in one response, so the result may be shorter than the batch.
         return list(zip(self._picked, self._await_read(), strict=False))
 
     def start_picking(self, count: int) -> Callable[[], None]:
-        """Ask the cluster to pick up to `count` jobs, without waiting for its answer.
+        """Ask the cluster to pick up to `count` jobs, without waiting for the response.
 
-        The returned function waits for the answer, makes the picked jobs the batch, and begins to read them.
+        The returned function waits for the response, makes the picked jobs the current batch, and starts reading them.
         """
         while self._untried and not self._is_wanted(self._untried[0]):
             self._untried.popleft()
@@ -70,7 +70,7 @@ class Backlog:
         await_picks = self._timetable().start_picking(offer, count)
 
         def finish() -> None:
-            # `tried_count` counts the offered jobs that the cluster has picked or passed over.
+            # `tried_count` counts the offered jobs that the cluster has picked or skipped.
             self._picked, tried_count = await_picks()
             if tried_count > len(self._picked):
                 self.has_met_another = True
@@ -86,23 +86,23 @@ class Backlog:
         self._untried.extendleft(reversed(list(self._picked)[tried_count:]))
 
     def drop_picks(self) -> None:
-        """End the batch, so that other schedulers can pick its jobs."""
+        """Release the picks of the current batch, so that other schedulers can pick its jobs."""
         keys = [key for key in self._picked.values() if key]
         self._picked = {}
         if keys:
             self._timetable().drop_picks(keys)
 
     def clear(self) -> None:
-        """Forget the listed jobs, and end the batch."""
+        """Discard the listed jobs and release the current batch."""
         self._untried.clear()
         self.drop_picks()
 
     def skip(self, due: Due, can_start: Callable[[], object]) -> None:
-        """Leave a job to other schedulers until `can_start` returns something true, or the job changes."""
+        """Skip a job until `can_start` returns a true value or the job changes."""
         self._skipped[due] = can_start
 
     def refuse(self, job_id: str) -> None:
-        """Leave a job to other schedulers for some seconds, so that this scheduler does not fail at it in a loop."""
+        """Skip a job for a few seconds, so that this scheduler does not retry a failing job in a tight loop."""
         self._refused_until[job_id] = time.monotonic() + _REFUSED_SECONDS
 
     def _is_wanted(self, due: Due) -> bool:

@@ -1,7 +1,7 @@
-"""Decide which run comes next when a program adds a job again, or changes it.
+"""Decide which run comes next when a program re-adds or modifies a job.
 
-A run that a scheduler has reserved must not come back, because it would start twice. A run that waits for a scheduler
-must not be dropped, although each host adds the same jobs again whenever it starts.
+A reserved run must not be rescheduled, because it would start twice. A pending run must not be dropped, even though
+every host re-adds the same jobs on startup.
 """
 
 from copy import copy
@@ -18,13 +18,13 @@ from redpaxos.apscheduler.timetable import Stored, Value
 _CLOCK_ERROR = timedelta(minutes=1)
 """If a reserved run is further in the future than this, the host that reserved the run had a wrong clock."""
 _ROUNDING = timedelta(milliseconds=1)
-"""Two times that differ by less count as the same time of a trigger."""
+"""Trigger times that differ by less than this are considered equal."""
 
 
 def without_reserved_runs(job: Job, stored: Stored, set_at: float) -> Value | None:
     """Return what to store for a job that is added or changed, or None if all its runs were reserved.
 
-    Another scheduler may have reserved the job's next run already. The job then moves on to its first run after the
+    Another scheduler may have reserved the job's next run already. The job then advances to its first run after the
     last reserved one. `set_at` is when the program set the next run.
     """
     state: dict[str, Any] = job.__getstate__()
@@ -34,7 +34,7 @@ def without_reserved_runs(job: Job, stored: Stored, set_at: float) -> Value | No
         return Value.of(state, set_at)
     # A trigger computes from its previous run, in its own time zone.
     previous = last_run.astimezone(job.next_run_time.tzinfo)
-    # A "now" after the last run keeps the trigger from naming that run again.
+    # Passing a "now" after the last run prevents the trigger from returning that run again.
     following = job.trigger.get_next_fire_time(previous, max(now, last_run + timedelta.resolution))
     return Value.of({**state, "next_run_time": following}) if following else None
 
@@ -44,17 +44,17 @@ def _is_next_run_reserved(job: Job, last_run: datetime, now: datetime) -> bool:
     if job.next_run_time is None:
         return False  # The job is paused.
     if last_run > now + _CLOCK_ERROR:
-        return False  # A wrong clock must not hold the job up until that time.
+        return False  # A wrong clock must not delay the job until that time.
     next_run: datetime = job.next_run_time.astimezone(UTC)
     if isinstance(job.trigger, DateTrigger):
-        return next_run == last_run  # Another date is another run, even if it is an earlier one.
+        return next_run == last_run  # A different date is a different run, even if it is earlier.
     return next_run <= last_run
 
 
 def with_stored_schedule(job: Job, value: Value) -> Value | None:
-    """Return what to store for the job, but with the trigger and the next run that the stored `value` has.
+    """Return the value to store for the job, keeping the trigger and next run time of the stored `value`.
 
-    This keeps the run that waits when a job is added again with the same trigger, or only its other fields change.
+    This preserves the pending run when a job is re-added with the same trigger, or when only its other fields change.
     Returns None if this process cannot read the stored value.
     """
     former = _readable_state(value)
@@ -65,15 +65,15 @@ def with_stored_schedule(job: Job, value: Value) -> Value | None:
 
 
 def has_same_schedule(job: Job, stored: Stored, made_after: float) -> bool:
-    """Return whether a job that is added again has the same schedule as the stored one.
+    """Return whether a re-added job has the same schedule as the stored job.
 
-    `made_after` is the earliest time at which the program may have made the job's trigger.
+    `made_after` is the earliest time at which the program may have created the job's trigger.
     """
     former = _readable_state(stored.value) if stored.value else None
     if former is None:
         return False
     if former["next_run_time"] is None or job.next_run_time is None:
-        return False  # One of the two is paused, so there is no waiting run to keep.
+        return False  # One of the two is paused, so there is no pending run to keep.
     if stored.last_run and stored.last_run > datetime.now(UTC) + _CLOCK_ERROR:
         return False  # A wrong clock has set the stored next run, so that run should be replaced.
     return _are_alike(job.trigger, former["trigger"], made_after) and _follows_trigger(job)
@@ -88,7 +88,7 @@ def _readable_state(value: Value) -> Any:
 
 
 def _are_alike(new: Any, old: Any, made_after: float) -> bool:
-    """Return whether two triggers, or two parts of triggers, are equal but for a start that APScheduler has filled in.
+    """Return whether two triggers, or two parts of triggers, are equal, ignoring a default start date.
 
     `==` does not work: triggers do not define it, and the fields of a cron trigger ignore the step of a range.
     """
@@ -104,7 +104,7 @@ def _are_alike(new: Any, old: Any, made_after: float) -> bool:
             if len(new) != len(old):
                 return False
             return all(_are_alike(one, other, made_after) for one, other in zip(new, old, strict=True))
-        # A cron field's text has the step too, and a zone's text is its name, whichever library made the zone.
+        # str() of a cron field includes the step, and str() of a time zone is its name in every library.
         case BaseField() | tzinfo():
             return str(new) == str(old)
         case _:
@@ -112,10 +112,10 @@ def _are_alike(new: Any, old: Any, made_after: float) -> bool:
 
 
 def _has_default_start(state: dict[str, Any], made_after: float) -> bool:
-    """Return whether this is the state of an interval trigger to which the program gave no `start_date`.
+    """Return whether this is the state of an interval trigger that was created without a `start_date`.
 
-    APScheduler gives such a trigger the start "now plus one interval", which differs each time that the job is added.
-    The signs are a start with microseconds, one interval after a moment at which the program may have made the trigger.
+    APScheduler defaults the start to "now plus one interval", which differs each time the job is added. Such a start
+    has microseconds, and lies one interval after a time at which the program may have created the trigger.
     """
     match state:
         case {"interval": timedelta() as interval, "start_date": datetime() as start} if start.microsecond:
@@ -125,20 +125,20 @@ def _has_default_start(state: dict[str, Any], made_after: float) -> bool:
 
 
 def _follows_trigger(job: Job) -> bool:
-    """Return whether the job's trigger has named the next run. Otherwise the program chose a `next_run_time`."""
+    """Return whether the next run time was computed by the job's trigger rather than set explicitly."""
     trigger, jitter = _without_jitter(job.trigger)
     run = job.next_run_time.astimezone(UTC)
-    # Jitter only delays a run. So the trigger has to name a time that is at most the jitter before the run.
+    # Jitter only delays a run, so the trigger must fire at most `jitter` before the run.
     named = trigger.get_next_fire_time(None, run - jitter - _ROUNDING)
     upcoming = trigger.get_next_fire_time(None, datetime.now(UTC))
     if named is None or run < named - _ROUNDING:
         return False
-    # A time of the trigger that is later than its upcoming one was chosen by the program too.
+    # A fire time later than the trigger's upcoming one must also have been set explicitly.
     return upcoming is None or bool(run <= upcoming.astimezone(UTC) + jitter + _ROUNDING)
 
 
 def _without_jitter(trigger: Any) -> tuple[Any, timedelta]:
-    """Return a copy of the trigger that has no jitter, and the most that the jitter adds."""
+    """Return a copy of the trigger without jitter, and the maximum delay that the jitter adds."""
     plain = copy(trigger)
     jitter = timedelta(seconds=getattr(trigger, "jitter", None) or 0)
     if jitter:

@@ -1,10 +1,10 @@
-"""Find out which jobs a scheduler can start, and handle a fork and the end of its process.
+"""Determine which jobs a scheduler can start, and handle fork and process exit.
 
-APScheduler tells a job store none of this, so this module alone reads the private parts of schedulers and executors. A
-run that a scheduler has reserved is gone from the store, and no other scheduler will start it. So a scheduler must
-reserve only runs that it can start, and must give back the others before its process ends.
+APScheduler exposes none of this to a job store, so this module, and no other, reads private attributes of schedulers
+and executors. A reserved run is removed from the store, and no other scheduler will start it. A scheduler must
+therefore reserve only runs that it can start, and release any unstarted runs before its process exits.
 
-Each private part that this module uses has to be named in versions.py, which checks that it exists.
+Every private attribute used here must be listed in versions.py, which checks that it exists.
 """
 
 # ruff: noqa: SLF001
@@ -32,11 +32,11 @@ from apscheduler.util import iscoroutinefunction_partial
 from redpaxos.apscheduler.timetable import value_of
 from redpaxos.kv import Item
 
-# How long a fork, and the end of the process, wait for a scheduler that is in a call to its store.
+# How long fork and process exit wait for a scheduler's store call to finish.
 _FORK_WAIT_SECONDS = 5.0
 _END_WAIT_SECONDS = 30.0
 _LOOP_THREAD_COUNT = min(32, (os.cpu_count() or 1) + 4)
-"""The threads that an event loop has by default, for jobs that are no coroutines."""
+"""The size of an event loop's default thread pool, which runs the jobs that are not coroutines."""
 _POOLS = (concurrent.futures.thread.ThreadPoolExecutor, concurrent.futures.process.ProcessPoolExecutor)
 
 _log = getLogger("redpaxos.apscheduler.job_store")
@@ -45,7 +45,7 @@ _forking = threading.local()  # Its `stack` has the locks that the thread holds 
 
 
 class Fate(Enum):
-    """What has become of the runs that a scheduler has reserved."""
+    """The state of the runs that a scheduler has reserved."""
 
     RESERVED = auto()  # The scheduler has not submitted them yet.
     TAKEN = auto()  # An executor has them, or may have.
@@ -56,18 +56,18 @@ class ReservedJob(Job):  # type: ignore[misc] # APScheduler has no types.
     """A job with the runs that this scheduler has reserved."""
 
     run_times: list[datetime]
-    set_at: float  # When a program set the first of these runs, or 0 if the job moved on to that run by itself.
+    set_at: float  # When a program set the first of these runs, or 0 if the job advanced to that run automatically.
     fate = Fate.RESERVED
 
     def _get_run_times(self, now: datetime) -> list[datetime]:
         """Return the reserved runs. The scheduler calls this method to learn which runs to submit."""
-        return self.run_times  # A trigger with jitter would name other times if it were asked again.
+        return self.run_times  # A trigger with jitter would return different times if queried again.
 
 
 class SchedulerHost:
     """The scheduler that one job store serves, with its executors and its process.
 
-    The host calls `on_end` before the process ends, and `on_fork` in a child that the process has forked.
+    The host calls `on_end` before the process exits, and `on_fork` in a forked child.
     """
 
     def __init__(self, on_end: Callable[[], None], on_fork: Callable[[], None]) -> None:
@@ -76,22 +76,22 @@ class SchedulerHost:
         self._scheduler: Any = None
         # The name under which the scheduler knows the job store.
         self._alias = ""
-        self._is_ending = False  # Whether the process ends, so that the pools will refuse further runs.
+        self._is_ending = False  # Whether the process is exiting, in which case the pools refuse new runs.
         # The keys of the jobs that log_left() has logged, each with the revision that created the key. So a job that
         # is removed and added again is logged again.
         self._logged: dict[str, int] = {}
 
     def start(self, scheduler: Any, alias: str) -> None:
-        """Begin to serve this scheduler, which knows the job store by this alias."""
+        """Attach to a scheduler, which has registered the job store under `alias`."""
         self._scheduler = scheduler
         self._alias = alias
-        # Only a host with a scheduler has work to do at a fork and at the end of the process.
+        # Only a host with a scheduler has work to do on fork and process exit.
         if scheduler is not None:
             _hosts.add(self)
 
     @property
     def is_stopped(self) -> bool:
-        """Whether the scheduler has not finished its start, or has begun to shut down."""
+        """Whether the scheduler is still starting or has begun to shut down."""
         return self._scheduler is None or self._scheduler.state == STATE_STOPPED
 
     @property
@@ -117,7 +117,7 @@ class SchedulerHost:
         return job
 
     def log_left(self, item: Item, reason: str) -> None:
-        """Log why this scheduler leaves a job to other schedulers, once for each job."""
+        """Log why this scheduler skips a job, once per job."""
         if self._logged.get(item.key) != item.created:
             _log.error("%.200r is left to other schedulers, because this one %s", item.key, reason)
         self._logged[item.key] = item.created
@@ -140,7 +140,7 @@ class SchedulerHost:
         return 0 if self._is_ending else _LOOP_THREAD_COUNT - len(in_threads)
 
     def unfinished_count(self, job: Job) -> int:
-        """Return how many jobs the job's executor has got and not finished."""
+        """Return the number of unfinished jobs in the job's executor."""
         return _unfinished_count(self._scheduler._executors[job.executor])
 
     def free_count(self) -> float:
@@ -166,9 +166,9 @@ class SchedulerHost:
             pending[:] = [other for other in pending if other is not entry]
 
     def watch_executor(self, job: Job) -> None:
-        """Wrap `submit_job` of the job's executor, once, so that each reserved job learns its fate.
+        """Wrap `submit_job` of the job's executor, once, to record whether each reserved job is accepted.
 
-        APScheduler does not tell a store that an executor has refused a run, and the store has to give such a run back.
+        APScheduler does not notify a store when an executor refuses a run, but the store has to release such a run.
         """
         executor = self._scheduler._executors[job.executor]
         if getattr(executor.submit_job, "func", None) is not _submit:
@@ -182,9 +182,9 @@ class SchedulerHost:
         return 0 if self._is_ending else int(vars(pool)["_max_workers"]) - _unfinished_count(executor)
 
     def _lock_job_stores(self, stack: ExitStack, seconds: float) -> bool:
-        """Wait until the scheduler is in no call to a job store, and keep it out of the stores until `stack` closes.
+        """Acquire the scheduler's job store lock, and hold it until `stack` closes.
 
-        Returns False if the scheduler's lock was not free within `seconds`.
+        Returns False if the lock could not be acquired within `seconds`.
         """
         lock = self._scheduler._jobstores_lock
         is_held = bool(lock.acquire(timeout=seconds))
@@ -193,10 +193,10 @@ class SchedulerHost:
         return is_held
 
     def _end(self) -> None:
-        """Report no more free workers, wait for a call to the store that has begun, and then call `on_end`."""
+        """Stop reporting free workers, wait for any store call in progress, and then call `on_end`."""
         self._is_ending = True
         with ExitStack() as stack:
-            # If the call hangs, `on_end` is left out, because it would change the reservations that the call is using.
+            # If the call hangs, skip `on_end`, which would modify the reservations that the call is using.
             if self._lock_job_stores(stack, _END_WAIT_SECONDS):
                 self._on_end()
 
@@ -223,22 +223,22 @@ def is_coroutine(job: Job) -> bool:
 
 
 def _unfinished_count(executor: Any) -> int:
-    """Return how many submitted jobs the executor has not finished. Its workers change the counts, hence the copy."""
+    """Return the number of unfinished jobs in the executor. The counts are copied because workers modify them."""
     return sum(executor._instances.copy().values())
 
 
 def _submit(submit: Callable[[Job, list[datetime]], None], job: Job, run_times: list[datetime]) -> None:
-    """Call an executor's own `submit`, and note in a reserved job whether the executor has taken its runs."""
+    """Call the executor's original `submit`, and record in a reserved job whether its runs were accepted."""
     if not isinstance(job, ReservedJob):
         return submit(job, run_times)
     if job.fate is Fate.REFUSED:  # A signal handler has called shutdown() on the scheduler's own thread.
         raise RuntimeError("the scheduler was shut down, and returned this run to the job store")
-    job.fate = Fate.TAKEN  # Before the call, so that a run that may have started is never given back.
+    job.fate = Fate.TAKEN  # Set before the call, so that a run that may have started is never released.
     try:
         return submit(job, run_times)
     except Exception as error:
-        # Two errors are no refusal. At max_instances, the job's own setting asks that the run is dropped. And a pool
-        # that "can't start new thread" has queued the run already.
+        # Two errors do not count as a refusal. At max_instances, the job's own setting requires dropping the run. A
+        # pool that "can't start new thread" has already queued the run.
         is_refusal = not isinstance(error, MaxInstancesReachedError) and "new thread" not in str(error)
         if is_refusal:
             job.fate = Fate.REFUSED
@@ -246,15 +246,15 @@ def _submit(submit: Callable[[Job, list[datetime]], None], job: Job, run_times: 
 
 
 def _before_end() -> None:
-    """Let each store give back its reserved runs, because the process ends."""
+    """Let each store release its reserved runs before the process exits."""
     for host in list(_hosts):
         host._end()
 
 
 def _before_fork() -> None:
-    """Wait until no scheduler is in a call to its store, and keep the schedulers out of their stores during the fork.
+    """Wait for store calls in progress, and block new ones during the fork.
 
-    Such a call may be importing a job's module, and the child would wait for that import for ever.
+    Such a call may be importing a job's module, and the child would wait for that import forever.
     """
     _forking.stack = ExitStack()
     for host in list(_hosts):
@@ -263,7 +263,7 @@ def _before_fork() -> None:
 
 
 def _in_parent() -> None:
-    """Let the schedulers call their stores again after a fork."""
+    """Unblock store calls in the parent after a fork."""
     _forking.stack.close()
 
 

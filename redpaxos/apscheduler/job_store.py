@@ -28,9 +28,9 @@ from redpaxos.once.decorator import client_for_jobs
 from redpaxos.recipes.exemption import QuotaExemption
 
 _BREAK_SECONDS = 0.1
-"""If a call follows the previous one within this time, the program has probably been waiting for the store."""
+"""If a call follows the previous call within this time, the program was probably blocked on the store."""
 _TRIGGER_AGE_SECONDS = 2.0
-"""The scheduler's add_job() makes a trigger at most this long before it calls the store."""
+"""The scheduler's add_job() creates a trigger at most this long before it calls the store."""
 
 
 class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
@@ -74,7 +74,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         # The job that add_job() refused last. With replace_existing, the scheduler passes it to update_job() next.
         self._conflicting: Job | None = None
         self._host = SchedulerHost(on_end=self.shutdown, on_fork=self._forget_reservations)
-        self._forget_reservations()  # This makes `_reservations`.
+        self._forget_reservations()  # This creates `_reservations`.
 
     def start(self, scheduler: Any, alias: str) -> None:
         """Start serving a scheduler."""
@@ -89,7 +89,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         """Return the job, or None if there is none or this process cannot read it."""
         with self._calling():
             job = self._host.restore(self._timetable().read(job_id).job)
-        # modify_job() begins with this call. By this record _keeps_schedule() sees what it has changed.
+        # modify_job() starts with this call. _keeps_schedule() uses this record to see what was modified.
         self._looked_up = (job, job.trigger, job.next_run_time) if job else None
         return job
 
@@ -118,8 +118,8 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         with self._calling():
             # replace() fails if another scheduler has written since the read, and the loop then reads again.
             while (stored := self._timetable().read(job.id)).job is None:
-                # The store remembers the last reserved run of a removed job, and that run must not start again. The
-                # value is None if the job has no later run, and then nothing is stored.
+                # The store remembers the last reserved run of a removed job, and that run must not start again. If the
+                # job has no later run, the value is None and nothing is stored.
                 value = without_reserved_runs(job, stored, set_at=self._busy.since)
                 # A rejection during the scheduler's start() would keep all existing jobs from running too.
                 if self._timetable().replace(stored, value, is_exempt=self._host.is_stopped):
@@ -141,7 +141,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
                 value = self._updated_value(job, stored)
                 # A job that is added again is written even if another scheduler has removed the stored job meanwhile.
                 is_missing = stored.job is None and job is not self._conflicting
-                # Without a value, all runs were reserved, and it is no error that the job is gone.
+                # A value of None means that all runs were reserved, so a missing job is not an error.
                 if is_missing and value is not None:
                     raise JobLookupError(job.id)
                 if value == stored.value or self._timetable().replace(stored, value):
@@ -164,12 +164,12 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         return Timetable(client_for_jobs(self._cluster).kv, self._name, self._exemption)
 
     def _forget_reservations(self) -> None:
-        """Begin without reservations. The reservations that a forked child inherits belong to its parent."""
+        """Reset the reservations. Those that a forked child inherits belong to its parent."""
         self._reservations = Reservations(self._timetable, self._host)
 
     @contextmanager
     def _calling(self) -> Iterator[None]:
-        """Note that the block is a call to the store, so that `_busy` knows since when the program has been waiting."""
+        """Record the block as a store call, so that `_busy` tracks how long the program has been waiting."""
         self._busy.begin()
         try:
             yield
@@ -186,12 +186,13 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         return without_reserved_runs(job, stored, self._busy.since)
 
     def _keeps_schedule(self, job: Job, stored: Stored) -> bool:
-        """Return whether the update leaves the job's schedule alone, so that the stored next run has to stay.
+        """Return whether the update leaves the job's schedule unchanged, so that the stored next run must be kept.
 
-        That is so if the job is added again with the same trigger, or if modify_job() changes only other fields.
+        This is the case if the job is re-added with the same trigger, or if modify_job() changes only other fields.
         """
         if job is self._conflicting:
-            # A scheduler that is starting adds the jobs that the program gave it at any time since the store was made.
+            # On startup, a scheduler adds jobs that the program may have defined at any time since the store was
+            # created.
             added_after = self._made_at if self._host.is_stopped else self._busy.since
             return has_same_schedule(job, stored, added_after - _TRIGGER_AGE_SECONDS)
         if self._looked_up is None:
@@ -201,7 +202,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         return looked_up is job and (trigger, next_run) == (job.trigger, job.next_run_time)
 
     def _remove(self, job_id: str) -> bool:
-        """Remove a job, and return whether the store had it. Try again whenever the job changes before the removal."""
+        """Remove a job and return whether it existed. Retries if the job is modified concurrently."""
         with self._calling():
             while (stored := self._timetable().read(job_id)).job is not None:
                 if self._timetable().replace(stored, None):

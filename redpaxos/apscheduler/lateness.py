@@ -1,8 +1,8 @@
 """Keep APScheduler from dropping a run that is late only because it has waited for the store.
 
 APScheduler drops a run that starts later than the job's `misfire_grace_time`. In a burst of jobs, most runs wait longer
-than that until a scheduler reaches them. So a scheduler notes since when it has been looking for jobs without a break,
-and adds the time that a run has waited since then to the run's grace time. The time in which no scheduler looked still
+than that for a scheduler. Each scheduler therefore tracks how long it has been polling continuously, and adds the time
+that a run has waited during that period to the run's grace time. Time during which no scheduler was polling still
 makes a run late, as it does with any store.
 
 A reserved job's `set_at` is when a program set the first of its due runs.
@@ -13,33 +13,33 @@ import time
 from redpaxos.apscheduler.host import ReservedJob, is_coroutine
 
 _LONGEST_CALL_SECONDS = 30.0
-"""If one call takes longer, the process was frozen."""
+"""A call that takes longer than this means that the process was frozen."""
 
 
 class Streak:
-    """A series of calls with no break longer than `break_seconds` between two of them."""
+    """A series of calls with no gap longer than `break_seconds`."""
 
     def __init__(self, break_seconds: float) -> None:
         self._break_seconds = break_seconds
-        self.since = 0.0  # When the present series began.
+        self.since = 0.0  # When the current series began.
         self._began = 0.0  # When the latest call began.
         self._ended = 0.0  # When a call last ended.
 
     def begin(self) -> None:
-        """Note that a call begins. After a break, the call begins a new series."""
+        """Record the start of a call. After a gap, this starts a new series."""
         self._began = time.time()
         if self._began - self._ended > self._break_seconds:
             self.since = self._began
 
     def end(self) -> None:
-        """Note that the call has ended. A call in which the process was frozen counts as a break."""
+        """Record the end of a call. A call during which the process was frozen counts as a gap."""
         self._ended = time.time()
         if self._ended - self._began > _LONGEST_CALL_SECONDS:
             self.since = self._ended
 
 
 def is_missed(job: ReservedJob, looking_since: float) -> bool:
-    """Return whether the grace time of the job's first run was over before the run began to wait for the store."""
+    """Return whether the grace time of the job's first run expired before the run started waiting for the store."""
     grace = job.misfire_grace_time
     return grace is not None and job.run_times[0].timestamp() + grace < _waiting_since(job, looking_since)
 
@@ -57,5 +57,5 @@ def extend_grace_time(job: ReservedJob, looking_since: float) -> None:
 
 
 def _waiting_since(job: ReservedJob, looking_since: float) -> float:
-    """Return since when the job's first run has been stored and due, with a scheduler looking for jobs."""
+    """Return the time since which the job's first run has been stored and due while a scheduler was polling."""
     return max(job.set_at, job.run_times[0].timestamp(), looking_since)

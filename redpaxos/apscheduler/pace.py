@@ -1,7 +1,8 @@
 """Decide how many jobs a scheduler reserves in one batch.
 
 A reserved run is lost if its host dies, so a scheduler reserves only what its executors will start soon. But each batch
-costs a wait for the cluster. So while jobs end quickly, a scheduler reserves more jobs than it has free workers.
+costs a wait for the cluster. So as long as jobs finish quickly, a scheduler reserves more jobs than it has free
+workers.
 """
 
 import time
@@ -14,27 +15,27 @@ from redpaxos.apscheduler.host import SchedulerHost
 from redpaxos.apscheduler.timetable import BATCH_COUNT
 
 _QUICK_SECONDS = 0.2
-"""A job is quick if it has ended within this time after its reservation."""
+"""A job counts as quick if it finishes within this time after its reservation."""
 _EXTRA_COUNT = 2
-"""For each quick job of the last batch, the next batch may have this many jobs that find no free worker at once."""
+"""For each quick job in the last batch, the next batch may exceed the free workers by this many jobs."""
 
 
 class Pace:
-    """How one scheduler's last batch went, and so how large its next batch may be."""
+    """Sizes a scheduler's next batch from the outcome of its last batch."""
 
     def __init__(self, host: SchedulerHost) -> None:
         self._host = host
         self._largest_count = BATCH_COUNT  # Shrinks after a batch has failed, and grows again with each success.
-        self._last_batch: Counter[str] = Counter()  # The number of its jobs, by the name of their executor.
+        self._last_batch: Counter[str] = Counter()  # The number of jobs, by executor name.
         self.reserved_at = 0.0  # When the cluster confirmed the last batch.
 
     @property
     def is_last_batch_recent(self) -> bool:
-        """Whether the last batch is so recent that those of its jobs that have ended count as quick."""
+        """Whether the last batch is recent enough for its finished jobs to count as quick."""
         return time.time() - self.reserved_at < _QUICK_SECONDS
 
     def batch_count(self, free_count: float) -> int:
-        """Return how many jobs to pick for the next batch, if the executors have `free_count` free workers in all."""
+        """Return how many jobs to pick for the next batch, if the executors have `free_count` free workers."""
         extra_count = _EXTRA_COUNT * self._last_batch.total() if self.is_last_batch_recent else 0
         return int(min(self._largest_count, free_count + extra_count))
 
@@ -49,11 +50,11 @@ class Pace:
         return ahead_count < self._host.free_workers(job) + _EXTRA_COUNT * quick_count
 
     def note_success(self, jobs: Iterable[Job]) -> None:
-        """Note that the cluster has confirmed a batch of these jobs, and allow larger batches again."""
+        """Record that the cluster confirmed a batch of these jobs, and raise the batch size limit."""
         self.reserved_at = time.time()
         self._largest_count = min(BATCH_COUNT, self._largest_count * 2)
         self._last_batch = Counter(job.executor for job in jobs)
 
     def note_failure(self, job_count: int) -> None:
-        """Halve the next batch, because one job that is edited all the time fails every batch that it is in."""
+        """Halve the next batch, because one frequently edited job fails every batch that contains it."""
         self._largest_count = max(1, job_count // 2)

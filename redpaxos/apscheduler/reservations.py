@@ -1,13 +1,13 @@
-"""Reserve the due runs for one scheduler, and give back the runs that the scheduler could not start.
+"""Reserve due runs for one scheduler, and release the runs that it could not start.
 
-A scheduler reserves the due runs of a job by moving the job on to its next run, in a transaction that fails if the
-job has changed. So only one scheduler gets each run.
+A scheduler reserves a job's due runs by advancing the job to its next run, in a transaction that fails if the job has
+changed. Only one scheduler therefore gets each run.
 
-A *look* is one call of get_due_jobs(). A look reserves one batch of jobs, and only for executors that have a free
-worker. That limits how many runs are lost if the host dies.
+A *poll* is one call of get_due_jobs(). It reserves one batch of jobs, and only for executors that have a free worker.
+This limits how many runs are lost if the host dies.
 
-With each batch a scheduler writes a *receipt*, in the same transaction. The receipt names the batch, and says since
-when the scheduler has been looking.
+A scheduler writes a *receipt* in the same transaction as each batch. The receipt identifies the batch, and records
+since when the scheduler has been polling.
 """
 
 import time
@@ -31,11 +31,11 @@ from redpaxos.errors import RedpaxosError, RejectedError
 from redpaxos.kv import Item
 
 POLL_SECONDS = 0.5
-"""How often a scheduler looks for the jobs that other schedulers have added or changed."""
+"""How often a scheduler polls for jobs that other schedulers have added or changed."""
 _RECHECK_SECONDS = 0.05
-"""How soon a scheduler looks again after it has found a job picked, since the other scheduler may leave the job due."""
+"""The poll interval after finding a job picked by another scheduler, which may leave the job due."""
 _BREAK_SECONDS = 2.0
-"""A scheduler that has not looked for this long was paused, was frozen, or had no free worker."""
+"""A scheduler that has not polled for this long was paused, was frozen, or had no free worker."""
 _SHORTEST_WAIT_SECONDS = 0.001
 
 _log = getLogger("redpaxos.apscheduler.job_store")
@@ -48,7 +48,7 @@ class _Reservation:
     job: ReservedJob
     move: Move
     revision: int = 0  # The store's revision after the move; 0 until the move is made.
-    may_be_undone: bool = False  # Whether a request to undo the move got no answer.
+    may_be_undone: bool = False  # Whether a request to undo the move got no response.
 
 
 class Reservations:
@@ -60,15 +60,15 @@ class Reservations:
         self._name = token_hex(8)  # Names this scheduler's receipt in the store.
         self._backlog = Backlog(timetable)
         self._pace = Pace(host)
-        # Since when the scheduler has looked for jobs without a break. That time does not make a run late.
+        # Since when the scheduler has been polling continuously. That time does not make a run late.
         self._looking = Streak(_BREAK_SECONDS)
         # The batch that the cluster has neither confirmed nor refused yet.
         self._unanswered: tuple[list[_Reservation], Receipt] | None = None
-        # The confirmed batch, until each of its jobs is with an executor or given back.
+        # The confirmed batch, until each of its jobs has been submitted or released.
         self._confirmed: deque[_Reservation] = deque()
         self._has_failed = False  # Whether the cluster refused the last batch, whose jobs have to be listed again.
-        self._lacks_worker = False  # Whether the last look left jobs because their executor was busy.
-        self._retry_seconds: float | None = None  # If the last look has failed, how soon the next one follows.
+        self._lacks_worker = False  # Whether the last poll skipped jobs because their executor was busy.
+        self._retry_seconds: float | None = None  # The delay before the next poll, if the last one failed.
         # The id of the job whose last run the scheduler is starting. The scheduler will ask to remove that job next.
         self.finished: str | None = None
 
@@ -78,12 +78,12 @@ class Reservations:
         self._retry_seconds = None
         self._lacks_worker = False
         try:
-            # An exception may have ended the previous look, and left runs to give back or a batch without an answer.
+            # An exception may have aborted the previous poll, leaving unreleased runs or an unconfirmed batch.
             self._give_back()
             self._send()
             if not self._confirmed:
                 self._reserve_batch(now)
-            # Only end() extends the time of looking. A wait for a worker does make runs late, so it extends nothing.
+            # Only end() extends the polling period. Waiting for a worker does make runs late, so it does not count.
             if not self._lacks_worker:
                 self._looking.end()
             yield from self._hand_over()
@@ -95,12 +95,12 @@ class Reservations:
         except RedpaxosError as error:
             _log.error("no job is started until the cluster answers: %s", error)
             self._break_off(POLL_SECONDS)
-        except Exception:  # The program's function that connects may raise anything.
+        except Exception:  # The user's connect function may raise any exception.
             _log.exception("the job store failed, retrying in %g s", self._host.retry_seconds)
             self._break_off(self._host.retry_seconds)
 
     def next_look(self) -> datetime:
-        """Return when the scheduler should look again: at once if jobs are left, or else soon or at the next run."""
+        """Return when to poll next: immediately if jobs remain, otherwise at the next poll interval or next run."""
         now = datetime.now(UTC)
         if self._retry_seconds is not None:
             return now + timedelta(seconds=self._retry_seconds)
@@ -112,22 +112,22 @@ class Reservations:
         if has_jobs_left or are_all_workers_busy:
             return soon  # A further job could not start before that, so there is no need to read the next run.
         try:
-            self._looking.begin()  # This read counts as looking, as in look().
+            self._looking.begin()  # This read counts as polling.
             # The jobs that were due at the last listing have been tried, so only a later run is a reason to wake.
             next_run = self._timetable().next_run(self._backlog.listed_at)
-        except Exception:  # It would end the scheduler's thread. If the cause lasts, the next look logs it.
+        except Exception:  # It would kill the scheduler's thread. If the error persists, the next poll logs it.
             return soon
         if not self._lacks_worker:
             self._looking.end()
         return min(next_run or soon, soon)
 
     def give_up(self) -> None:
-        """Give back all runs that no executor has got, because the scheduler ends.
+        """Release all runs that were not submitted to an executor, because the scheduler is shutting down.
 
-        Such runs are left if an exception, for example from a signal handler, has ended a look.
+        Such runs remain if an exception, for example from a signal handler, aborted a poll.
         """
         try:
-            self._send()  # A batch without an answer may be reserved, and only its answer allows giving it back.
+            self._send()  # An unconfirmed batch may be reserved, and cannot be released until its outcome is known.
             self._give_back()
             self._backlog.clear()
         except Exception as error:  # It would keep the scheduler from shutting its other stores down.
@@ -136,18 +136,18 @@ class Reservations:
                 _log_doubt(reservation, error)
 
     def _break_off(self, retry_seconds: float) -> None:
-        """End a look that has failed."""
-        self._looking = Streak(_BREAK_SECONDS)  # The time without a cluster is a break, and makes runs late.
+        """Clean up after a failed poll."""
+        self._looking = Streak(_BREAK_SECONDS)  # A cluster outage is a gap in polling, and makes runs late.
         self._retry_seconds = retry_seconds
-        with suppress(Exception):  # If the picks stay, any scheduler removes them once they are old.
+        with suppress(Exception):  # Any scheduler removes leftover picks once they expire.
             self._backlog.clear()
 
     def _pause_seconds(self, now: datetime) -> float:
-        """Return the longest time that the scheduler may pause before its next look."""
+        """Return the maximum delay before the next poll."""
         seconds = _RECHECK_SECONDS if self._backlog.has_met_another else POLL_SECONDS
         if not self._lacks_worker:
             return seconds
-        # No event tells that a worker is free again. The longer the jobs take, the less often it is worth asking.
+        # No event signals that a worker is free again, so poll less often the longer the jobs take.
         busy_seconds = now.timestamp() - self._pace.reserved_at
         return min(seconds, max(_SHORTEST_WAIT_SECONDS, busy_seconds / 4))
 
@@ -158,7 +158,7 @@ class Reservations:
         if not free_count:
             self._lacks_worker = True
             if not self._pace.is_last_batch_recent:
-                backlog.clear()  # The workers are slow, so idle hosts should have the batch that was picked ahead.
+                backlog.clear()  # The workers are slow, so release the prefetched batch to idle hosts.
             return
         if not backlog:
             backlog.fill(now)
@@ -166,7 +166,7 @@ class Reservations:
         reservations = self._plan_next_batch(self._pace.batch_count(free_count), now)
         if not reservations:
             return
-        # A run seems too late. It may only have waited while other schedulers were looking.
+        # A run appears to be too late, but it may only have waited while other schedulers were polling.
         if any(is_missed(reservation.job, self._looking.since) for reservation in reservations):
             self._count_others_looking()
         # A full batch means a burst. The next batch is then picked during this reservation, and read while these jobs
@@ -190,7 +190,7 @@ class Reservations:
     def _plan_batch(self, batch: list[tuple[Due, Stored]], now: datetime) -> list[_Reservation]:
         """Return the reservations that this scheduler should make for a batch of picked jobs.
 
-        The first job whose executor has no room goes back into the backlog, with all jobs after it.
+        The first job whose executor has no capacity goes back into the backlog, with all jobs after it.
         """
         planned: dict[str, _Reservation] = {}  # By id, because a job that changed during the listing is listed twice.
         count_by_executor: Counter[str] = Counter()
@@ -207,7 +207,7 @@ class Reservations:
         return list(planned.values())
 
     def _plan(self, due: Due, stored: Stored, now: datetime) -> _Reservation | None:
-        """Return the reservation of a job's runs until `now`, which is not sent yet.
+        """Build, without sending it, the reservation of a job's runs up to `now`.
 
         Returns None if the job has no such runs, or if this scheduler could not start them.
         """
@@ -218,7 +218,7 @@ class Reservations:
             return None
         job = self._host.restore(item, ReservedJob)
         if job is None:
-            # This process cannot read the job. It tries the job again once it can.
+            # This process cannot read the job. Skip it until it becomes readable.
             self._backlog.skip(due, lambda: self._host.restore(item))
             return None
         if not self._can_start(job, item):
@@ -231,14 +231,14 @@ class Reservations:
             self._backlog.refuse(job.id)
             return None
         job.set_at = value.set_at
-        # So the job's `fate` will tell whether the executor has taken the runs.
+        # This makes the job record whether the executor accepted the runs.
         self._host.watch_executor(job)
-        if not job.run_times:  # The job's run is after `now`, as when the clock was put back since the listing.
+        if not job.run_times:  # The job's run is after `now`, for example because the clock was set back.
             return None
         return _Reservation(job, Move(stored, following, job.run_times[-1]))
 
     def _can_start(self, job: ReservedJob, item: Item) -> bool:
-        """Return whether the job's executor has a free worker. Note a busy executor, and log a missing one."""
+        """Return whether the job's executor has a free worker. Records a busy executor, and logs a missing one."""
         if self._host.free_workers(job) > 0:
             return True
         if self._host.has_executor(job):
@@ -248,21 +248,21 @@ class Reservations:
         return False
 
     def _count_others_looking(self) -> None:
-        """Count the time in which other schedulers were looking for jobs as this scheduler's own.
+        """Extend this scheduler's polling period with the periods during which other schedulers were polling.
 
-        A run is not late for the time in which it waited for a looking scheduler. Without the others' time, a scheduler
-        that starts during a burst would drop the waiting runs as late.
+        Time spent waiting for a polling scheduler does not make a run late. Without this extension, a scheduler that
+        starts during a burst would drop the pending runs as late.
         """
         since = self._looking.since
-        # Only a scheduler that was still looking when this one began leaves no break between the two.
+        # The periods are contiguous only if the other scheduler was still polling when this one started.
         others = [receipt.since for receipt in self._timetable().receipts() if receipt.until > since - _BREAK_SECONDS]
         self._looking.since = min([since, *others])
 
     def _send(self) -> None:
-        """Ask the cluster to reserve the batch that has no answer yet, if there is one.
+        """Ask the cluster to reserve the unconfirmed batch, if there is one.
 
-        If no answer comes, this raises an exception, and the next look sends the same batch again. That is safe: if the
-        first request has succeeded, reserve() finds its receipt in the store, and returns that request's revision.
+        If no response arrives, this raises an exception, and the next poll resends the batch. That is safe: if the
+        first request succeeded, reserve() finds its receipt in the store and returns that request's revision.
         """
         if self._unanswered is None:
             return
@@ -271,11 +271,11 @@ class Reservations:
         try:
             revision = self._timetable().reserve(moves, self._name, receipt)
         except RejectedError:
-            if len(reservations) == 1:  # No smaller batch could succeed, so leave the job for a while.
+            if len(reservations) == 1:  # No smaller batch could succeed, so skip the job for a while.
                 self._unanswered = None
                 self._backlog.refuse(reservations[0].job.id)
                 raise
-            revision = 0  # Together the jobs are larger than a command may be, so a smaller batch has to follow.
+            revision = 0  # The batch exceeds the command size limit, so the next batch must be smaller.
         for reservation in reservations:
             reservation.revision = revision
         self._confirmed = deque(reservations if revision else ())
@@ -291,11 +291,11 @@ class Reservations:
         for reservation in list(self._confirmed):
             job = reservation.job
             if self._host.is_stopped or not self._host.has_executor(job):
-                continue  # _give_back() returns the job's runs to the store.
-            self._looking.end()  # Submitting the jobs before this one counts as looking too.
+                continue  # _give_back() releases the job's runs.
+            self._looking.end()  # Time spent submitting earlier jobs also counts as polling.
             extend_grace_time(job, self._looking.since)
             # The scheduler asks the trigger again, and removes the job if there is no next run. `finished` makes the
-            # store ignore that removal. This includes a trigger with jitter, which may name no next run the second
+            # store ignore that removal. This includes a trigger with jitter, which may return no next run the second
             # time, although the reservation has stored one.
             may_be_removed = reservation.move.following is None or getattr(job.trigger, "jitter", None)
             self.finished = job.id if may_be_removed else None
@@ -305,13 +305,13 @@ class Reservations:
             if job.fate is Fate.REFUSED:
                 self._backlog.refuse(job.id)
             else:
-                job.fate = Fate.TAKEN  # The scheduler has handled the job, so _give_back() must leave it.
+                job.fate = Fate.TAKEN  # The scheduler has handled the job, so _give_back() must not release it.
 
     def _give_back(self) -> None:
-        """Undo the reservations whose runs no executor has got, and forget the other reservations."""
+        """Undo the reservations whose runs no executor accepted, and discard the others."""
         self.finished = None
         while self._confirmed:
-            # A reservation is removed only after its undoing, so that the next look tries again after an exception.
+            # Remove a reservation only after undoing it, so that the next poll retries after an exception.
             reservation = self._confirmed[0]
             if reservation.job.fate is not Fate.TAKEN:
                 reservation.job.fate = Fate.REFUSED  # From now on no executor takes the job.
@@ -322,15 +322,15 @@ class Reservations:
         """Move a job back to its reserved runs, so that any scheduler can reserve them again.
 
         If the job has changed since the reservation, moving it back could repeat a later run. Each reserved run then
-        becomes a job of its own.
+        becomes a separate job.
         """
         timetable = self._timetable()
         was_asked_before = reservation.may_be_undone
-        reservation.may_be_undone = True  # This stays if undo() gets no answer, and so raises.
+        reservation.may_be_undone = True  # Remains set if undo() raises because it got no response.
         if timetable.undo(reservation.move, reservation.revision):
             return
         if was_asked_before:
-            # The earlier request may be what has changed the job, and then a job of its own would run twice.
+            # The earlier request may itself have changed the job, in which case a separate job would run twice.
             _log_doubt(reservation, "the cluster did not confirm that it was returned to the job store")
             return
         reservation.may_be_undone = False

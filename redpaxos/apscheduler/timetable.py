@@ -45,18 +45,18 @@ from redpaxos.recipes.exemption import QuotaExemption
 from redpaxos.rpc.kv_messages import expect
 
 BATCH_COUNT = 30
-"""So many jobs fit into one transaction: each takes four of its 128 operations, and the receipt one."""
+"""The number of jobs that fit in one transaction: each uses four of its 128 operations, and the receipt one."""
 
 _PICK_SECONDS = 1.0
-"""Any scheduler removes a pick that is older, because the scheduler that made the pick is dead, frozen or paused."""
+"""Any scheduler removes a pick older than this, because the pick's owner is dead, frozen or paused."""
 _LAST_RUN_SECONDS = 7 * 24 * 60 * 60.0
 _RECEIPT_SECONDS = 60 * 60.0
 _PICKLE_PROTOCOL = 5
-"""Fixed, so that hosts with different Pythons read each other's jobs."""
+"""Fixed, so that hosts with different Python versions can read each other's jobs."""
 
 
 class Value(Struct, frozen=True):
-    """A job as the store has it."""
+    """The stored form of a job."""
 
     due: str  # The TIME in its key under due/; empty while the job is paused.
     pickled: bytes = msgspec.field(name="state")  # The job's state, pickled as in APScheduler's own stores.
@@ -69,7 +69,7 @@ class Value(Struct, frozen=True):
         return cls(due, pickle.dumps(state, _PICKLE_PROTOCOL), set_at)
 
     def state(self) -> Any:
-        """Return the state of the job. This may import modules, and raise anything."""
+        """Unpickle the state of the job. This may import modules and raise any exception."""
         return pickle.loads(self.pickled)  # noqa: S301 - a job names a function to run in any case.
 
 
@@ -87,16 +87,16 @@ class Stored(Struct, frozen=True):
 
     @property
     def last_run(self) -> datetime | None:
-        """Return the time of the last run that a scheduler has reserved, or None if the store knows of none."""
+        """Return the time of the last reserved run, or None if none is recorded."""
         return datetime.fromisoformat(self.last.value.decode()) if self.last else None
 
 
 class Due(NamedTuple):
-    """A key under due/. These sort as their keys do."""
+    """A parsed key under due/. Instances sort in key order."""
 
     time: str
     id: str
-    created: int  # The revision that created the key. A scheduler that changes the job creates the key anew.
+    created: int  # The revision that created the key. Modifying the job recreates the key.
 
 
 class Move(Struct, frozen=True):
@@ -111,19 +111,19 @@ class Move(Struct, frozen=True):
 
 
 class Receipt(Struct, frozen=True):
-    """What a scheduler writes with each batch of reservations.
+    """The record that a scheduler writes with each batch of reservations.
 
-    By its own receipt a scheduler learns whether a request without an answer succeeded. By the receipts of other
-    schedulers it learns how long the due runs have been waiting for the store.
+    A scheduler reads its own receipt to learn whether an unanswered request succeeded. It reads the receipts of other
+    schedulers to learn how long the due runs have been waiting for the store.
     """
 
-    token: str  # No other batch has the same.
-    since: float  # Since when the scheduler has been looking for jobs without a break.
+    token: str  # Unique to the batch.
+    since: float  # Since when the scheduler has been polling continuously.
     until: float  # When the scheduler sent the batch.
 
 
 class Timetable:
-    """The jobs under one name."""
+    """The stored jobs of one named job store."""
 
     def __init__(self, store: KeyValueStore, name: str, exemption: QuotaExemption | None = None) -> None:
         self._exemption = exemption or QuotaExemption(getLogger(__name__))
@@ -138,9 +138,9 @@ class Timetable:
         return Stored(job_id, self._store.get(self._jobs + job_id), self._store.get(self._last + job_id))
 
     def start_reading(self, job_ids: Sequence[str]) -> Callable[[], list[Stored]]:
-        """Begin to read these jobs, without waiting for the answer.
+        """Start reading these jobs, without waiting for the response.
 
-        The returned function waits, and returns as many of the jobs as fit into one answer, but at least the first.
+        The returned function waits, and returns as many of the jobs as fit in one response, but at least the first.
         """
         if len(job_ids) <= 1:
             return lambda: list(map(self.read, job_ids))  # Unlike a transaction, this adds nothing to the log.
@@ -149,13 +149,13 @@ class Timetable:
 
         def finish() -> list[Stored]:
             results = [expect(result, Found) for result in expect(answer.result(), Branch).results]
-            # A result with `more` had no room for its key in the answer.
+            # A result with `more` did not fit in the response.
             items = [next(iter(found.items), None) for found in results if not found.more]
             # The reads alternate between job/ID and last/ID. Only reads at the end can have been left out.
             jobs = items[::2]
             last_runs = items[1::2]
             fitting = list(map(Stored, job_ids, jobs, last_runs))
-            return fitting or [self.read(job_ids[0])]  # If not even the first job has fitted, read it alone.
+            return fitting or [self.read(job_ids[0])]  # If not even the first job fits, read it separately.
 
         return finish
 
@@ -182,21 +182,21 @@ class Timetable:
         return [self._due_of(item) for item in items if not item.value]
 
     def start_picking(self, offer: Sequence[Due], count: int) -> Callable[[], tuple[dict[Due, str], int]]:
-        """Begin to pick the first `count` jobs that are still due and not picked, in the offer's range of keys.
+        """Start picking the first `count` jobs in the offer's key range that are still due and not picked.
 
-        The returned function waits for the answer, and returns two things: each picked job with the key of its pick,
-        and how many jobs of the offer the cluster has picked or passed over. A job that the cluster cannot pick comes
-        with an empty key, and schedulers may race for that job.
+        The returned function waits for the response. It returns each picked job with the key of its pick, and the
+        number of offered jobs that the cluster picked or skipped. A job that the cluster cannot pick is returned with
+        an empty key, and schedulers may race for it.
         """
         if not offer or self._store.release < CLAIM_RELEASE:  # Earlier releases have no command for a pick.
             return lambda: (dict.fromkeys(offer[:count], ""), len(offer[:count]))
         first_key = self._due_key(offer[0].time, offer[0].id)
         last_key = self._due_key(offer[-1].time, offer[-1].id)
-        # The cluster passes over a job that it cannot pick. So that job stays due, and is first in a later offer.
+        # The cluster skips a job that it cannot pick, so that job stays due and comes first in a later offer.
         if not _can_be_picked(first_key):
             return lambda: ({offer[0]: ""}, 1)
-        end = f"{last_key[:CLAIMABLE_LENGTH]}\0"  # The end of a range is left out, so it has to follow the last key.
-        # The keys under due/ are a queue to the store, and a pick is the store's claim to an item of that queue.
+        end = f"{last_key[:CLAIMABLE_LENGTH]}\0"  # The end of a range is exclusive.
+        # The store treats the keys under due/ as a queue, and a pick as a claim on one of its items.
         answer = self._store.submit(ClaimFree(Free(first_key, end, count), str(time.time()).encode()))
 
         def finish() -> tuple[dict[Due, str], int]:
@@ -208,13 +208,13 @@ class Timetable:
         return finish
 
     def drop_picks(self, keys: Sequence[str]) -> None:
-        """Delete the keys of picks, without waiting for the answer. If that fails, due() deletes the keys later."""
+        """Delete the keys of picks, without waiting for the response. If that fails, due() deletes them later."""
         for first in range(0, len(keys), OPERATION_COUNT):
             deletions = tuple(map(Delete, keys[first : first + OPERATION_COUNT]))
             self._store.submit(Transaction(conditions=(), then=deletions, otherwise=()))
 
     def next_run(self, after: datetime) -> datetime | None:
-        """Return the first time after this one at which a job is due."""
+        """Return the earliest time after `after` at which a job is due."""
         first = self._store.ls(self._due, after=self._after(after), limit=1).items
         return datetime.fromisoformat(self._due_of(first[0]).time) if first else None
 
@@ -234,10 +234,10 @@ class Timetable:
         return self._store.txn(unchanged, writes).succeeded
 
     def reserve(self, moves: Sequence[Move], host: str, receipt: Receipt) -> int:
-        """Make all moves and return their revision, or make none and return 0 because one of the jobs has changed.
+        """Apply all moves atomically and return their revision, or return 0 if one of the jobs has changed.
 
-        A caller that got no answer may call again. If its first call succeeded, the second call finds the receipt, and
-        returns the revision of the first.
+        A caller that got no response may retry. If the first call succeeded, the retry finds the receipt and returns
+        the revision of the first call.
         """
         receipt_key = self._receipts + host
         encoded_receipt = msgspec.msgpack.encode(receipt)
@@ -245,7 +245,7 @@ class Timetable:
         for move in moves:
             writes += self._writes(move.stored.id, move.stored.value, move.following)
             writes.append(self._put_last_run(move.stored.id, move.last_run))
-        # Every write of last/ID also writes or deletes job/ID, so job/ID alone tells if another scheduler was faster.
+        # Every write of last/ID also writes or deletes job/ID, so checking job/ID is enough to detect a conflict.
         unchanged = [_is_as_read(self._jobs + move.stored.id, move.stored.job) for move in moves]
         branch = self._exemption.txn(self._store, unchanged, writes, otherwise=[Get(receipt_key)])
         if branch.succeeded:
@@ -256,7 +256,7 @@ class Timetable:
         return 0
 
     def undo(self, move: Move, revision: int) -> bool:
-        """Take back a move that was made at this revision. Returns False if the job has changed since."""
+        """Revert a move that was applied at this revision. Returns False if the job has changed since."""
         job_id = move.stored.id
         last_run = move.stored.last_run
         job_revision = revision if move.following else 0  # Without a following run, the move has deleted the job.
@@ -274,7 +274,7 @@ class Timetable:
         return Due(due_time, job_id, item.created)
 
     def _writes(self, job_id: str, former: Value | None, value: Value | None) -> list[Operation]:
-        """Return the operations that replace a job's `former` value, and move its key under due/. None is no job."""
+        """Return the operations that replace a job's `former` value and move its key under due/. None means absent."""
         key = self._jobs + job_id
         writes: list[Operation] = [Put(key, msgspec.msgpack.encode(value)) if value else Delete(key)]
         if former and former.due:
@@ -297,12 +297,12 @@ def value_of(job: Item) -> Value:
 
 
 def text_of(moment: datetime) -> str:
-    """Return a text that sorts as the time does."""
+    """Format a time as a string that sorts chronologically."""
     return moment.astimezone(UTC).isoformat(timespec="microseconds")
 
 
 def _can_be_picked(key: str) -> bool:
-    """Return whether the cluster can pick this key: not if the key is very long, or ends as the key of a pick does."""
+    """Return whether the cluster can pick this key. It cannot if the key is too long or looks like a pick's key."""
     return len(key) <= CLAIMABLE_LENGTH and claimed_key(key) == key
 
 

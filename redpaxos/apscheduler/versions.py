@@ -1,7 +1,7 @@
-"""Check that the installed APScheduler and Python have the private parts that host.py uses.
+"""Check that the installed APScheduler and Python have the private attributes that host.py uses.
 
 A new version may rename any of them. The store would then fail in the scheduler's thread, or reserve runs that no
-worker can start. So the store refuses such a version at once.
+worker can start, so it rejects such a version up front.
 """
 
 import platform
@@ -21,7 +21,7 @@ _TESTED = "APScheduler 3.10 and 3.11, and Python 3.11 to 3.14"
 
 
 def check_private_parts() -> None:
-    """Raise RejectedError if a part is missing. This looks at objects of its own, which start no thread."""
+    """Raise RejectedError if an attribute is missing. This inspects temporary objects, which start no threads."""
     scheduler = AsyncIOScheduler(timezone=UTC)
     for_asyncio = AsyncIOExecutor()
     for_asyncio.start(scheduler, "default")

@@ -157,7 +157,7 @@ class Client(RecipeFactories):
 
     @property
     def name(self) -> str:
-        """Return the name by which the nodes know this client."""
+        """Return the name that identifies this client to the nodes."""
         return self._wrapped.name
 
     @property
@@ -176,7 +176,7 @@ class Client(RecipeFactories):
         return Event(self._wrapped.ephemeral_lost)
 
     def on_ephemeral_lost(self, callback: Callable[[], object]) -> Callable[[], None]:
-        """Have the running event loop call `callback()` at each loss of this client's ephemeral keys.
+        """Call `callback()` on the running event loop each time this client's ephemeral keys are lost.
 
         It may be a coroutine function. Returns a function that removes the callback.
         """
@@ -222,10 +222,10 @@ class Client(RecipeFactories):
         return MachineClient(self._wrapped.machine(name))
 
     async def close(self) -> None:
-        """Close the client, after its leaders' work. Requests in flight end with NotDoneError or OutcomeUnknownError.
+        """Close the client after its leaders stop. Requests in flight fail with NotDoneError or OutcomeUnknownError.
 
         It waits a few seconds for the release of locks and ephemeral keys, as client.Client.close() does.
-        If the task is cancelled meanwhile, closing continues without it, in the same order.
+        If the task is cancelled meanwhile, closing continues in the background, in the same order.
         """
         await run_in_greenlet(self._wrapped.close)
 
@@ -236,7 +236,7 @@ class Client(RecipeFactories):
         try:
             await self.close()
         except CancelledError:
-            # What follows the `with` may end the event loop, and with it a leader's work that is cleaning up.
+            # The code after the `with` may stop the event loop while a leader's work function is still cleaning up.
             await wait_despite_cancellation(self._wrapped.close)
             raise
 
@@ -249,7 +249,7 @@ class _Connecting:
         self._client: Client | None = None
 
     def __getattr__(self, name: str) -> NoReturn:
-        """Say that this is no client yet, if a program uses it as one."""
+        """Raise a helpful error if a program uses this object as a client without awaiting it."""
         if hasattr(Client, name):
             advice = "use `await connect(…)` or `async with connect(…) as client`"
             raise NotAwaitedError(f"connect() has no {name!r} before you await it: {advice}")
@@ -263,7 +263,7 @@ class _Connecting:
         return Client(await in_thread(self._connect, methodcaller("close")))
 
     async def __aenter__(self) -> Client:
-        """Connect. This object keeps only one client for `__aexit__`, so a second `async with` at once is refused."""
+        """Connect. This object stores only one client for `__aexit__`, so a concurrent `async with` is rejected."""
         client = await self
         if self._client is not None:
             await client.close()
@@ -331,7 +331,7 @@ def serve(name: str | None = None, **options: Unpack["NodeOptions"]) -> Node[_Co
     """
 
     def start() -> Any:
-        from redpaxos.node import serve  # Only a program with a node pays for this import, and not on its loop.
+        from redpaxos.node import serve  # Imported lazily, and off the event loop, because it is slow.
 
         return serve(name, **options)
 

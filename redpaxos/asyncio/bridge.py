@@ -1,10 +1,10 @@
-"""Let a task await a call that would put its thread to sleep.
+"""Let a task await a call that would otherwise block its thread.
 
-The call runs in a greenlet, which has a stack of its own. Where the call would sleep until another thread settles a
-reply (redpaxos/rpc/futures.py), it switches back to the task. The task awaits the reply, so the event loop goes on, and
-then switches to the call again.
+The call runs in a greenlet, which has its own stack. Where the call would block until another thread settles a reply
+(redpaxos/rpc/futures.py), it switches back to the task. The task awaits the reply, which keeps the event loop running,
+and then resumes the call.
 
-To *settle* a future is to give it its result or error.
+To *settle* a future is to set its result or error.
 """
 
 import asyncio
@@ -34,11 +34,11 @@ S = TypeVar("S")
 T = TypeVar("T")
 
 _END = object()
-"""What next() returns at the end, because StopIteration cannot pass through a coroutine."""
+"""The sentinel for an exhausted iterator, because StopIteration cannot propagate through a coroutine."""
 
 
 class _LoopWaker:
-    """Wake an event loop, once for all futures that other threads settle in the meantime."""
+    """Wakes an event loop when other threads settle futures, coalescing the wakeups."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = ref(loop)
@@ -50,7 +50,7 @@ class _LoopWaker:
         """Wake the task that waits for this future. Any thread may call this."""
         self._settled.append(waiting)
         if self._is_waking:
-            return  # The call of _settle_all() that is due will find this future too.
+            return  # The pending call of _settle_all() will handle this future too.
         loop = self._loop()
         if loop is None:
             return  # The loop is gone, and its tasks with it.
@@ -59,27 +59,27 @@ class _LoopWaker:
             loop.call_soon_threadsafe(self._settle_all)
 
     def rearm(self) -> None:
-        """Let the next future wake the loop again.
+        """Allow the next future to wake the loop again.
 
-        Each new wait calls this too, because Ctrl-C may have come before the loop ran _settle_all().
+        Each new wait also calls this, because Ctrl-C may have interrupted the loop before it ran _settle_all().
         """
         self._is_waking = False
 
     def _settle_all(self) -> None:
-        """On the loop's thread, wake the tasks of all futures that wake() has got."""
+        """Wake the tasks of all futures passed to wake(). Runs on the loop's thread."""
         self.rearm()
         while self._settled:
             settled = self._settled[0]()
             if settled is not None:
                 _settle(settled)
-            self._settled.popleft()  # Only now, so that Ctrl-C in the lines above loses no future.
+            self._settled.popleft()  # Removed last, so that Ctrl-C in the lines above loses no future.
 
 
 _wakers: WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopWaker] = WeakKeyDictionary()
 
 
 async def _settled(future: Reply[Any], timeout: float | None) -> None:
-    """Wait until another thread has settled the future, or the time is over."""
+    """Wait until another thread settles the future or the timeout expires."""
     loop = asyncio.get_running_loop()
     waker = _wakers.get(loop)
     if waker is None:
@@ -93,7 +93,7 @@ async def _settled(future: Reply[Any], timeout: float | None) -> None:
     seconds = FOREVER_SECONDS if timeout is None else min(timeout, FOREVER_SECONDS)
     timer = loop.call_later(seconds, _settle, settled)
     try:
-        if not future.outcomes:  # Only after `wake` is added, because a future settled before calls no waker.
+        if not future.outcomes:  # Checked after adding `wake`, because an already settled future calls no waker.
             await settled
     finally:
         future.wakers.pop(wake, None)
@@ -106,18 +106,18 @@ def _settle(settled: "asyncio.Future[None]") -> None:
 
 
 class _Worker(greenlet):
-    """The greenlet of one call. Each switch returns the future and timeout that the call waits for, or its result.
+    """The greenlet that runs one call. Each switch returns the future and timeout to wait for, or the call's result.
 
-    It switches back to its `parent`, so the task sets that before each switch. A task does not always run on the same
-    greenlet: an eager one begins on that of its creator.
+    It switches back to its `parent`, so the task sets `parent` before each switch. A task does not always run on the
+    same greenlet: an eager task starts on its creator's greenlet.
     """
 
     def __init__(self, function: Callable[[], object]) -> None:
         super().__init__(function)
         self.context = copy_context()
         self.context.run(YIELD_TO_LOOP.set, _yield_to_loop)
-        # A call that begins to acquire a lock puts its holding into ACQUIRING.
-        self.context.run(ACQUIRING.set, None)  # The copy may name the lock of an outer call, which started this task.
+        # A call that starts acquiring a lock stores its Holding in ACQUIRING.
+        self.context.run(ACQUIRING.set, None)  # The copy may refer to the lock of the call that started this task.
         self.gr_context = self.context
 
     def adopt(self) -> bool:
@@ -130,8 +130,8 @@ class _Worker(greenlet):
 
 
 def _yield_to_loop(future: Reply[Any], timeout: float | None) -> None:
-    """Switch back to the task. wait_for() calls this in place of sleeping."""
-    # No variable here refers to the worker or the loop, or a call that nothing awaits would never be collected.
+    """Switch back to the task. wait_for() calls this instead of blocking."""
+    # No local variable may refer to the worker or the loop, or an abandoned call would never be garbage collected.
     if isinstance(getcurrent(), _Worker):
         getcurrent().parent.switch((future, timeout))  # type: ignore[union-attr]
     else:
@@ -139,7 +139,7 @@ def _yield_to_loop(future: Reply[Any], timeout: float | None) -> None:
 
 
 async def run_in_greenlet(function: Callable[[], T]) -> T:
-    """Call a function, and let the event loop go on while it waits in futures.wait_for()."""
+    """Call a function in a greenlet, and yield to the event loop whenever it waits in futures.wait_for()."""
     worker = _Worker(function)
     try:
         found = worker.switch()
@@ -148,7 +148,7 @@ async def run_in_greenlet(function: Callable[[], T]) -> T:
                 await _settled(*found)
             except BaseException as error:  # The task is cancelled, or its coroutine is closed.
                 if not worker.adopt():
-                    raise  # The collector runs on another thread.
+                    raise  # The garbage collector is running on another thread.
                 found = worker.throw(error)  # The function gets the exception where it waits, and can clean up.
             else:
                 worker.parent = getcurrent()
@@ -163,14 +163,14 @@ async def run_in_greenlet(function: Callable[[], T]) -> T:
 
 
 async def wait_despite_cancellation(wait: Callable[[], object]) -> None:
-    """Let a cancelled task wait until a function returns, which has to limit its own time.
+    """Wait for a function to return, ignoring cancellation. The function must enforce its own timeout.
 
-    The caller raises its cancellation afterwards. One shield will not do, because anyio cancels again at each `await`.
+    The caller re-raises its cancellation afterwards. One shield is not enough, because anyio cancels at every `await`.
     """
     waiting = asyncio.create_task(run_in_greenlet(wait))
     while not waiting.done():
         with suppress(asyncio.CancelledError):
-            await asyncio.wait([waiting])  # Unlike `await waiting`, this passes no cancellation on.
+            await asyncio.wait([waiting])  # Unlike `await waiting`, this does not propagate cancellation.
     waiting.result()
 
 
@@ -184,18 +184,18 @@ class AsyncItems(AsyncGenerator[T, None]):
         changes.stop()
     """
 
-    # An `async def` with `yield` will not do: a cancellation ends it, and it then looks as if it had no more items.
+    # An async generator function would not work: cancellation finishes it, and it then appears to be exhausted.
 
     def __init__(self, begin: Callable[[], Iterator[T]]) -> None:
         self._items = _lazily(begin)
-        # The step that has begun and not ended. If this object is dropped, greenlet raises GreenletExit in the step.
+        # The step in progress. If this object is dropped, greenlet raises GreenletExit in the step.
         self._step: _Worker | None = None
         self._found: Any = None  # What the last switch to the step has returned.
         self._is_running = False
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
-        """Pass inspect.isasyncgen(), by which frameworks recognise a stream."""
+        """Satisfy inspect.isasyncgen(), which frameworks use to recognise a stream."""
         return AsyncGeneratorType
 
     async def __anext__(self) -> T:
@@ -249,7 +249,7 @@ def _lazily(begin: Callable[[], Iterator[T]]) -> Iterator[T]:
 
 
 class AsyncWrapper(Generic[S]):
-    """The base of each class that wraps an object whose calls wait."""
+    """Base class for async wrappers around objects with blocking methods."""
 
     def __init__(self, behind: S) -> None:
         self._wrapped = behind
@@ -259,21 +259,24 @@ class AsyncWrapper(Generic[S]):
 
 
 class AsyncMethod(Generic[S, P, T]):
-    """A method of the wrapped object, to be awaited. Type checkers see this object, and programs a plain function."""
+    """Exposes a method of the wrapped object as a coroutine function.
+
+    Type checkers see this descriptor. At run time it is replaced by a plain function.
+    """
 
     def __init__(self, method: Callable[Concatenate[S, P], T]) -> None:
         name = method.__name__
 
         @wraps(method)
         async def call(wrapper: AsyncWrapper[S], *args: P.args, **kwargs: P.kwargs) -> T:
-            # By its name, because the wrapped object may be of a subclass.
+            # Look the method up by name, because the wrapped object may be an instance of a subclass.
             method: Callable[P, T] = getattr(wrapper._wrapped, name)  # noqa: SLF001 - its own descriptor.
             return await run_in_greenlet(partial(method, *args, **kwargs))
 
         self._call = call
 
     def __set_name__(self, owner: type, name: str) -> None:
-        """Put the function into the class, because a mock with `autospec` binds `self` only for a function."""
+        """Replace this descriptor with the function, because a mock with `autospec` binds `self` only for functions."""
         setattr(owner, name, self._call)
 
     def __get__(
@@ -285,16 +288,16 @@ class AsyncMethod(Generic[S, P, T]):
 
 
 class AsyncProxy(AsyncWrapper[S]):
-    """Has every public method of the wrapped object, to be awaited.
+    """Exposes every public method of the wrapped object as a coroutine function.
 
-    Python cannot say "this class, but awaited", so type checkers see a method's types only in the second form::
+    Python's type system cannot express this, so type checkers see a method's types only in the second form::
 
         await account.deposit(100)
         await account[Account.deposit](100)
     """
 
     def __getattr__(self, name: str) -> Callable[..., Coroutine[Any, Any, Any]]:
-        if name.startswith("_"):  # Only public methods are passed on.
+        if name.startswith("_"):  # Only public methods are forwarded.
             raise AttributeError(name)
         method = getattr(self._wrapped, name)
         return lambda *args, **kwargs: run_in_greenlet(partial(method, *args, **kwargs))
@@ -304,7 +307,7 @@ class AsyncProxy(AsyncWrapper[S]):
 
 
 class AsyncIteration(Generic[S, P, T]):
-    """A generator method of the wrapped object, for `async for`."""
+    """Exposes a generator method of the wrapped object as an async iterator."""
 
     def __init__(self, method: Callable[Concatenate[S, P], Iterator[T]]) -> None:
         name = method.__name__
@@ -317,36 +320,36 @@ class AsyncIteration(Generic[S, P, T]):
         self._iterate = iterate
 
     def __set_name__(self, owner: type, name: str) -> None:
-        """Put the function into the class, as AsyncMethod does."""
+        """Replace this descriptor with the function, as AsyncMethod does."""
         setattr(owner, name, self._iterate)
 
     def __get__(self, wrapper: AsyncWrapper[S], kind: type[AsyncWrapper[S]]) -> Callable[P, AsyncItems[T]]:
-        """Tell type checkers what the bound method takes and yields."""
+        """Declare the bound method's signature for type checkers."""
         return MethodType(self._iterate, wrapper)
 
 
 async def in_thread(function: Callable[[], T], discard: Callable[[T], object] = lambda _: None) -> T:
-    """Call a function that blocks on a thread of its own, and return its result.
+    """Call a blocking function on a new thread, and return its result.
 
-    If the task is cancelled meanwhile, `discard` gets the result, which by default is just dropped.
+    If the task is cancelled meanwhile, the result is passed to `discard`, which by default drops it.
 
-    The pool of asyncio.to_thread() will not do, because it refuses work once the main thread has returned.
+    asyncio.to_thread() is unsuitable, because its pool refuses work once the main thread has returned.
     """
     reply: Reply[T] = Reply()
 
     def call() -> None:
         try:
             result = function()
-            if not reply.finish(result):  # Only the first finish() counts, so the task was cancelled before.
+            if not reply.finish(result):  # Only the first finish() counts, so the task was already cancelled.
                 discard(result)
-        except BaseException as error:  # The task raises it. Without an outcome the task would wait for ever.
+        except BaseException as error:  # The task re-raises it, and would otherwise wait forever.
             reply.finish(error=error)
 
     start_thread("redpaxos-blocking", call)
     try:
         await _settled(reply, None)
     except BaseException as error:  # The task is cancelled, or its coroutine is closed.
-        if not reply.finish(error=error):  # The function has ended just before the cancellation.
+        if not reply.finish(error=error):  # The function finished just before the cancellation.
             _, its_error = reply.outcomes[0]
             if its_error is None:
                 # `discard` may block too, so it must not run on the event loop.

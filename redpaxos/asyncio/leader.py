@@ -1,6 +1,6 @@
-"""Let one of many processes run a coroutine, and another one when that process fails.
+"""Leader election for asyncio: one of many processes runs a coroutine, and another takes over if it fails.
 
-This wraps the leader for threads, whose campaign runs in a greenlet (bridge.py).
+This wraps the synchronous leader, whose campaign runs in a greenlet (bridge.py).
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from redpaxos.rpc.futures import Reply, wait_for
 
 
 class Term(Struct, frozen=True):
-    """One period of leadership, as in `redpaxos.locks.Term`. When `stop` is set, the task of the work is cancelled.
+    """One period of leadership, as in `redpaxos.locks.Term`. When `stop` is set, the work's task is cancelled.
 
     So the work need not check it::
 
@@ -67,25 +67,25 @@ class Leader(AsyncWrapper[locks.Leader]):
         # The work of each term runs in a copy of this context, and so sees the caller's context variables.
         self._context = copy_context()
         super().__init__(locks.Leader(store, name, self._run_work, holder))
-        self._abandon = partial(self._wrapped.stop, timeout=0)  # Is called if the `async with` fails to begin.
+        self._abandon = partial(self._wrapped.stop, timeout=0)  # Called if entering the `async with` fails.
         try:
             campaign = self._loop.create_task(self._run(), name=f"redpaxos-lead-{name}")
             # A task that is cancelled before its first step runs no line of _run().
             campaign.add_done_callback(lambda _: self._wrapped._end())  # noqa: SLF001 - the leader that this wraps.
-            # Only the loop keeps the task. So once the loop is closed, the task is collected and withdraws.
+            # Only the loop references the task, so once the loop is closed, the task is collected and withdraws.
             self._campaign = ref(campaign)
         except BaseException:
-            self._abandon()  # The caller gets no object to stop it with.
+            self._abandon()  # The caller will have no object on which to call stop().
             raise
 
     @property
     def name(self) -> str:
-        """Return the name for which this campaigns."""
+        """Return the name of the election."""
         return self._wrapped.name
 
     @property
     def is_leading(self) -> bool:
-        """Return whether the work runs in this process, and was not told to stop."""
+        """Return whether the work is running in this process and has not been asked to stop."""
         return self._wrapped.is_leading
 
     __aenter__ = aenter_held
@@ -100,7 +100,7 @@ class Leader(AsyncWrapper[locks.Leader]):
         try:
             await self.stop()
         except asyncio.CancelledError:
-            # What follows the `with` may close what the work needs, so the work gets as much time as after a loss.
+            # The code after the `with` may close resources that the work needs, so allow the usual grace period.
             grace_seconds = self._wrapped._grace_seconds  # noqa: SLF001 - the leader that this wraps.
             await wait_despite_cancellation(partial(self._wrapped.stop, grace_seconds))
             self._cancel_campaign()
@@ -108,8 +108,8 @@ class Leader(AsyncWrapper[locks.Leader]):
         self._cancel_campaign()
 
     def _cancel_campaign(self) -> None:
-        """End the campaign's task, which resigns only when the work has ended."""
-        # If the cluster is away, the campaign's task is still waiting for an answer, and must not outlast the `with`.
+        """Cancel the campaign's task, which resigns only after the work has finished."""
+        # If the cluster is unreachable, the task is still waiting for a response, and must not outlive the `with`.
         campaign = self._campaign()
         if campaign is not None:
             campaign.cancel()
@@ -119,12 +119,12 @@ class Leader(AsyncWrapper[locks.Leader]):
         try:
             await run_in_greenlet(self._wrapped.run)
         finally:
-            # If another thread ends this task, the greenlet cannot run to its end. So end the campaign here too.
+            # If another thread finalizes this task, the greenlet cannot finish, so end the campaign here too.
             self._wrapped._end()  # noqa: SLF001 - the leader that this wraps.
 
     async def _await_work(self, term: locks.Term) -> None:
-        """Await the user's work for one term. SystemExit and its like become an ordinary failure of the work."""
-        # An eager task begins on the campaign's greenlet, where libraries with greenlets of their own would go astray.
+        """Await the user's work for one term. Exceptions such as SystemExit are converted to ordinary failures."""
+        # An eager task starts on the campaign's greenlet, which would confuse libraries that use their own greenlets.
         await asyncio.sleep(0)
         try:
             await self._work(Term(term.token, term.guard, Event(term.stop)))
@@ -144,7 +144,7 @@ class Leader(AsyncWrapper[locks.Leader]):
                 self._loop.call_soon_threadsafe(cancel_once)
 
         def cancel_once() -> None:
-            # Two threads may set `stop` together, and a second cancellation would end the work's cleaning up.
+            # Two threads may set `stop` concurrently, and a second cancellation would interrupt the work's cleanup.
             if cancelled.finish():  # Only the first call returns True.
                 task.cancel()
 
@@ -154,7 +154,7 @@ class Leader(AsyncWrapper[locks.Leader]):
         task.add_done_callback(lambda _: ended.finish())
         term.stop.future.wakers[cancel] = None  # Whichever thread sets `stop` calls the keys of this dict.
         if term.stop.is_set():
-            term.stop.set()  # The event was set before it had cancel(). Setting it again calls that.
+            term.stop.set()  # The event was set before cancel() was registered. Setting it again calls cancel().
         try:
             # In a greenlet, wait_for() lets the event loop run, and raises the cancellation of the campaign's task.
             wait_for(ended)

@@ -1,7 +1,7 @@
-"""Let tasks use a lock, or anything else that is built on one.
+"""Async wrappers for locks and for the recipes that are built on them.
 
-A lock knows its caller by the task and by its flows (locks/callers.py), including those of the contexts from which the
-task's was copied.
+A lock identifies its caller by the task and by the task's flows (locks/callers.py), including flows inherited from the
+contexts that the task's context was copied from.
 """
 
 import asyncio
@@ -26,11 +26,11 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _callbacks: set["asyncio.Future[None]"] = set()
-"""The callbacks that are running as tasks, to which their loops refer only weakly."""
+"""Strong references to the callbacks that are running as tasks, because event loops keep only weak ones."""
 
 
 _calling_task: ContextVar[Caller | None] = ContextVar("redpaxos.asyncio.lock.calling_task", default=None)
-"""The task that has called the lock's method whose coroutine is running, even if another task runs that coroutine."""
+"""The task that called the running lock method, even if another task is running the method's coroutine."""
 
 
 def _current_task() -> Caller:
@@ -41,38 +41,38 @@ def _current_task() -> Caller:
         task = asyncio.current_task()
     except RuntimeError:  # This thread has no event loop.
         task = None
-    # Weakly, so that a task whose loop was closed can be collected, and then releases what it holds.
+    # A weak reference, so that a task whose loop was closed can be collected and release its locks.
     return Caller(None if task is None else ref(task), current_flows())
 
 
 async def _act_for(method: Callable[..., Awaitable[T]], task: Caller, /, *args: Any, **kwargs: Any) -> T:
-    """Await a method of a lock, which meanwhile takes `task` for its caller."""
+    """Await a lock method on behalf of `task`."""
     former = _calling_task.set(task)
     try:
         return await method(*args, **kwargs)
     finally:
-        with suppress(ValueError):  # A task that is collected ends in another context.
+        with suppress(ValueError):  # A garbage-collected task finishes in a different context.
             _calling_task.reset(former)
 
 
 class _NotingCaller(partial[Any]):
-    """Passes the calling task to _act_for() at the call, because the coroutine may run in another task later.
+    """Captures the calling task for _act_for() at call time, because the coroutine may later run in another task.
 
-    As a partial, it still counts as a coroutine function.
+    It subclasses partial so that it is still recognised as a coroutine function.
     """
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
-        # Only acquire() begins a flow. A release may run in the collector, where that is not safe.
+        # Only acquire() starts a flow. A release may run in the garbage collector, where that is unsafe.
         if self.__name__ == "acquire":  # type: ignore[attr-defined]
             begin_flow()  # So the lock recognises the tasks that this task starts while it holds the lock.
         return super().__call__(_current_task(), *args, **kwargs)
 
 
 class _CallersMethod(LikeFunction, AsyncMethod[locks.Lock, P, T]):
-    """A method that acts for the task that calls it, even if `wait_for` or `shield` runs it in another one."""
+    """A method that acts on behalf of the calling task, even if `wait_for` or `shield` runs it in another task."""
 
     def __set_name__(self, owner: type, name: str) -> None:
-        """Stay in the class, because no `async def` runs at the time of its call."""
+        """Keep this descriptor in the class, because a plain `async def` runs no code at call time."""
         update_wrapper(self, self._call)
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, T]:
@@ -86,7 +86,7 @@ class _CallersMethod(LikeFunction, AsyncMethod[locks.Lock, P, T]):
 
 
 class _Tasks(Callers):
-    """Tell the callers of a lock apart by their tasks."""
+    """Identifies the callers of a lock by their tasks."""
 
     def current(self) -> Caller:
         """Return the task for which a method of the lock is running, or else the current task."""
@@ -94,7 +94,7 @@ class _Tasks(Callers):
         return _current_task() if calling_task is None else calling_task
 
     def bind(self, on_lost: Callable[[], object]) -> Callable[[], object]:
-        """Return a function by which any thread has `on_lost` called on the caller's event loop."""
+        """Return a thread-safe function that schedules `on_lost` on the caller's event loop."""
         loop = asyncio.get_running_loop()
 
         def call_soon() -> None:
@@ -121,7 +121,7 @@ async def _await_callback(result: Awaitable[object]) -> None:
 
 @contextmanager
 def _logging_failure() -> Iterator[None]:
-    """Log what `on_lost` raises. Only SystemExit goes on, and ends the event loop as in any other callback."""
+    """Log exceptions from `on_lost`. Only SystemExit propagates, and stops the event loop as in any other callback."""
     try:
         yield
     except Exception:
@@ -196,14 +196,14 @@ class Lock(AsyncWrapper[locks.Lock]):
         return Event(self._wrapped.lost)
 
     def release_nowait(self) -> None:
-        """Release the lock if this task has acquired it, without waiting for an answer.
+        """Release the lock if this task has acquired it, without waiting for a response.
 
-        This does not tell whether it was lost.
+        This does not report whether the lock was lost.
         """
         self._wrapped.release_nowait()
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
-        """Return a coroutine function that holds the lock during each call of this one."""
+        """Decorate a coroutine function so that each call holds the lock."""
         if not inspect.iscoroutinefunction(function):
             raise RejectedError(
                 f"a redpaxos.asyncio lock can only decorate an `async def`, found {reprlib.repr(function)}"
@@ -232,6 +232,6 @@ class Lock(AsyncWrapper[locks.Lock]):
 
     @ends_block
     async def __aexit__(self, *error: Any, block: Block | None = None) -> None:
-        # The lock for threads releases what the block holds. Its waiting happens in a greenlet.
+        # The synchronous lock releases the block's acquisition, and waits in a greenlet.
         end: Callable[..., None] = self._wrapped.__exit__
         await run_in_greenlet(partial(end, *error, block=block))

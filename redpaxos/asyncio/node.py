@@ -1,4 +1,4 @@
-"""Run a node beside an event loop, and let tasks start it, wait for it and stop it."""
+"""Run an embedded node alongside an event loop, with async methods to start it, wait for it and stop it."""
 
 import asyncio
 import math
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 Connecting = TypeVar("Connecting")
 
 _POLL_SECONDS = 0.05
-"""How often wait() asks whether the node has stopped."""
+"""How often wait() checks whether the node has stopped."""
 
 
 class Node(Generic[Connecting]):
@@ -69,7 +69,7 @@ class Node(Generic[Connecting]):
         restarted yet.
         """
         timeout_seconds = to_seconds(timeout_seconds)
-        # The node's own wait would block the event loop, so this only asks it, again and again.
+        # The node's own wait would block the event loop, so poll instead.
         deadline = math.inf if timeout_seconds is None else time.monotonic() + timeout_seconds
         known = self._node.last_failure
         has_ended = self._node.wait(0.0)
@@ -93,14 +93,14 @@ class Node(Generic[Connecting]):
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Self:
-        """Start the node on another thread, because starting blocks. A node that has started stays as it is."""
+        """Start the node on another thread, because starting blocks. Does nothing if the node has already started."""
         if self._started is None:
             starting = asyncio.get_running_loop().run_in_executor(None, self._serve)
             try:
                 # The shield keeps a cancellation from cancelling `starting`, whose node would then be lost.
                 self._started = await asyncio.shield(starting)
             except asyncio.CancelledError:
-                # The thread goes on, and nothing else would stop its node.
+                # The thread continues, and nothing else would stop its node.
                 starting.add_done_callback(_stop_unused)
                 raise
         return self
@@ -116,6 +116,6 @@ class Node(Generic[Connecting]):
 
 
 def _stop_unused(starting: "asyncio.Future[node.Node]") -> None:
-    """Stop a node that has started after its task was cancelled. Stopping blocks, so it gets a thread."""
+    """Stop a node that finished starting after its task was cancelled. Stopping blocks, so it runs on a thread."""
     if not starting.cancelled() and starting.exception() is None:
         threading.Thread(target=starting.result().stop, name="redpaxos-stop").start()

@@ -1,4 +1,4 @@
-"""A producer for tasks."""
+"""The asyncio version of the producer."""
 
 import asyncio
 from collections import deque
@@ -24,8 +24,8 @@ class Producer(AsyncWrapper[producer.Producer]):
 
     def __init__(self, behind: producer.Producer) -> None:
         super().__init__(behind)
-        self._turn = asyncio.Lock()  # Keeps the order of the tasks that wait for room.
-        # The synchronous futures, which end in this order, each with the future that its caller has.
+        self._turn = asyncio.Lock()  # Preserves the order of the tasks that wait for buffer space.
+        # The synchronous futures in completion order, each paired with the future returned to the caller.
         self._futures: deque[tuple[Future[Decision], asyncio.Future[Decision]]] = deque()
         self._is_waking = False  # Whether the loop was asked to call _copy_outcomes(), and has not done so yet.
 
@@ -35,16 +35,16 @@ class Producer(AsyncWrapper[producer.Producer]):
         return self._wrapped.id
 
     async def send(self, value: Any) -> asyncio.Future[Decision]:
-        """Wait for room, queue a JSON value, and return a future of its entry.
+        """Wait for buffer space, queue a JSON value, and return a future of its entry.
 
         If this call is cancelled, the value is not sent. Cancelling the future does not withdraw the value.
         """
         loop = asyncio.get_running_loop()
         async with self._turn:
             if self._is_waking:
-                # A task that always finds room would otherwise starve the loop, and finished futures would pile up.
+                # A task that never has to wait would otherwise starve the loop, and finished futures would pile up.
                 await asyncio.sleep(0)
-            # The steps of the synchronous send(). A greenlet for each value would cost more than the rest of its work.
+            # This inlines the synchronous send(), because a greenlet per value would cost more than all the other work.
             if not self._wrapped._has_room:  # noqa: SLF001 - the producer that this wraps.
                 await run_in_greenlet(self._wrapped._await_room)  # noqa: SLF001
             sent = self._wrapped._enqueue(value)  # noqa: SLF001
@@ -54,7 +54,7 @@ class Producer(AsyncWrapper[producer.Producer]):
         return future
 
     async def flush(self) -> None:
-        """Wait until all values sent so far have their outcomes, and raise the error of the first that failed."""
+        """Wait until all values sent so far are appended or have failed, and raise the first error."""
         try:
             await run_in_greenlet(self._wrapped.flush)
         finally:

@@ -19,7 +19,7 @@ __all__ = ["Barrier", "Counter", "Ids", "Party", "Queue", "QueueItem", "ReadWrit
 class SharedLock(Lock):
     """A lock that may have several holders: a semaphore, or a side of a read-write lock.
 
-    It can list them::
+    It can list its holders::
 
         claims = await cluster.read_write_lock("prices").read.holders()
         print([claim.holder for claim in claims])
@@ -52,7 +52,7 @@ class Semaphore(SharedLock):
 class ReadWriteLock(AsyncWrapper[recipes.ReadWriteLock]):
     """Two locks, `read` and `write`.
 
-    Many tasks hold the first, or one holds the second::
+    Many tasks can hold `read`, or one task can hold `write`::
 
         async with cluster.read_write_lock("prices").read:
             await quote()
@@ -81,8 +81,8 @@ class QueueItem(AsyncWrapper[recipes.QueueItem]):
 
     def __init__(self, behind: recipes.QueueItem) -> None:
         super().__init__(behind)
-        # aenter_held() calls this to give the item back, if an exception interrupts the start of an `async with`.
-        self._abandon = behind._abandon  # noqa: SLF001 - its twin.
+        # aenter_held() calls this to release the item if an exception interrupts entry into an `async with`.
+        self._abandon = behind._abandon  # noqa: SLF001 - the object that this wraps.
         self.id = behind.id
         self.value = behind.value
         self.attempt = behind.attempt
@@ -144,7 +144,7 @@ class Counter(AsyncWrapper[recipes.Counter]):
 class Ids(AsyncWrapper[recipes.Ids]):
     """A generator of unique ids: 1, 2, 3 and so on.
 
-    Each goes to one caller::
+    Each id is given to only one caller::
 
         number = await cluster.ids("invoices").next()
     """
@@ -175,7 +175,7 @@ class Barrier(AsyncWrapper[recipes.Barrier]):
 class Party(AsyncWrapper[recipes.Party]):
     """A group of live processes, which this one may join.
 
-    A member may follow the others::
+    A member can watch the membership::
 
         async with cluster.party("workers", holder="10.0.0.7:8000") as party:
             async for members in party.observe():
@@ -206,7 +206,7 @@ class Party(AsyncWrapper[recipes.Party]):
 
     async def __aenter__(self) -> Self:
         party = self._wrapped
-        await run_in_greenlet(partial(party._join, CLIENT_TIMEOUT, Block.of(self)))  # noqa: SLF001 - its twin.
+        await run_in_greenlet(partial(party._join, CLIENT_TIMEOUT, Block.of(self)))  # noqa: SLF001 - the object that this wraps.
         return self
 
     @ends_block
@@ -215,7 +215,7 @@ class Party(AsyncWrapper[recipes.Party]):
 
 
 class RecipeFactories(AsyncWrapper[client.Client]):
-    """The methods by which a client for tasks makes recipes. They have the arguments of the client for threads."""
+    """The async client's methods for creating recipes. They take the same arguments as in the synchronous client."""
 
     @checks_keywords(*LockOptions.__annotations__)
     def semaphore(

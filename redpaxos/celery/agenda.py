@@ -1,7 +1,7 @@
-"""Keep the order in which beat sends its tasks, so that no task holds up another.
+"""Order the tasks that beat sends, so that no task blocks another.
 
-Celery's own `tick()` does not: in version 5.5 it ends beat if a timetable raises an error, and waits for ever behind an
-expired task.
+Celery's own `tick()` does not ensure this: in version 5.5 it crashes beat if a timetable raises an error, and waits
+forever behind an expired task.
 """
 
 import heapq
@@ -14,17 +14,17 @@ from redpaxos.celery.failures import Failures
 from redpaxos.celery.timetables import aware
 
 _SHORTEST_SECONDS = 0.001
-"""An entry is asked again only after some time, or send_next() could ask it for ever."""
+"""The minimum delay before an entry is checked again, so that send_next() cannot loop forever."""
 _LONGEST_SECONDS = 300.0
-"""The agenda asks each timetable at least this often, because an estimate may be wrong when summer time begins."""
+"""Each timetable is checked at least this often, because its estimate may be wrong across a DST change."""
 _FAILED_SECONDS = 10.0
-"""How soon the agenda asks a timetable again that has raised an error."""
+"""The delay before checking a timetable again after it raised an error."""
 
 
 class Agenda:
-    """When to ask each entry of a schedule whether it is due.
+    """Tracks when to check each entry of a schedule.
 
-    Of the entries that are due when the agenda is made, the entry that has not been sent for the longest time is first.
+    Among the entries that are due when the agenda is created, the least recently sent comes first.
     """
 
     def __init__(
@@ -33,12 +33,12 @@ class Agenda:
         self._is_due = is_due
         self._failures = failures
         self._numbers = count()  # Names may be of any type, so the heap must not compare them.
-        self._heap: list[tuple[float, int, Any]] = []  # For each entry: when to ask it, a number, and its name.
+        self._heap: list[tuple[float, int, Any]] = []  # For each entry: when to check it, a tiebreaker, and its name.
         begin = now.timestamp()
         for name, entry in schedule.items():
             is_due_now, seconds = self._ask(entry)
             if is_due_now:
-                # The time of its last run is in the past, so it is asked at once, and the oldest comes first.
+                # Its last run time is in the past, so it is checked immediately, oldest first.
                 self._push(name, min(begin, aware(entry.last_run_at).timestamp()))
             else:
                 self._push(name, begin + seconds)
@@ -54,15 +54,15 @@ class Agenda:
                 self._push(name, begin + seconds)
                 continue
             send(entry)
-            # Beat replaces an entry that it has sent. An entry that was not sent is asked again at once, and then
-            # answers with the time of its retry.
+            # Beat replaces an entry that it has sent. An unsent entry is checked again immediately, and then returns
+            # the time of its retry.
             was_sent = schedule[name] is not entry
             self._push(name, begin + seconds if was_sent else begin)
             return 0
         return self._heap[0][0] - begin if self._heap else _LONGEST_SECONDS
 
     def _ask(self, entry: Any) -> tuple[bool, float]:
-        """Return whether the entry is due, and after how many seconds to ask again."""
+        """Return whether the entry is due, and the number of seconds until the next check."""
         # These two values stay if the timetable raises an error.
         is_due = False
         seconds = _FAILED_SECONDS
@@ -70,7 +70,7 @@ class Agenda:
             answer, delay = self._is_due(entry)
             said_due = bool(answer)
             seconds = _LONGEST_SECONDS if delay is None else float(delay)
-            is_due = said_due  # Last, so that an answer with an unusable delay sends nothing.
+            is_due = said_due  # Set last, so that a result with an invalid delay sends nothing.
         return is_due, min(_LONGEST_SECONDS, max(_SHORTEST_SECONDS, seconds))
 
     def _push(self, name: Any, timestamp: float) -> None:

@@ -2,9 +2,9 @@
 
     redpaxos lock run beat -- celery -A shop beat -S redpaxos.celery:DatabaseScheduler
 
-Beat sends as with `Scheduler`: it notes the run in the cluster while it holds the lock, and then hands the task to the
-broker. The row gets its `last_run_at` after that. Before each task, beat checks whether the tables were edited, unless
-it has just read them.
+Beat sends as with `Scheduler`: it records the run in the cluster while it holds the lock, and then hands the task to
+the broker. The row gets its `last_run_at` after that. Before each task, beat checks whether the tables were edited,
+unless it has just read them.
 
 A one-off row is *spent* once it has been sent.
 """
@@ -21,11 +21,11 @@ from redpaxos.celery.scheduler import Scheduler
 from redpaxos.rpc.futures import FOREVER_SECONDS
 
 _REREAD_SECONDS = 300.0
-"""How often beat reads the rows in any case, because `QuerySet.update()` and SQL leave no sign of an edit."""
+"""How often beat rereads the rows unconditionally, because `QuerySet.update()` and raw SQL leave no trace."""
 _REST_FACTOR = 3
-"""After reading the rows, beat ignores edits this many times as long, so it keeps most of its time for sending."""
+"""After reading the rows, beat ignores edits for this multiple of the read time, to leave time for sending."""
 _LONGEST_REST = timedelta(seconds=15)
-"""A reading that the database has held up must not make beat ignore edits for long."""
+"""Caps the time for which beat ignores edits after a slow read."""
 
 
 class DatabaseScheduler(Scheduler):
@@ -42,16 +42,16 @@ class DatabaseScheduler(Scheduler):
     unreachable, beat continues with the rows that it has read.
     """
 
-    max_interval = 5.0  # So an edit counts after five seconds at the latest.
+    max_interval = 5.0  # An edit therefore takes effect within five seconds.
     _edited_at: datetime  # The last edit of the tables before the rows were read.
-    _reread_at = 0.0  # When the rows are read again in any case, on the monotonic clock.
+    _reread_at = 0.0  # The monotonic time of the next unconditional reread.
     _rest_from: datetime  # From this time until `_rest_until`, beat ignores edits.
     _rest_until: datetime
-    _is_sent = False  # Whether the broker may have got the task of this tick.
+    _is_sent = False  # Whether the broker may have received the task of this tick.
 
     def install_default_entries(self, data: Any) -> None:
-        """Write Celery's own task into its row, as django-celery-beat does."""
-        if self.app.conf.result_expires:  # The task deletes expired results. Its times are django-celery-beat's.
+        """Write Celery's built-in task to its row, as django-celery-beat does."""
+        if self.app.conf.result_expires:  # The task deletes expired results, on django-celery-beat's schedule.
             cleanup = {
                 "task": "celery.backend_cleanup",
                 "schedule": crontab(minute="0", hour="4"),
@@ -69,7 +69,7 @@ class DatabaseScheduler(Scheduler):
         return True
 
     def apply_entry(self, entry: RowEntry, producer: Any = None) -> None:
-        """Send a task that is due, and show that in its row."""
+        """Send a due task, and record the run in its row."""
         self._is_sent = False
         super().apply_entry(entry, producer)
         # The call above has set the flag, by _note_sent() and _note_refused().
@@ -77,14 +77,14 @@ class DatabaseScheduler(Scheduler):
             return
         if entry.row.is_one_off:
             self._retire(entry)
-        # The note has the time of this sending now.
+        # The record now holds the time of this send.
         elif sent_at := self._row_notes.since(entry.row):
-            # This is not repeated, so the row's `total_run_count` falls behind while the database is unreachable.
+            # This is not retried, so the row's `total_run_count` falls behind while the database is unreachable.
             with self._tables.logging_errors():
                 self._tables.count_run(entry.row, sent_at)
 
     def _open(self, notes: Notes) -> None:
-        """Prepare the tables and the notes about their rows. The import waits until now, when Django is set up."""
+        """Prepare the tables and the row records. The import is deferred until Django is set up."""
         from redpaxos.celery import tables
 
         self._tables = tables
@@ -93,17 +93,17 @@ class DatabaseScheduler(Scheduler):
         self._edited_at = tables.last_edit()
 
     def _note_sent(self, entry: RowEntry) -> bool:
-        """Note that the row is sent now. Returns False if the lock was lost."""
+        """Record that the row is being sent. Returns False if the lock was lost."""
         self._is_sent = True
         return self._row_notes.write_sent(entry.row, self._now())
 
     def _note_refused(self, entry: RowEntry) -> None:
-        """Take back the note that the row is sent, because the broker has refused the task."""
+        """Revert the record that the row was sent, because the broker refused the task."""
         self._is_sent = False
         self._row_notes.take_back()
 
     def _follow_changes(self) -> None:
-        """Read the rows again if they may have changed, or if the clock was put right."""
+        """Reread the rows if they may have changed, or if the clock was set back."""
         if self._rest_from <= self._now() < self._rest_until:
             return  # Beat has just read the rows; see _REST_FACTOR.
         with self._tables.logging_errors():
@@ -111,18 +111,18 @@ class DatabaseScheduler(Scheduler):
             may_have_changed = edited_at != self._edited_at or time.monotonic() >= self._reread_at
             if may_have_changed or self._was_clock_ahead():
                 self._edited_at = edited_at
-                self._reread_at = 0.0  # So the next tick tries again if the database fails during this reading.
+                self._reread_at = 0.0  # Makes the next tick retry if the database fails during this read.
                 self._resume()
 
     def _resume(self) -> None:
-        """Schedule the enabled rows, each from when it was last sent, by whichever host."""
+        """Schedule each enabled row from the time at which any host last sent it."""
         begin = self._now()
-        # How far the tables had got before the rows are read. From that, the notes tell which rows are new or edited.
+        # Capture the tables' state before reading the rows, so that new and edited rows can be detected.
         reading = Reading(self._edited_at, self._tables.last_id())
         rows = self._tables.read(self.app, self._failures)
         self._reread_at = time.monotonic() + _REREAD_SECONDS
         now = self._now()
-        self._ticked_at = now  # So a clock that was put back causes only one reading.
+        self._ticked_at = now  # Ensures that setting the clock back causes only one reread.
         entries = self._row_notes.resume(rows, reading, self.app, now)
         if entries is None:
             raise SystemExit("beat is stopping: the lock was lost")
@@ -140,12 +140,12 @@ class DatabaseScheduler(Scheduler):
         self._rest_until = end + min(_REST_FACTOR * (end - begin), _LONGEST_REST)
 
     def _retire(self, entry: RowEntry) -> None:
-        """Disable a one-off row that was sent. Until that is done, its note keeps it from being sent again."""
+        """Disable a one-off row that was sent. Until then, its record prevents it from being sent again."""
         # The entry stays in the schedule, because the agenda has its name. With this `retry_at` it is never due.
         self.schedule[entry.name].retry_at = time.monotonic() + FOREVER_SECONDS
         with self._tables.logging_errors():
             if self._tables.disable_spent(entry.row, self._row_notes.since(entry.row)):
                 self._row_notes.forget(entry.row)
                 return
-        # The row was edited, or the database has failed. The next reading of the rows tries again.
+        # The row was edited, or the database failed. The next read of the rows retries.
         self._reread_at = time.monotonic() + self.max_interval

@@ -22,9 +22,9 @@ class Failures:
 
     @contextmanager
     def contain(self, name: Any, outcome: str, *, but_not: tuple[type[Exception], ...] = ()) -> Iterator[None]:
-        """Log an error of the block as `task NAME OUTCOME`, and go on after the block.
+        """Log and suppress an error in the block, as `task NAME OUTCOME`.
 
-        An error of a class in `but_not` is raised instead.
+        Errors of the classes in `but_not` are re-raised instead.
         """
         try:
             yield

@@ -1,12 +1,12 @@
-"""Keep beat's notes in the key-value store, so that beat goes on from there on the next host.
+"""Keep beat's records in the key-value store, so that beat can resume from them on another host.
 
-    beat/LOCK/TASK       when the task was last sent; for a task that was never sent, since when its time counts
-    beat/LOCK/##DIGEST   the timetables that the task has had lately
+    beat/LOCK/TASK       when the task was last sent; for a task that was never sent, when its schedule started
+    beat/LOCK/##DIGEST   the task's recent timetables
 
-Beat writes the notes only while it holds its lock. The quota does not reject them: there are at most two per task.
+Beat writes records only while it holds its lock. They are exempt from the quota: there are at most two per task.
 
 A daily task that moves to 16:00 is not due for yesterday's 16:00, nor is a task that comes back after weeks. But in a
-rolling deployment, hosts with the old and the new schedule alternate. So a timetable is only new if no host has had it
+rolling deployment, hosts with the old and the new schedule alternate. So a timetable is only new if no host has used it
 for an hour.
 """
 
@@ -25,17 +25,17 @@ from redpaxos.recipes.exemption import QuotaExemption
 from redpaxos.rpc.kv_messages import KEY_LENGTH
 
 _NOTE_COUNT = 128
-"""How many notes fit into one transaction."""
+"""The number of records that fit in one transaction."""
 _DEPLOYMENT = timedelta(hours=1)
 """How long hosts with an old and a new schedule may alternate."""
 
 _Timetables = dict[str, datetime | None]
-"""A task's timetables, by their digests: None while hosts have the timetable, or when a host without it took over."""
+"""Maps the digest of each timetable of a task to when a host without it took over, or to None while in use."""
 _decode_timetables = msgspec.json.Decoder(_Timetables).decode
 
 
 class Notes:
-    """The notes of the beats that share one lock."""
+    """The records shared by the beat processes that use one lock."""
 
     def __init__(self, store: KeyValueStore, guard: Condition, lock: str) -> None:
         self._store = store
@@ -44,11 +44,11 @@ class Notes:
         self.prefix = f"beat/{lock}/"
 
     def read(self, prefix: str) -> dict[str, bytes]:
-        """Return the notes whose keys begin with `prefix`."""
+        """Return the records whose keys begin with `prefix`."""
         return {item.key: item.value for item in self._store.items(prefix)}
 
     def write(self, notes: dict[str, bytes]) -> bool:
-        """Write these notes, and delete those that are empty. Returns False if the lock was lost."""
+        """Write these records, deleting those with empty values. Returns False if the lock was lost."""
         operations: list[Operation] = [Put(key, value) if value else Delete(key) for key, value in notes.items()]
         return all(
             self._write_together(operations[start : start + _NOTE_COUNT])
@@ -56,17 +56,17 @@ class Notes:
         )
 
     def _write_together(self, operations: list[Operation]) -> bool:
-        """Write in one transaction, and try again until the cluster answers. Returns False if the lock was lost."""
+        """Write in one transaction, retrying until the cluster responds. Returns False if the lock was lost."""
         while True:
             try:
                 return self._exemption.txn(self._store, [self._guard], operations).succeeded
             except (NotDoneError, OutcomeUnknownError):
-                # Either the cluster comes back, or `redpaxos lock run` cannot keep the lock and ends this process.
+                # Either the cluster recovers, or `redpaxos lock run` loses the lock and terminates this process.
                 continue
 
 
 class TaskNotes:
-    """The notes about the tasks of one beat. They are written only while the lock is held."""
+    """The records of the tasks in `beat_schedule`. They are written only while the lock is held."""
 
     def __init__(self, notes: Notes, failures: Failures) -> None:
         self._notes = notes
@@ -74,16 +74,16 @@ class TaskNotes:
         self._prefix = notes.prefix
 
     def write(self, name: Any, sent_at: datetime) -> bool:
-        """Note when this task was last sent. Returns False, and writes nothing, if the lock was lost."""
+        """Record when this task was last sent. Returns False, and writes nothing, if the lock was lost."""
         return self._notes.write({self._key_of(name): _text_of(sent_at)})
 
     def resume(self, schedule: dict[Any, Any], zone: tzinfo, now: datetime) -> bool:
-        """Set the time of the last run in each of Celery's entries from its note, and note what is new.
+        """Restore each Celery entry's last run time from its record, and record any changes.
 
-        An entry whose timetable raises an error is taken out of the schedule. Returns False if the lock was lost.
+        An entry whose timetable raises an error is removed from the schedule. Returns False if the lock was lost.
         """
         found = self._notes.read(self._prefix)
-        # Both by the key beat/LOCK/##DIGEST: `former` has the noted timetables, and `current` has this host's.
+        # Both are keyed by beat/LOCK/##DIGEST: `former` has the recorded timetables, and `current` has this host's.
         former = {key: _decode_timetables(value) for key, value in found.items() if self._has_timetables(key, value)}
         current: dict[str, str] = {}
         changes: dict[str, bytes] = {}
@@ -98,17 +98,20 @@ class TaskNotes:
                 is_new = _is_new(timetable, former.get(key_of_timetables), now)
                 noted = _time_in(found.get(key, b""))
                 entry.last_run_at = (noted or aware(entry.last_run_at)).astimezone(zone_of(entry, zone))
-                # A task counts as sent now if a wrong clock has noted it, or if only a new timetable makes it due.
+                # A task counts as sent now if its record is in the future, or if only a new timetable makes it due.
                 if is_ahead(name, entry.last_run_at, now) or (is_new and is_due(entry)):
                     entry.last_run_at = now.astimezone(entry.last_run_at.tzinfo)
-                # Also a task without a note gets one, so that its time does not count anew on each host.
+                # A task without a record also gets one, so that its interval does not restart on each host.
                 if entry.last_run_at != noted:
                     changes[key] = _text_of(entry.last_run_at)
                 schedule[name] = entry
         return self._notes.write(changes | _changed_timetables(former, current, now))
 
     def _key_of(self, name: Any) -> str:
-        """Return the key of a task's note. A name that is no valid text, or too long, is replaced by its digest."""
+        """Return the key of a task's record.
+
+        A name that is not valid text, or is too long, is replaced by its digest.
+        """
         key = f"{self._prefix}{name}"
         is_text = isinstance(name, str) and key.encode(errors="replace").decode() == key
         return key if is_text and len(key) <= KEY_LENGTH else f"{self._prefix}#{digest(name)}"
@@ -117,19 +120,19 @@ class TaskNotes:
         return f"{self._prefix}##{digest(name)}"
 
     def _has_timetables(self, key: str, value: bytes) -> bool:
-        """Return whether this note lists timetables. The key alone does not tell: a task's name may begin with ##."""
+        """Return whether this record lists timetables. The key is ambiguous, because a task name may begin with ##."""
         return key.startswith(f"{self._prefix}##") and value.startswith(b"{")
 
 
 def _is_new(timetable: str, former: _Timetables | None, now: datetime) -> bool:
-    """Return whether no host has had this timetable for a task lately."""
+    """Return whether no host has recently used this timetable for the task."""
     if former is None:
-        return False  # Release 1 of redpaxos notes no timetables, so the task may have had this one.
+        return False  # Release 1 of redpaxos records no timetables, so the task may have had this one.
     return timetable not in _recent(former, now)
 
 
 def _changed_timetables(former: dict[str, _Timetables], current: dict[str, str], now: datetime) -> dict[str, bytes]:
-    """Return the notes of timetables that change when a host with the `current` timetables takes over."""
+    """Return the timetable records that change when a host with the `current` timetables takes over."""
     changes = {}
     for key in former.keys() | current.keys():
         timetables = _after_takeover(former.get(key, {}), current.get(key), now)
@@ -139,7 +142,7 @@ def _changed_timetables(former: dict[str, _Timetables], current: dict[str, str],
 
 
 def _recent(timetables: _Timetables, now: datetime) -> _Timetables:
-    """Return the timetables that other hosts may still have. A time in the future is that of a wrong clock."""
+    """Return the timetables that other hosts may still use. A time in the future comes from a wrong clock."""
     return {
         timetable: gone_at
         for timetable, gone_at in timetables.items()
@@ -148,7 +151,7 @@ def _recent(timetables: _Timetables, now: datetime) -> _Timetables:
 
 
 def _after_takeover(timetables: _Timetables, current: str | None, now: datetime) -> _Timetables:
-    """Return a task's timetables after this host has taken over: all but the `current` one are gone from now on.
+    """Return a task's timetables after this host takes over, with all except `current` marked as retired.
 
     `current` is None if this host does not have the task.
     """
@@ -157,7 +160,7 @@ def _after_takeover(timetables: _Timetables, current: str | None, now: datetime)
 
 
 def _time_in(note: bytes) -> datetime | None:
-    """Return the time in a note, or None if there is none."""
+    """Return the time in a record, or None if there is none."""
     with suppress(ValueError):
         return aware(datetime.fromisoformat(note.decode()))
     return None

@@ -1,6 +1,7 @@
-"""Carry out a Celery task once, however often the broker delivers it.
+"""Execute a Celery task once, however often the broker delivers it.
 
-A *delivery* is one time that the broker hands a message to a worker. Jobs and their notes are those of redpaxos/once/.
+A *delivery* is one handover of a message from the broker to a worker. Jobs and their records are those of
+redpaxos/once/.
 """
 
 import inspect
@@ -35,11 +36,11 @@ from redpaxos.support.durations import to_seconds
 from redpaxos.support.text import printable
 
 _PAUSE_SECONDS = 1.0
-"""A delivery that goes back into its queue takes at least this long, because the broker delivers it again at once."""
+"""The minimum duration of a delivery that is requeued, because the broker redelivers it immediately."""
 _WAITING_SHARE = 0.1
 """A delivery waits for at most this share of its time limit, so that the rest is left for the work."""
 _POLL_SECONDS = 0.25
-"""How often a delivery asks Celery's backend for the result of an earlier delivery."""
+"""How often a delivery polls Celery's backend for the result of an earlier delivery."""
 
 _log = getLogger(__name__)
 
@@ -81,9 +82,9 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     once_ttl: float | timedelta = 10.0
 
     def __init__(self) -> None:
-        """Check the options, so that a worker with a wrong one does not start."""
+        """Validate the options, so that a worker with an invalid option does not start."""
         super().__init__()
-        options = type(self)  # Read from the instance, an option that is a function would become a method.
+        options = type(self)  # Read from the class, because on the instance a function would become a bound method.
         self._cluster = checked_cluster(options.once_cluster)
         self._rules = Rules(
             self.once_if_died, to_seconds(self.once_keep), to_seconds(self.once_wait), to_seconds(self.once_ttl)
@@ -98,7 +99,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Return the stored result, or run the task."""
         request = self.request
-        # If the task calls itself as a function, Celery shows that call the same request.
+        # If the task calls itself as a function, the nested call sees the same request.
         is_delivered = not request.called_directly and not request.get("is_once_running")
         work = partial(super().__call__, *args, **kwargs)
         if self._key_of is None and not is_delivered:
@@ -118,9 +119,9 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         Raises RejectedError if the return annotation shows that Celery would fail the task after its work.
         """
         classes = result_classes(self.run, self._is_fine_for_celery)
-        # Records are dataclasses, Structs, named tuples and models. `once` can store them, but Celery may not.
+        # `records` are dataclasses, Structs, named tuples and models. `once` can store them, but Celery may not.
         records = list(filter(has_fields, classes))
-        # One record that Celery can write is enough, because it may hold the others, and convert them itself.
+        # One class that Celery can serialize is enough, because it may contain the others and convert them itself.
         is_unwritable = bool(records) and not any(map(self._is_fine_for_celery, records))
         if is_unwritable and not _dumps_models(self.run):
             advice = "return a dict, or a pydantic model with the option pydantic=True"
@@ -131,33 +132,31 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         return ResultCodec(_encode, json.loads, ExactJson(classes), may_change=True)
 
     def _is_fine_for_celery(self, kind: type) -> bool:
-        """Return whether Celery can write a result of this class, or writes no results as JSON."""
+        """Return whether Celery can serialize a result of this class, or does not store results as JSON at all."""
         stores_no_results = self.ignore_result or isinstance(self.backend, DisabledBackend)
         if stores_no_results or _serializer_of(self.backend) != "json":
             return True
-        # What the JSON of kombu or Celery's backend converts, and the classes that the program has registered with
-        # kombu.
+        # The types that kombu's JSON encoder or Celery's backend converts, plus those registered with kombu.
         known = (str, int, float, list, tuple, ResultBase, Retry, *json.textual_types, *getattr(json, "_encoders", ()))
         return hasattr(kind, "__json__") or issubclass(kind, known)
 
     def _deliver(self, key: Key, work: Callable[[], Any]) -> Any:
-        """Run the job for a message of the broker, and return what Celery should store as the result.
+        """Run the job for a broker message, and return what Celery should store as the result.
 
-        Celery sees a failure only if the job itself has failed. After other errors the message goes back into its
-        queue.
+        Celery sees a failure only if the job itself failed. After any other error the message is requeued.
         """
         request = self.request
         job = None
         began = time.monotonic()
-        # Only a message that is not acknowledged yet can go back. An eager task runs in its caller, without a broker.
+        # Only an unacknowledged message can be requeued. An eager task runs in its caller, without a broker.
         can_go_back = self.acks_late and not request.is_eager
         rules = replace(self._rules, wait=self._within_time_limit(self._rules.wait)) if can_go_back else self._rules
         try:
-            # The note keeps the message's id. The sender has chosen that id, and ascii() makes any id fit into JSON.
+            # The record stores the message id. The sender chose that id, so ascii() makes it safe for JSON.
             job = Job(client_for_jobs(self._cluster), key, rules, self._codec, ascii(request.id))
             result = job.run(work)
         except Exception as error:
-            # `done` is the note of another caller that has done the job. Another message with the same key then fails
+            # `done` is the record of another caller that has done the job. Another message with the same key then fails
             # with ResultNotStoredError, as a caller of `once` does.
             done = job.done if job else None
             if done and isinstance(error, ResultNotStoredError):
@@ -172,15 +171,15 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         return result if request.is_eager else self._writable(result)
 
     def _answer_without_result(self, error: ResultNotStoredError) -> dict[str, str]:
-        """Answer a message that comes again although only its first delivery had the result.
+        """Handle a redelivered message whose result was available only to its first delivery.
 
-        The first delivery may be about to give Celery the result, so wait for that. If its worker has died, succeed in
-        its place, or the task would be pending for ever.
+        The first delivery may be about to store the result in Celery, so wait for that. If its worker has died, succeed
+        on its behalf, or the task would stay pending forever.
         """
         if self._stores_result():
             try:
                 is_pending = self._stays_pending()
-            except Exception as backend_error:  # Each backend has errors of its own.
+            except Exception as backend_error:  # Each backend raises its own error types.
                 time.sleep(_PAUSE_SECONDS)
                 raise Reject(backend_error, requeue=True) from backend_error
             # If the backend has an outcome by now, this delivery must not replace it, and is ignored below.
@@ -190,7 +189,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         raise Ignore from error
 
     def _stays_pending(self) -> bool:
-        """Wait up to `once_ttl` until Celery's backend has an outcome of this task, and return True if it gets none."""
+        """Wait up to `once_ttl` for this task's outcome in Celery's backend, and return True if none appears."""
         for _ in range(ceil(self._within_time_limit(self._rules.ttl) / _POLL_SECONDS)):
             if self.backend.get_state(self.request.id) in READY_STATES:
                 break
@@ -198,7 +197,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         return self.backend.get_state(self.request.id) not in READY_STATES
 
     def _writable(self, result: Any) -> Any:
-        """Return the result, or a stand-in if Celery would fail the task because it cannot store or send the result."""
+        """Return the result, or a placeholder if Celery would fail the task for being unable to store or send it."""
         request = self.request
         try:
             if self._stores_result() or request.chord:  # A chord collects its results in the backend in any case.
@@ -212,7 +211,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         return result
 
     def _serializer_for_sending(self, following: Any) -> Any:
-        """Return the serializer with which Celery will send a following task, which it describes as a signature."""
+        """Return the serializer that Celery will use to send a follow-up task, given its signature."""
         task = self.app.tasks.get(following["task"])
         default = getattr(task, "serializer", self.app.conf.task_serializer)
         return following.get("options", {}).get("serializer") or default
@@ -224,47 +223,47 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
 
     def _stores_result(self) -> bool:
         """Return whether Celery stores the result of this delivery."""
-        ignores_result = vars(self.request).get("ignore_result")  # The sender's choice comes before the task's.
+        ignores_result = vars(self.request).get("ignore_result")  # The sender's setting overrides the task's.
         if ignores_result is None:
             ignores_result = self.ignore_result
         return not ignores_result and not isinstance(self.backend, DisabledBackend)
 
     def _within_time_limit(self, seconds: float) -> float:
-        """Return how long this delivery may wait: these seconds, or less if it has a time limit."""
+        """Return how long this delivery may wait: `seconds`, or less if it has a time limit."""
         limits = (*(self.request.timelimit or ()), self.time_limit, self.soft_time_limit)
         return min([seconds, *(_WAITING_SHARE * float(limit) for limit in limits if limit)])
 
     def _was_done_for_this_message(self, done: Note) -> bool:
-        """Return whether an earlier delivery of this same message did the job, and not another message with its key."""
+        """Return whether the job was done by an earlier delivery of this message, rather than by another message."""
         if done.message:
             return done.message == ascii(self.request.id)
-        # Release 3 of redpaxos did not note the message. The message is the same if the key is its id, and probably
+        # Release 3 of redpaxos did not record the message. The message is the same if the key is its id, and probably
         # if it is redelivered.
         return self._key_of is None or bool((self.request.delivery_info or {}).get("redelivered"))
 
 
 def _comes_again(job: Job | None, error: Exception) -> bool:
-    """Return whether the message should go back into its queue, because the error does not tell the job's outcome."""
+    """Return whether to requeue the message, because the error leaves the job's outcome unknown."""
     if job is None or not job.has_started:
         if isinstance(error, WorkerDiedError):
             return False  # With once_if_died="raise", this error is the outcome.
         return isinstance(error, NotDoneError | OutcomeUnknownError | SoftTimeLimitExceeded)
     if job.has_finished:
         return True  # The work has succeeded, and only storing its result has failed.
-    # The work has raised an error. If another worker has taken the job over, that worker may have succeeded, so the
-    # message comes again to find out. Not so after a TaskPredicate: a Retry has sent a message of its own.
+    # The work raised an error. If another worker took the job over, it may have succeeded, so requeue the message to
+    # find out. A TaskPredicate is the exception, because a Retry has sent its own message.
     return job.was_replaced and not isinstance(error, TaskPredicate)
 
 
 def _try_to_write(value: Any, serializer: Any) -> None:
-    """Raise EncodeError if this serializer of kombu cannot write the value."""
+    """Raise EncodeError if this kombu serializer cannot encode the value."""
     registry.dumps(value, serializer)  # type: ignore[no-untyped-call]
 
 
 def _serializer_of(backend: Any) -> str:
-    """Return the serializer by which a backend stores results.
+    """Return the serializer that a backend uses for results.
 
-    A serializer that kombu does not know counts as pickle, which writes nearly anything.
+    A serializer unknown to kombu is treated as pickle, which can encode nearly anything.
     """
     # Before Celery 5.7 the backend for SQLAlchemy pickles results, whatever its setting says. It is recognised by the
     # name of its module, because importing it would need SQLAlchemy.
@@ -292,6 +291,6 @@ def _raising_retry(work: Callable[[], Any]) -> Any:
 
 
 def _encode(result: Any) -> bytes:
-    """Return the result in the JSON of Celery, which keeps dates, decimals and bytes."""
+    """Encode the result with Celery's JSON encoder, which preserves dates, decimals and bytes."""
     text: str = json.dumps(result)  # type: ignore[no-untyped-call]
     return text.encode()

@@ -1,9 +1,9 @@
-"""Remember when the rows of django-celery-beat were last sent, so that beat goes on from there on the next host.
+"""Record when each django-celery-beat row was last sent, so that beat can resume on another host.
 
-    beat/LOCK/#row/ID   the note of the row with this primary key, as JSON
-    beat/LOCK/#tables   how far the tables had got when a beat last read them, as JSON
+    beat/LOCK/#row/ID   the record of the row with this primary key, as JSON
+    beat/LOCK/#tables   the state of the tables when beat last read them, as JSON
 
-The notes decide, not the tables: no database can refuse the write of a host that has lost the lock.
+The records are authoritative, not the tables, because a database cannot reject writes from a host that lost the lock.
 """
 
 from datetime import datetime, timedelta, tzinfo
@@ -22,7 +22,7 @@ _SECOND = timedelta(seconds=1)
 
 
 class Row(msgspec.Struct, frozen=True):
-    """A periodic task as its table had it. All times are in UTC. A one-off row is sent once, and then disabled."""
+    """A periodic task as read from its table. All times are in UTC. A one-off row is sent once, and then disabled."""
 
     id: int
     changed_at: datetime
@@ -32,13 +32,13 @@ class Row(msgspec.Struct, frozen=True):
     starts_at: datetime | None = None
     expires_at: datetime | None = None
     task: dict[str, Any] | None = None  # The arguments of its entry. None if the row is disabled or cannot be read.
-    version: dict[str, Any] = {}  # The values of columns by which an update knows that the row is unchanged.
+    version: dict[str, Any] = {}  # The column values that an update compares to check that the row is unchanged.
 
 
 class Reading(msgspec.Struct, frozen=True):
-    """How far the tables had got just before beat read the rows.
+    """The state of the tables just before beat read the rows.
 
-    By comparing two readings, beat learns when a row was edited, and whether the row is new.
+    Beat compares two readings to determine when a row was edited, and whether it is new.
     """
 
     edited_at: datetime  # The last edit of any table.
@@ -53,7 +53,7 @@ class RowEntry(TaskEntry):
         self.row = row
 
     def is_due(self) -> Any:
-        """Return whether to send the task now, and after how many seconds to ask again."""
+        """Return whether to send the task now, and the number of seconds until the next check."""
         now = self.app.now().timestamp()
         if self.row.starts_at and now < self.row.starts_at.timestamp():
             return schedstate(is_due=False, next=self.row.starts_at.timestamp() - now)
@@ -63,16 +63,16 @@ class RowEntry(TaskEntry):
 
 
 class _Note(msgspec.Struct, frozen=True):
-    """What beat knows of a row."""
+    """Beat's stored record of one row."""
 
     timetable: str  # A digest; empty while the row is disabled.
     # When the row was last sent, or got its timetable. None for an interval that waits for its start.
     since: datetime | None
-    is_spent: bool = False  # Whether the row is one-off and was sent, so that beat has only to disable it.
+    is_spent: bool = False  # Whether the row is one-off and was sent, so that beat only needs to disable it.
 
 
 class RowNotes:
-    """The notes about the rows. They are read once, since no other beat writes them while this one holds the lock."""
+    """The records of all rows. They are read only once, because only the lock holder writes them."""
 
     def __init__(self, notes: Notes, failures: Failures) -> None:
         self._notes = notes
@@ -82,22 +82,22 @@ class RowNotes:
             int(key.removeprefix(self._prefix)): msgspec.json.decode(value, type=_Note)
             for key, value in notes.read(self._prefix).items()
         }
-        self._before_sending: dict[int, _Note | None] = {}  # The note that the last write_sent() has replaced.
+        self._before_sending: dict[int, _Note | None] = {}  # The record replaced by the last write_sent().
         self._key_of_reading = f"{notes.prefix}#tables"
-        noted_reading = notes.read(self._key_of_reading).get(self._key_of_reading, b"null")  # Release 3 notes none.
+        noted_reading = notes.read(self._key_of_reading).get(self._key_of_reading, b"null")  # Release 3 records none.
         self._reading = msgspec.json.decode(noted_reading, type=Reading | None)
 
     def resume(self, rows: list[Row], reading: Reading, app: Any, now: datetime) -> dict[str, RowEntry] | None:
-        """Return the entries of the enabled rows, whose times count from their notes, and note what has changed.
+        """Return the entries of the enabled rows, scheduled from their records, and record any changes.
 
         Returns None if the lock was lost.
         """
-        notes: dict[int, _Note | None] = dict.fromkeys(self._known)  # A note that stays None is deleted.
+        notes: dict[int, _Note | None] = dict.fromkeys(self._known)  # A record that stays None is deleted.
         entries = {}
         for row in rows:
             known = self._known.get(row.id)
-            # This note stays if the row is disabled or cannot be scheduled, and keeps the row's time. A one-off row
-            # needs no such note, because it is sent again once it is enabled, and there may be many such rows.
+            # This record preserves the row's time if the row is disabled or cannot be scheduled. One-off rows need
+            # none, because they are sent again once enabled, and there may be many of them.
             if not row.is_one_off:
                 notes[row.id] = _Note(timetable="", since=known.since if known else row.last_run_at)
             if row.task:
@@ -105,32 +105,32 @@ class RowNotes:
                     row.task["name"], "is skipped, because its next run time cannot be computed"
                 ):
                     entry = RowEntry(app=app, row=row, **row.task)
-                    # An edit without a sign, or with a time in the future, counts as made now.
+                    # An edit with no timestamp, or with one in the future, counts as made now.
                     edited_at = min(now, self._edit_of(row, reading) or now)
                     notes[row.id] = self._resume(entry, app.timezone, now, edited_at)
                     entries[entry.name] = entry
-        # The reading is written last, so that a beat that dies here leaves the next one the same view of the edits.
+        # Write the reading last, so that if beat dies here, its successor sees the same edits.
         changes = {} if reading == self._reading else {self._key_of_reading: msgspec.json.encode(reading)}
         self._reading = reading
         is_written = self._write(notes) and self._notes.write(changes)
         return entries if is_written else None
 
     def write_sent(self, row: Row, now: datetime) -> bool:
-        """Note that the row is sent. Returns False, and writes nothing, if the lock was lost."""
+        """Record that the row is sent. Returns False, and writes nothing, if the lock was lost."""
         known = self._known[row.id]
         self._before_sending = {row.id: known}
         return self._write({row.id: _Note(known.timetable, since=now, is_spent=row.is_one_off)})
 
     def take_back(self) -> None:
-        """Restore the note that the last write_sent() has replaced, because the broker has refused the task."""
+        """Restore the record replaced by the last write_sent(), because the broker refused the task."""
         self._write(self._before_sending)
 
     def forget(self, row: Row) -> None:
-        """Delete the note of a one-off row that is disabled now."""
+        """Delete the record of a one-off row that is now disabled."""
         self._write({row.id: None})
 
     def since(self, row: Row) -> datetime | None:
-        """Return since when the time of an enabled row counts."""
+        """Return the time from which an enabled row's next run is computed."""
         return self._known[row.id].since
 
     def is_spent(self, row: Row) -> bool:
@@ -138,7 +138,7 @@ class RowNotes:
         return self._known[row.id].is_spent
 
     def _edit_of(self, row: Row, reading: Reading) -> datetime | None:
-        """Return the latest time at which a changed row may have been edited, or None if no edit has left a sign."""
+        """Return the latest time at which a changed row may have been edited, or None if no edit was recorded."""
         former = self._reading
         if former and row.changed_at > former.edited_at:
             return row.changed_at  # The row itself was saved since the last reading.
@@ -148,24 +148,24 @@ class RowNotes:
         return max(reading.edited_at, row.changed_at)
 
     def _is_enabled_again(self, row: Row) -> bool:
-        """Return whether an enabled row was a disabled one-off row before."""
+        """Return whether the row is a one-off row that was disabled and has been re-enabled."""
         known = self._known.get(row.id)
         if known is None:
-            # Of the rows that existed at the last reading, only the disabled one-off rows have no note.
+            # Of the rows that existed at the last reading, only the disabled one-off rows have no record.
             return self._reading is not None and row.id <= self._reading.last_id
-        # A beat may have disabled the row, and died before it deleted the note. Disabling leaves these two values.
+        # A beat may have disabled the row, and died before it deleted the record. Disabling leaves these two values.
         was_disabled_by_beat = not row.has_run and row.last_run_at == known.since
         return known.is_spent and was_disabled_by_beat
 
     def _resume(self, entry: RowEntry, zone: tzinfo, now: datetime, edited_at: datetime) -> _Note:
-        """Set the entry's time of the last run, and return the row's new note.
+        """Set the entry's last run time, and return the row's new record.
 
-        If the row has changed since its last note, the edit was at `edited_at`.
+        If the row has changed since its last record, `edited_at` is the time of the edit.
         """
         row = entry.row
         is_enabled_again = self._is_enabled_again(row)
         known = None if is_enabled_again else self._known.get(row.id)
-        # Another start, or a change between one-off and repeated, counts as a new timetable too.
+        # A different start time, or a switch between one-off and recurring, also counts as a new timetable.
         timetable = digest((timetable_of(entry, zone), row.starts_at and row.starts_at.timestamp(), row.is_one_off))
         has_new_timetable = known is not None and known.timetable != timetable
         since = _counts_since(entry, known, now)
@@ -174,14 +174,14 @@ class RowNotes:
             # A row that was edited or enabled is not due for the times before the edit.
             since = edited_at if since is None else max(since, edited_at)
             _count_from(entry, since, zone)
-        # Without a note, the row's own count of runs tells whether it was sent. With one, a new timetable lets a
-        # one-off row be sent again.
+        # Without a record, the row's run count shows whether it was sent. With a record, a new timetable allows a
+        # one-off row to be sent again.
         if known is None:
             return _Note(timetable, since, is_spent=row.is_one_off and row.has_run)
         return _Note(timetable, since, is_spent=known.is_spent and not has_new_timetable)
 
     def _write(self, notes: dict[int, _Note | None]) -> bool:
-        """Store the notes that have changed, and delete those that are None. Returns False if the lock was lost."""
+        """Store the changed records, and delete those that are None. Returns False if the lock was lost."""
         changes = {row_id: note for row_id, note in notes.items() if note != self._known.get(row_id)}
         encoded = {
             f"{self._prefix}{row_id}": msgspec.json.encode(note) if note else b"" for row_id, note in changes.items()
@@ -210,12 +210,12 @@ def _counts_since(entry: RowEntry, known: _Note | None, now: datetime) -> dateti
     if not times and is_interval_with_start:
         return None
     since = max(times, default=row.changed_at)
-    # A time in the future comes from a wrong clock, and must not hold the row up.
+    # A time in the future comes from a wrong clock, and must not delay the row.
     return now if is_ahead(entry.name, since, now) else since
 
 
 def _count_from(entry: RowEntry, since: datetime | None, zone: tzinfo) -> None:
-    """Set the entry's time of the last run to `since`, from which Celery computes the next run.
+    """Set the entry's last run time to `since`, from which Celery computes the next run.
 
     A row that has not been sent since its start gets a time just before the start. So an interval is first due at the
     row's start, and a crontab at its first time from then on.

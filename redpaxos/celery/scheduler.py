@@ -2,14 +2,14 @@
 
     redpaxos lock run beat -- celery -A shop beat -S redpaxos.celery:Scheduler
 
-The key-value store has when each task was last sent, and the next host goes on from there (see `notes`). Beat notes
-this before it sends the task, and only while the lock is held. So no run is sent twice, even by a host that was frozen
-or suspended.
+The key-value store records when each task was last sent, and the next host resumes from there (see `notes`). Beat
+writes the record before it sends the task, and only while it holds the lock. No run is therefore sent twice, even by a
+host that was frozen or suspended.
 
-- While the broker is away or refuses a task, which was then certainly not sent, beat tries again.
-- If the connection to the broker breaks while a task is on its way, or beat dies after the note, beat cannot know
-  whether the task was sent. It is then not sent again before it is next due.
-- A beat that is told to end first sends the task that it has noted.
+- If the broker is unreachable or refuses a task, the task was definitely not sent, and beat retries.
+- If the broker connection breaks while a task is in flight, or beat dies after writing the record, beat cannot know
+  whether the task was sent. The task is then not sent again until it is next due.
+- When asked to shut down, beat first sends the task that it has recorded.
 """
 
 import os
@@ -47,7 +47,7 @@ import_module("redpaxos.transport.redis.threaded")
 # `redpaxos lock run` sets these for its command.
 _VARIABLES = ("REDPAXOS_LOCK", "REDPAXOS_LOCK_TOKEN", "REDPAXOS_CLUSTER", "REDPAXOS_REDIS")
 _RETRY_SECONDS = 10.0
-"""How long a task waits after the broker was away, or has refused the task."""
+"""The retry delay after the broker was unreachable or refused the task."""
 _WATCHDOG_SECONDS = 1.0
 """If `redpaxos lock run` has a watchdog, beat touches the watchdog's file at least this often."""
 
@@ -59,11 +59,11 @@ class TaskEntry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
     def __init__(self, *arguments: Any, retry_at: float = 0.0, **named: Any) -> None:
         super().__init__(*arguments, **named)
         self.options: dict[str, Any] = {**self.options, "retry": False}
-        # The task is not due before this time of the monotonic clock, as after the broker has refused the task.
+        # The task is not due before this monotonic time, for example after the broker refused it.
         self.retry_at = retry_at
 
     def is_due(self) -> Any:
-        """Return whether to send the task now, and after how many seconds to ask again."""
+        """Return whether to send the task now, and the number of seconds until the next check."""
         seconds_left = self.retry_at - time.monotonic()
         return schedstate(is_due=False, next=seconds_left) if seconds_left > 0 else super().is_due()
 
@@ -83,11 +83,11 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
 
     Entry = TaskEntry
     _cluster: Client | None = None  # None until it is connected. Celery may close the scheduler before.
-    # When to ask each task next whether it is due. None if the next tick, a turn of beat's loop, has to plan again.
+    # When to check each task next. None if the next tick has to rebuild the agenda.
     _agenda: Agenda | None = None
-    _ticked_at: datetime  # When the last tick began, by which beat notices that the clock was put back.
+    _ticked_at: datetime  # When the last tick began. Used to detect that the clock was set back.
     _reaches_broker = True  # Whether the last attempt to connect to the broker has worked.
-    _is_published = False  # Whether the broker has taken the task that was sent last.
+    _is_published = False  # Whether the broker accepted the most recently sent task.
 
     @wraps(Beat.__init__)  # type: ignore[misc]
     def __init__(self, *arguments: Any, **options: Any) -> None:
@@ -137,7 +137,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         seconds_to_next = self._agenda.send_next(self.schedule, self._ticked_at, self._send)
         pause: float = min(seconds_to_next, self.max_interval)
         if pause > 0:
-            # The broker may be gone when the next task is due, and only a new connection tells.
+            # The broker may be down when the next task is due, and only a new connection detects that.
             self.connection.release()
         return min(pause, _WATCHDOG_SECONDS) if watchdog_file else pause
 
@@ -152,7 +152,8 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
             try:
                 result = super().apply_async(entry, producer=producer, advance=advance, **options)
             except SchedulingError as error:
-                # Celery may also fail after the broker has taken the task, while it publishes an event about the task.
+                # Celery may also fail after the broker has accepted the task, while it publishes an event about the
+                # task.
                 if self._is_published or not self._was_refused(error):
                     raise
                 self._note_refused(entry)
@@ -160,18 +161,18 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         return result
 
     def _new_agenda(self) -> Agenda:
-        """Plan when to ask each entry, and keep a copy of the schedule, by which tick() notices a change."""
+        """Build a new agenda, and keep a copy of the schedule so that tick() can detect changes."""
         self.old_schedulers = dict(self.schedule)
         return Agenda(self.schedule, self.is_due, self._now(), self._failures)
 
     def _send(self, entry: TaskEntry) -> None:
-        """Send a task that is due, and let no signal end beat meanwhile."""
+        """Send a due task, deferring termination signals until it is sent."""
         with _ending_afterwards():
             self.reserve(entry)  # Celery replaces the entry by one for the next run.
             self.apply_entry(entry, producer=self.producer)
 
     def _reach_broker(self, entry: TaskEntry) -> None:
-        """Connect to the broker before the task is noted as sent. If that fails, plan a retry and raise."""
+        """Connect to the broker before recording the task as sent. On failure, schedule a retry and raise."""
         self._reaches_broker = False
         try:
             self.connection.ensure_connection(max_retries=1, interval_start=0)
@@ -180,50 +181,50 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         self._reaches_broker = True
 
     def _note_published(self, **details: Any) -> None:
-        """Note that the broker has taken a task. Celery calls this for its signal `after_task_publish`."""
+        """Record that the broker accepted a task. This handles Celery's `after_task_publish` signal."""
         self._is_published = True
 
     def _open(self, notes: Notes) -> None:
-        """Prepare the notes of this kind of scheduler, once beat is connected to the cluster."""
+        """Set up this scheduler's records once beat is connected to the cluster."""
         self._task_notes = TaskNotes(notes, self._failures)
 
     def _note_sent(self, entry: Any) -> bool:
-        """Note that the task is sent now. Returns False if the lock was lost."""
+        """Record that the task is being sent. Returns False if the lock was lost."""
         return self._task_notes.write(entry.name, self.app.now())
 
     def _note_refused(self, entry: Any) -> None:
-        """Take back the note that the task is sent, because the broker has refused the task."""
-        self._task_notes.write(entry.name, entry.last_run_at)  # This entry still has the time of the run before.
+        """Revert the record that the task was sent, because the broker refused the task."""
+        self._task_notes.write(entry.name, entry.last_run_at)  # This entry still has the previous run time.
 
     def _follow_changes(self) -> None:
-        """Read the notes again if the clock was put back. Each tick begins with this."""
+        """Reread the records if the clock was set back. Called at the start of each tick."""
         if self._was_clock_ahead():
             self._resume()
 
     def _was_clock_ahead(self) -> bool:
-        """Return whether the clock was put back. Celery would wait until it shows the former time again."""
+        """Return whether the clock was set back. Celery would wait for the clock to catch up."""
         return self._now() < self._ticked_at - CLOCK_ERROR
 
     def _resume(self) -> None:
-        """Let the time of each task count from when it was last sent, by whichever host."""
+        """Schedule each task from the time at which any host last sent it."""
         self._ticked_at = self._now()
         if not self._task_notes.resume(self.schedule, self.app.timezone, self._ticked_at):
             raise SystemExit("beat cannot start: the lock was lost")
         self._agenda = None
 
     def _retry_later(self, entry: TaskEntry, error: Exception) -> SchedulingError:
-        """Let a task that the broker has certainly not got be due again after a pause. Returns the error to log."""
+        """Schedule a retry for a task that the broker definitely did not receive. Returns the error to log."""
         entry.retry_at = time.monotonic() + _RETRY_SECONDS
         # _send() has replaced the entry by one for the next run. Putting it back keeps this run due.
         self.schedule[entry.name] = entry
         return SchedulingError(f"it was not sent, and will be retried in {_RETRY_SECONDS:.0f} s: {error}")
 
     def _was_refused(self, error: BaseException | None) -> bool:
-        """Return whether the broker has certainly not got the task: it was not there, or has answered with an error."""
+        """Return whether the broker definitely did not get the task: it was unreachable, or returned an error."""
         connection = self.connection
         while error is not None:  # Celery and kombu wrap the broker's error in errors of their own.
-            # A channel error is the broker's answer. Some transports count an error as both kinds, and a connection
-            # that broke may have delivered the task.
+            # A channel error is a response from the broker. Some transports count an error as both kinds, and a
+            # connection that broke may have delivered the task.
             is_of_connection = isinstance(error, connection.connection_errors)
             is_answer = isinstance(error, connection.channel_errors) and not is_of_connection
             if is_answer or isinstance(error, ConnectionRefusedError):
@@ -232,7 +233,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         return False
 
     def _now(self) -> datetime:
-        """Return the time in UTC, since Python compares two times of one zone without regard to its summer time."""
+        """Return the current time in UTC, because Python ignores DST when it compares two times in the same zone."""
         now: datetime = self.app.now()
         return now.astimezone(UTC)
 
@@ -245,10 +246,10 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
 
 @contextmanager
 def _ending_afterwards() -> Iterator[None]:
-    """Put SIGTERM and SIGINT off until the block is over.
+    """Defer SIGTERM and SIGINT until the block exits.
 
-    Celery's handler would end beat after a task is noted as sent, and before the broker has the task. A signal mask
-    would not do, because another thread would get the signal. If the block hangs, the supervisor's SIGKILL ends beat.
+    Otherwise Celery's handler could stop beat after a task is recorded as sent but before the broker has it. A signal
+    mask is not enough, because another thread would get the signal. If the block hangs, the supervisor sends SIGKILL.
     """
     received: list[int] = []
     is_main_thread = threading.current_thread() is threading.main_thread()  # No other thread may set a handler.

@@ -30,9 +30,9 @@ from redpaxos.celery.row_notes import Row
 from redpaxos.celery.timetables import aware, one_line
 
 _NEVER = datetime(1970, 1, 1, tzinfo=UTC)
-"""Stands for a time of an edit that is missing. It is earlier than any real one."""
+"""The placeholder for a missing edit time. It is earlier than any real time."""
 _DATABASE_ERRORS = (InterfaceError, InternalError, OperationalError, ProgrammingError)
-"""The errors that the database has as a whole. Any other error comes from the values of a row."""
+"""Errors that affect the whole database. Any other error is caused by the values of a row."""
 _UNREADABLE = "is skipped, because its row cannot be read"
 
 _log = getLogger(__name__)
@@ -40,7 +40,7 @@ _log = getLogger(__name__)
 
 @contextmanager
 def logging_errors() -> Iterator[None]:
-    """Log an error of the database instead of raising it. The next statement connects again."""
+    """Log a database error instead of raising it. The next statement reconnects."""
     try:
         yield
     except Error as error:
@@ -60,15 +60,15 @@ def last_id() -> int:
 
 
 def add(name: str, fields: dict[str, Any], app: Any, failures: Failures) -> None:
-    """Write a task of the settings into its row. A task that no row can hold is logged."""
+    """Write a task from the settings to its row. Logs a task that cannot be stored in a row."""
     with failures.contain(name, "from the settings is skipped", but_not=_DATABASE_ERRORS):
         ModelEntry.from_entry(name, app=app, **fields)
 
 
 def read(app: Any, failures: Failures) -> list[Row]:
-    """Return all rows but the disabled one-off rows, which pile up.
+    """Return all rows except the disabled one-off rows, which accumulate.
 
-    A row that cannot be read is logged, and has no task.
+    An unreadable row is logged, and returned without a task.
     """
     models = PeriodicTask.objects.exclude(one_off=True, enabled=False)
     with_timetables = models.select_related("interval", "crontab", "solar", "clocked")
@@ -76,7 +76,7 @@ def read(app: Any, failures: Failures) -> list[Row]:
 
 
 def count_run(row: Row, sent_at: datetime) -> None:
-    """Show in the row that it was sent."""
+    """Update the row's last run time and run count."""
     PeriodicTask.objects.filter(pk=row.id).update(
         last_run_at=_for_column(sent_at), total_run_count=F("total_run_count") + 1
     )
@@ -90,15 +90,15 @@ def disable_spent(row: Row, sent_at: datetime | None) -> bool:
 
 
 def disable_expired(row: Row) -> None:
-    """Disable a row whose time is over, unless it was edited since it was read."""
+    """Disable an expired row, unless it was edited since it was read."""
     PeriodicTask.objects.filter(pk=row.id, **row.version).update(enabled=False)
 
 
 def _rows_of(models: Any, app: Any, failures: Failures) -> list[Row]:
     """Return the rows of a query, which is ordered by primary key.
 
-    One bad value, such as an unknown time zone, makes Django fail the whole query. The query is then halved again and
-    again, until the bad row is alone. That row is logged, and returned without a task.
+    One bad value, such as an unknown time zone, makes Django fail the whole query. The query is then bisected to
+    isolate the bad row. That row is logged, and returned without a task.
     """
     try:
         return [_row_of(model, app, failures) for model in models.all()]
@@ -108,7 +108,7 @@ def _rows_of(models: Any, app: Any, failures: Failures) -> list[Row]:
         found = list(models.values_list("pk", "name"))
         if len(found) == 1:
             _, name = found[0]
-            with failures.contain(name, _UNREADABLE):  # It logs the error, and goes on after the block.
+            with failures.contain(name, _UNREADABLE):  # This logs and suppresses the error.
                 raise
     if len(found) <= 1:  # `found` is empty if the bad row was deleted meanwhile.
         return [Row(id=row_id, changed_at=_NEVER) for row_id, _ in found]
@@ -119,14 +119,14 @@ def _rows_of(models: Any, app: Any, failures: Failures) -> list[Row]:
 
 
 def _row_of(model: Any, app: Any, failures: Failures) -> Row:
-    """Return the row for a PeriodicTask of Django."""
+    """Convert a Django PeriodicTask to a Row."""
     # The version is taken first, because _task_of() makes a ModelEntry, which fills in an empty `last_run_at`.
     version = {"date_changed": model.date_changed, "last_run_at": model.last_run_at}
     return Row(
         id=model.pk,
         is_one_off=model.one_off or model.clocked_id is not None,  # A clocked row has only one time.
         has_run=model.total_run_count > 0,
-        # Without USE_TZ, django-celery-beat takes these three for UTC.
+        # Without USE_TZ, django-celery-beat treats these three as UTC.
         last_run_at=model.last_run_at and aware(model.last_run_at),
         starts_at=model.start_time and aware(model.start_time),
         expires_at=model.expires and aware(model.expires),
@@ -143,7 +143,7 @@ def _task_of(model: Any, app: Any, failures: Failures) -> dict[str, Any] | None:
     """
     with failures.contain(model.name, _UNREADABLE):
         entry = ModelEntry(model, app=app)
-        # ModelEntry logs and disables a row whose arguments are no JSON.
+        # ModelEntry logs and disables a row whose arguments are not valid JSON.
         if model.enabled:
             return {name: getattr(entry, name) for name in ("name", "task", "schedule", "args", "kwargs", "options")}
     return None

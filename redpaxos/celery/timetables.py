@@ -1,4 +1,4 @@
-"""Compare and evaluate the timetables of Celery's entries alike on all hosts."""
+"""Compare and evaluate the timetables of Celery's entries consistently across hosts."""
 
 import re
 from contextlib import suppress
@@ -10,7 +10,7 @@ from typing import Any
 from redpaxos.support.text import printable
 
 CLOCK_ERROR = timedelta(minutes=1)
-"""The clocks of two hosts may differ by this much. What the faster one has sent must not be due again on the other."""
+"""The tolerated clock skew. A task sent by the host whose clock is ahead must not be due again on another host."""
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")  # A memory address in a repr differs from process to process.
 
 _log = getLogger(__name__)
@@ -28,16 +28,16 @@ def timetable_of(entry: Any, zone: tzinfo) -> str:
 def zone_of(entry: Any, zone: tzinfo) -> tzinfo:
     """Return the time zone in which Celery evaluates the entry's timetable.
 
-    Celery adds days to the time of the last run. With the offset of another zone or season the sum would be an hour
+    Celery adds days to the time of the last run. With the offset of another zone or DST period the sum would be an hour
     off.
     """
     if not entry.schedule.nowfun:
         return zone
-    return entry.default_now().tzinfo or zone  # The timetable has a clock of its own, which may be in another zone.
+    return entry.default_now().tzinfo or zone  # The timetable has its own clock, which may be in another zone.
 
 
 def is_ahead(name: Any, sent_at: datetime, now: datetime) -> bool:
-    """Return whether a task's last run is so far in the future that a wrong clock has noted it, and log that."""
+    """Return whether a task's last run is so far in the future that it must come from a wrong clock. Logs if so."""
     is_in_future = sent_at.astimezone(UTC) > now + CLOCK_ERROR
     if is_in_future:
         _log.warning(
@@ -54,15 +54,15 @@ def is_due(entry: Any) -> bool:
 
 
 def aware(time: datetime) -> datetime:
-    """Return the time with its zone, which is UTC if it has none, as in Celery."""
+    """Make a time timezone-aware, assuming UTC if it is naive, as Celery does."""
     return time if time.tzinfo else time.replace(tzinfo=UTC)
 
 
 def one_line(value: object) -> str:
-    """Return a name or an error as one line of a log. Users of Django's admin may have chosen its text."""
+    """Format a name or an error as one log line. Users of Django's admin may control its text."""
     return printable(" ".join(str(value).split()))
 
 
 def digest(value: Any) -> str:
-    """Return a short digest of what the value looks like, which is the same in every process."""
+    """Return a short digest of the value's repr, which is the same in every process."""
     return blake2b(_ADDRESS.sub("", repr(value)).encode(), digest_size=8).hexdigest()

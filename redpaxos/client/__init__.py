@@ -51,7 +51,7 @@ from redpaxos.transport.custom import IncompleteTransportError, PubSub, complete
 __all__ = ["Client"]
 
 _STATUS_SECONDS = 3.0
-"""How long forget() waits for the actors' reports, which tell whether every member is up."""
+"""How long forget() waits for the actors' status reports, which show whether every member is up."""
 
 
 class Client(Described):
@@ -95,7 +95,7 @@ class Client(Described):
 
     @property
     def name(self) -> str:
-        """Return the name by which the nodes know this client."""
+        """Return the name that identifies this client to the nodes."""
         return self._thread.name
 
     @property
@@ -130,7 +130,7 @@ class Client(Described):
         return KeyValueStore(SessionHandle(self._thread, ttl), self._query_client)
 
     # ---- keys, locks and recipes -------------------------------------------------------------------------------------
-    # The methods that make one ask the cluster nothing, and raise RejectedError for a bad argument.
+    # These factory methods send no request, and raise RejectedError for an invalid argument.
 
     @property
     def kv(self) -> KeyValueStore:
@@ -353,7 +353,7 @@ class Client(Described):
         return Producer(self._thread, self._query_client, id, if_last_revision, timeout)
 
     def _append(self, append: Append, timeout: float | timedelta) -> list[Decision]:
-        """Have an append executed, and return its entries. Raises IdUsedError if its id has other values."""
+        """Execute an append and return its entries. Raises IdUsedError if its id was used for different values."""
         entries = self._thread.run(self._thread.engine.append, append, self._thread.seconds(timeout))
         stored = [entry.value for entry in entries]
         if len(stored) != len(append.values) or not all(map(is_same_json, stored, append.values)):
@@ -365,8 +365,8 @@ class Client(Described):
     ) -> Decision:
         """Propose a JSON value for a decree, and return the value that was chosen.
 
-        A decree is a name that gets one value, once and for all. So every caller gets the same value, and `mine` says
-        whether it is this one's. Raises RejectedError, NotDoneError or OutcomeUnknownError, as propose() does.
+        A decree is a write-once name. Every caller therefore gets the same value, and `mine` says whether it is the
+        value that this caller proposed. Raises RejectedError, NotDoneError or OutcomeUnknownError, as propose() does.
         """
         request_id = checked_id(id)
         command = Command(request_id, to_json(value))
@@ -378,7 +378,7 @@ class Client(Described):
         Raises UndecidedError if the decree has no value yet, RejectedError if the name is invalid, and NotDoneError if
         there is no answer within `timeout` seconds.
         """
-        # Without a command nothing is proposed, and the id serves only to match the answer to this call.
+        # Without a command nothing is proposed, and the id only matches the response to this call.
         return self.carry_out(checked(check_decree, name), secrets.token_hex(16), command=None, timeout=timeout)
 
     @never_ends_silently
@@ -402,7 +402,7 @@ class Client(Described):
         - If `from_revision` is None, it starts at the oldest entry that is not trimmed.
 
         Raises TrimmedError if the log begins later, RejectedError if the revision is below 1, and NotDoneError if for
-        `timeout` seconds no node answers, or the one that answers lacks a revision which this client knows of.
+        `timeout` seconds no node answers, or the node that answers lacks a revision that this client has seen.
         """
         # A subclass that was written for an earlier release may have an entries() without `needs_quorum`.
         read = partial(self.entries, needs_quorum=True) if needs_quorum else self.entries
@@ -420,7 +420,7 @@ class Client(Described):
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Iterator[Entry]:
         """Yield the log as log() does, but each value as the JSON text that was proposed."""
-        # A generator of its own keeps a reference to the client, which would otherwise be closed during the reading.
+        # Being a generator keeps the client referenced, so that it is not closed during the iteration.
         seconds = self._thread.seconds(timeout)
         yield from self._log_reader.entries(
             from_revision, follow=follow, node=node, needs_quorum=needs_quorum, timeout=seconds
@@ -436,9 +436,9 @@ class Client(Described):
         needs_quorum: bool = False,
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Iterator[LoggedSlot]:
-        """Yield every slot that is still kept, from a slot on.
+        """Yield every retained slot, starting at `from_slot`.
 
-        The slots have the log, and recent operations on the key-value store and other machines. The other arguments
+        The slots contain the log, and recent operations on the key-value store and other machines. The other arguments
         and the end are as in log(). Raises RejectedError if the slot is below 0, and NotDoneError as log() does.
         """
         seconds = self._thread.seconds(timeout)
@@ -463,7 +463,7 @@ class Client(Described):
     def end_revision(
         self, *, node: str = "", needs_quorum: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT
     ) -> int:
-        """Return the revision of the next entry to come, as a quorum confirms it, or as `node` knows it.
+        """Return the revision that the next entry will get, as a quorum confirms it, or as `node` knows it.
 
         Warns and raises as log() does.
         """
@@ -497,7 +497,7 @@ class Client(Described):
         """
         yield from RollCall().ask(self._thread, node or EVERYONE, checked_seconds("timeout", timeout))
 
-    # ---- letting go --------------------------------------------------------------------------------------------------
+    # ---- deleting data -----------------------------------------------------------------------------------------------
 
     def first_revision(
         self, *, node: str = "", needs_quorum: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT
@@ -514,7 +514,7 @@ class Client(Described):
         reached that revision.
         """
         first = self._thread.run(trim_log, self._thread.engine, before, self._thread.seconds(timeout))
-        self._log_reader.trimmed_end = first  # So this client's reads see the trim even at a node that lags.
+        self._log_reader.trimmed_end = first  # Makes this client's reads see the trim even on a lagging node.
         return first
 
     def begin_log_at(self, revision: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
@@ -535,7 +535,7 @@ class Client(Described):
         A quorum answers for each page.
         """
         timeout = self._thread.seconds(timeout)
-        # A prefix has to be a valid name itself. Only the empty one, which means all decrees, is none.
+        # A prefix must itself be a valid name, except for the empty prefix, which means all decrees.
         if prefix != "":
             checked(check_decree, prefix)
         listed = list_decrees(self._thread, prefix, self.decision, timeout)
@@ -555,7 +555,7 @@ class Client(Described):
         # Names that are forgotten already are sent too, because an earlier call may not have reached every node.
         was_forgotten: dict[str, bool] = {}
         if prefix:
-            # Asks for a decree on which the acceptors differ. It uses this call's budget, not the `timeout` passed.
+            # Reads a decree on which the acceptors disagree, within this call's budget rather than the given `timeout`.
             def find(decree: str, **_: object) -> Decision:
                 return self.decision(decree, timeout=budget.left)
 
@@ -576,9 +576,9 @@ class Client(Described):
         return list(was_forgotten.values()).count(False)
 
     def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float | timedelta) -> Decision:
-        """Have a command chosen in a group, which is the log or a decree. Without a command, return what was chosen.
+        """Propose a command to a group (the log or a decree). Without a command, return the chosen value.
 
-        Callers check the arguments.
+        The caller must validate the arguments.
         """
         thread = self._thread
         entry = thread.run(thread.engine.carry_out, group, request_id, command, thread.seconds(timeout))
@@ -590,5 +590,5 @@ def _id_used(decision: Decision) -> IdUsedError:
 
 
 def thread_of(client: Client) -> ClientThread:
-    """Return the client's thread, for the parts of redpaxos that send messages of their own. It is not public."""
+    """Return the client's thread, for internal modules that send their own messages. Not public API."""
     return client._thread  # noqa: SLF001

@@ -46,7 +46,7 @@ class Target(NamedTuple):
         secret: bytes | None,
         timeout: float | timedelta | None,
     ) -> Self:
-        """Complete and check the arguments of connect(), with the options that config.read_options() returns."""
+        """Fill in and validate the arguments of connect(), using the options from config.read_options()."""
         try:
             if cluster is None and "cluster" not in options:
                 raise ConfigurationError("no cluster name is configured: set REDPAXOS_CLUSTER, or pass cluster=NAME")

@@ -1,4 +1,4 @@
-"""Run a program's callback each time that its ephemeral keys are lost."""
+"""Run a user callback each time the client's ephemeral keys are lost."""
 
 import inspect
 import reprlib
@@ -12,7 +12,7 @@ from redpaxos.support.threads import start_thread
 
 
 def check_callback(callback: Callable[[], object]) -> None:
-    """Raise RejectedError unless the callback can be called without arguments. Its first call may be months away."""
+    """Raise RejectedError unless the callback can be called without arguments. It may not run for months."""
     try:
         signature_of(callback, follow_wrapped=False).bind()
     except ValueError:
@@ -22,7 +22,7 @@ def check_callback(callback: Callable[[], object]) -> None:
 
 
 def add_callback(keys: EphemeralKeys, callback: Callable[[], object]) -> Callable[[], None]:
-    """Have the callback run on a thread of its own at each loss, and return a function that removes it."""
+    """Register a callback to run on its own thread at each loss, and return a function that removes it."""
     check_callback(callback)
     if inspect.iscoroutinefunction(callback):
         raise RejectedError("callback is a coroutine function, which only the client of redpaxos.asyncio can run")

@@ -1,7 +1,7 @@
-"""Decide what the configuration means for a connect() that names both its servers and its cluster.
+"""Decide which configured options apply when connect() is given both its servers and its cluster.
 
-Such a program may use another cluster than the configured one, even one of the same name. So it never gets the
-configured secret or login. It gets the cluster id if name and server match, since an id only restricts whom it trusts.
+Such a program may use a different cluster from the configured one, even one with the same name, so it never gets the
+configured secret or credentials. It gets the cluster id if name and server match, because an id only restricts trust.
 """
 
 import logging
@@ -15,7 +15,7 @@ from redpaxos.errors import AddressError
 from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.open import Servers
 
-# Each option of a client, and the arguments of connect() that replace it.
+# Each client option, and the arguments of connect() that override it.
 _ARGUMENTS = {
     "cluster_id": ("cluster_id",),
     "secret_file": ("secret", "secret_file"),
@@ -29,7 +29,7 @@ _log = logging.getLogger("redpaxos")
 
 
 def options_for(servers: "Servers | None", cluster: str, arguments: dict[str, Any]) -> dict[str, Any]:
-    """Return the configured options that apply to this cluster, and warn of others that may be meant for it.
+    """Return the configured options that apply to this cluster, and warn about others that may be meant for it.
 
     `servers` is None for a custom transport. `arguments` are the other arguments of connect().
     """
@@ -54,7 +54,7 @@ def options_for(servers: "Servers | None", cluster: str, arguments: dict[str, An
 
 
 def _configured() -> dict[str, Any]:
-    """Return the configured options. A bad file is no error, because it may belong to another cluster."""
+    """Return the configured options. An invalid file is not an error, because it may belong to another cluster."""
     file = os.environ.get(variable_of("config"))
     if not file:
         return read_variables()
@@ -70,10 +70,10 @@ def _configured() -> dict[str, Any]:
 
 
 def _share_a_server(given: "Servers | None", configured: "Servers") -> bool:
-    """Return whether both name one server, whatever the login and the database. Host names are not resolved."""
+    """Return whether the two have a server in common, ignoring credentials and database. Does not resolve hosts."""
     if given is None:
         return False
-    from redpaxos.transport.redis.urls import find_addresses  # A custom transport does not pay for importing redis-py.
+    from redpaxos.transport.redis.urls import find_addresses  # Lazy, so that custom transports do not import redis-py.
 
     try:
         names = {address.name for address in find_addresses(given)}
@@ -84,5 +84,5 @@ def _share_a_server(given: "Servers | None", configured: "Servers") -> bool:
 
 @lru_cache
 def _warn_once(message: str) -> None:
-    """Log a warning once, also in a program that connects for each request."""
+    """Log a warning only once, even if the program connects for each request."""
     _log.warning("%s", message)

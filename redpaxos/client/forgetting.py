@@ -1,4 +1,4 @@
-"""A client's requests that let data go: trim the log, and list and forget decrees."""
+"""Client requests that delete data: trimming the log, and listing and forgetting decrees."""
 
 import secrets
 from collections.abc import Callable, Iterator, Sequence
@@ -24,13 +24,13 @@ from redpaxos.rpc.handles import RawReport, RollCall
 from redpaxos.rpc.thread import ClientThread
 
 _ATTEMPT_SECONDS = 1.0
-"""A request without an answer is sent again after this long."""
+"""The interval at which an unanswered request is resent."""
 
 
 async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning: bool = False) -> int:
-    """Have the log begin at revision `before`, and return where the log begins.
+    """Trim the log so that it starts at revision `before`, and return its first revision.
 
-    With `is_beginning`, the log has to be empty, and jumps to that revision. A restore needs this.
+    With `is_beginning`, the log must be empty, and skips ahead to that revision. A restore needs this.
     """
     # END_SLOT is above every revision. Half of that leaves room for the entries that follow.
     if type(before) is not int or not 1 <= before < END_SLOT // 2:
@@ -38,7 +38,7 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
     loop = engine.loop
     connection = engine.connection
     deadline = loop.now + timeout
-    sent: Reply[None] = Reply()  # Done once a request that changes the log may have left.
+    sent: Reply[None] = Reply()  # Completed once a request that changes the log may have been sent.
 
     async def ask(revision: int, is_beginning: bool, on_sent: Callable[[], object] | None) -> LogStart:
         request = TrimLog(next(connection.numbers), revision, is_beginning)
@@ -48,13 +48,13 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
         raise connection.silence("no leader answered in time")
 
     await engine.leaders.require_release(TRIM_RELEASE, "trimming the log", timeout)
-    # The first question changes nothing. So a mistyped revision is rejected, even if the log is about to reach it.
+    # The first request is read-only, so a mistyped revision is rejected even if the log is about to reach it.
     start = await ask(revision=1, is_beginning=False, on_sent=None)
     if not _can_begin_at(start, before, is_beginning=is_beginning):
         raise RejectedError(f"the log cannot begin at revision {before}: its next entry will have {start.end_revision}")
     try:
         while start.first_revision < before:
-            # An answer tells where the log begins now, so ask until it shows the new beginning.
+            # Each response reports the log's first revision, so repeat until it shows the new one.
             start = await ask(before, is_beginning, sent.finish)
             await loop.sleep(min(deadline, loop.now + PAUSE_SECONDS))
     except NotDoneError as error:
@@ -66,7 +66,7 @@ async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning:
 
 
 def _can_begin_at(log: LogStart, revision: int, *, is_beginning: bool) -> bool:
-    """Return whether trim_log() can have the log begin at this revision, or an earlier call has done so."""
+    """Return whether the log can be made to start at this revision, or already does."""
     if is_beginning:
         is_done = log.first_revision == log.end_revision == revision
         return is_done or log.end_revision <= 1  # Only a log that has never had an entry can jump.
@@ -79,18 +79,18 @@ def list_decrees(
 ) -> Iterator[tuple[str, bool]]:
     """Yield each decided name in order, and whether it is forgotten. Each name may take `timeout` seconds.
 
-    A quorum of acceptors lists its votes, page by page. A vote alone is no decision, so where the acceptors differ,
-    `find(name, timeout=seconds)` asks a proposer for the decree.
+    A quorum of acceptors lists its votes, page by page. A single vote is not a decision, so where the acceptors
+    disagree, `find(name, timeout=seconds)` asks a proposer for the decree.
     """
     budget = TimeBudget(timeout)
-    # Raises RejectedError if the cluster runs as a version of redpaxos that is older than `release`.
+    # Raises RejectedError if the cluster version is older than `release`.
     thread.require_release(release, "listing decrees", timeout)
     after: str | None = ""
     while after is not None:
-        # The answer repeats the number, so a random one tells it from the answers to other questions.
+        # The response echoes the number, so a random number matches it to this request.
         request = ListDecrees(secrets.randbits(60), prefix, after)
         pages = thread.run(_pages, thread.engine.connection, request, budget.left)
-        # Beyond the end of a full page, too few acceptors have answered. So the next request begins there.
+        # Names past the end of a full page are not covered by a quorum, so the next request starts there.
         after = min((page.decrees[-1].name for page in pages if len(page.decrees) == NAME_COUNT), default=None)
         for name, votes in sorted(_votes_by_name(pages, after).items()):
             is_forgotten = any(vote.ballot == FORGOTTEN for vote in votes)
@@ -102,7 +102,7 @@ def list_decrees(
                 if not is_forgotten and not is_chosen:
                     find(name, timeout=budget.left)
             except UndecidedError:
-                continue  # The votes have chosen no value.
+                continue  # No value was chosen.
             except ForgottenError:
                 is_forgotten = True
             yield name, is_forgotten
@@ -123,7 +123,7 @@ def _votes_by_name(pages: list[DecreesPage], last_name: str | None) -> dict[str,
 def forget_decrees(
     thread: ClientThread, names: Sequence[str], reports: list[RawReport], timeout: float | TimeBudget
 ) -> None:
-    """Have every actor that sent one of the reports forget these decrees. All members have to be among them."""
+    """Make every actor that sent one of the reports forget these decrees. The reports must cover all members."""
     budget = timeout if isinstance(timeout, TimeBudget) else TimeBudget(timeout)
     present = RollCall(reports)
     thread.require_release(TRIM_RELEASE, "forgetting a decree", budget.left)
@@ -133,11 +133,11 @@ def forget_decrees(
         raise NotDoneError(
             f"all members must be up to forget a decree, or the missing ones would keep its value; missing: {missing}"
         )
-    silent: set[tuple[str, str]] = set()  # Node and kind of each actor that has not answered the present request.
-    sent: Reply[None] = Reply()  # Done once a request may have left. From then on, silence means unknown.
+    silent: set[tuple[str, str]] = set()  # Node and kind of each actor that has not answered the current request.
+    sent: Reply[None] = Reply()  # Completed once a request may have been sent. After that, a timeout is ambiguous.
 
     def is_last(node: str, answer: WireMessage) -> bool:
-        """Note an answer, and return whether every actor has answered now."""
+        """Record a response, and return whether every actor has now responded."""
         if isinstance(answer, DecreesForgotten):
             silent.discard((node, answer.kind))
         return not silent
@@ -172,12 +172,12 @@ def _shown(nodes: set[str]) -> str:
 
 
 async def _pages(connection: Connection, request: ListDecrees, timeout: float) -> list[DecreesPage]:
-    """Return the pages of a quorum of acceptors that count the same members."""
-    # The pages by the members that their sender counts, and then by sender. Each page says how many make a quorum.
+    """Return the pages from a quorum of acceptors that agree on the membership."""
+    # Pages keyed by their sender's view of the membership, and then by sender. Each page states the quorum size.
     by_members: dict[str, dict[str, DecreesPage]] = {}
 
     def is_last(node: str, page: WireMessage) -> bool:
-        """Note a page, and return whether it completes a quorum."""
+        """Record a page, and return whether it completes a quorum."""
         if not isinstance(page, DecreesPage):
             return False
         by_members.setdefault(page.members, {})[node] = page

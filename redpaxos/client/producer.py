@@ -17,8 +17,8 @@ from redpaxos.rpc.reprs import Described
 from redpaxos.rpc.thread import ClientThread
 
 ID_CHARACTERS = 100
-"""The longest id of a producer. The ids of its batches add a number."""
-# With this many values or bytes without an outcome, send() waits.
+"""The maximum length of a producer id. Batch ids append a number to it."""
+# send() blocks when this many values or bytes are pending.
 _WAITING_COUNT = 10_000
 _WAITING_BYTES = 8 * 1024 * 1024
 
@@ -35,7 +35,7 @@ class Producer(Described):
     - After a value fails, no later one is appended, and send(), flush() and close() raise that value's error.
     - Leaving a `with` closes it, even after an exception. Only KeyboardInterrupt or a cancellation does not wait: the
       batch in flight may still be appended, and the later values fail with NotDoneError.
-    - If it is left open, closing the client or ending the process waits for its values, up to the client's timeout.
+    - If it is left open, closing the client or exiting the process waits for its values, up to the client's timeout.
     """
 
     def __init__(
@@ -51,7 +51,7 @@ class Producer(Described):
         if len(self._id) > ID_CHARACTERS:
             raise RejectedError(f"a producer's id has at most {ID_CHARACTERS} characters, found {len(self._id)}")
         self._thread = thread
-        self._query_client = query_client  # The client is closed when nothing refers to this.
+        self._query_client = query_client  # The client is closed once this is unreferenced.
         seconds = thread.seconds(timeout)
         self._queue = ProducerQueue(thread.engine, self._id, checked_last_revision(if_last_revision), seconds)
         self._refusal: BaseException | None = None  # The error of a value that never reached the queue.
@@ -69,10 +69,11 @@ class Producer(Described):
     def send(self, value: Any) -> Future[Decision]:
         """Queue a JSON value, and return a future of its entry. Waits while 10,000 values or 8 MiB are queued.
 
-        The future's error is OutcomeUnknownError if the value may have been appended. After any other, it was not.
+        The future's error is OutcomeUnknownError if the value may have been appended. After any other error, it was
+        not.
         The future cannot be cancelled. Its callbacks run on the client's thread: they may send, but must not wait.
 
-        Raises RejectedError if the producer is closed, or if the value is invalid, which counts as its failure.
+        Raises RejectedError if the producer is closed, or if the value is invalid, which also fails the producer.
         """
         self._await_room()
         return self._enqueue(value)
@@ -88,16 +89,16 @@ class Producer(Described):
         future: InterruptibleFuture[Decision] = InterruptibleFuture()
         thread.posted_bytes += len(text)
         thread.post(self._queue.add, text, future, reply=future)
-        if thread.is_closed:  # The client may end without passing the value to the queue.
+        if thread.is_closed:  # The client may shut down without passing the value to the queue.
             future.add_done_callback(self._note_refusal)
         return future
 
     def flush(self) -> None:
-        """Wait until all values sent so far have their outcomes, and raise the error of the first that failed."""
+        """Wait until all values sent so far are appended or have failed, and raise the first error."""
         self._thread.check_process()
         flushed: Reply[None] = Reply()
         self._thread.post(self._queue.notify_flushed, flushed, reply=flushed)
-        with suppress(NotDoneError):  # The client has ended, and has given every value its outcome before.
+        with suppress(NotDoneError):  # The client has shut down, and has already completed every future.
             self._thread.result_of(flushed)
         self._raise_failure()
 
@@ -129,7 +130,7 @@ class Producer(Described):
 
     @property
     def _error(self) -> BaseException | None:
-        """The error of the first value that failed. The queue's values precede one that was refused."""
+        """The error of the first value that failed. Queued values precede a value that was rejected."""
         return self._queue.error or self._refusal
 
     def _note_refusal(self, future: Future[Decision]) -> None:
@@ -160,7 +161,7 @@ class Producer(Described):
             if self._has_room or not can_wait():
                 return
             self._check_open()
-            wait_for(progress, PAUSE_SECONDS)  # The inbox may hold other work, whose end is not reported.
+            wait_for(progress, PAUSE_SECONDS)  # The inbox may hold other work, whose completion is not signalled.
 
     def _abandon(self) -> None:
         self._is_closed = True
@@ -168,5 +169,5 @@ class Producer(Described):
 
 
 def _is_interruption(error: BaseException) -> bool:
-    """Return whether the exception asks to stop waiting, as Ctrl-C and a task's cancellation do."""
+    """Return whether the exception is an interruption, such as Ctrl-C or task cancellation."""
     return not isinstance(error, Exception | SystemExit | GeneratorExit)

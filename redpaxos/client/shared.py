@@ -1,12 +1,12 @@
-"""Keep the clients that the parts of a process share: `once`, the schedulers, and the locks that replace redis-py's.
+"""Cache the clients that are shared within a process by `once`, the schedulers and the drop-in redis-py locks.
 
-A client is found by all that it was made from, so a new login gets a new client. The table keeps the few clients that
-were used last. An older client is closed as soon as nothing refers to it and it holds no lock.
+The cache key covers all of a client's settings, so new credentials get a new client. The cache keeps the few most
+recently used clients. An evicted client is closed once it is unreferenced and holds no lock.
 
-A client that a program's function has made is kept for as long as that function exists. The function may have returned
-a client that the program uses elsewhere, so it is closed only when nothing refers to any part of it.
+A client created by a user's function is cached for as long as that function exists. The program may use the same client
+elsewhere, so it is closed only when no part of it is referenced.
 
-No thread takes a lock here, because a fork could inherit that lock while it is held.
+This module takes no thread locks, because a forked child could inherit one while it is held.
 """
 
 import os
@@ -42,38 +42,38 @@ _SECRET_FILES = ("secret_file", "second_secret_file")
 _OPTIONS = ("cluster", "cluster_id", "redis", "config", "timeout", *_SECRET_FILES, *CREDENTIALS_OPTIONS)
 _VARIABLES = tuple(map(variable_of, with_aliases(dict.fromkeys(_OPTIONS))))
 _KEPT_COUNT = 4
-"""So many clients are kept for one cluster, since a program may use several logins side by side."""
+"""The number of clients cached per cluster, because a program may use several credentials at the same time."""
 _UNWATCHED = object()
-"""Stands for the cluster of all functions whose end cannot be seen, so that only their last clients are kept."""
+"""The `cluster` of all functions that cannot be weakly referenced, so that only their latest clients are kept."""
 _IDLE_CHECK_SECONDS = 1.0
 
 
 @dataclass
 class _Entry:
     client: Client
-    cluster: Hashable  # The clients of one cluster supersede each other.
-    files: dict[str, Hashable] = field(default_factory=dict)  # The versions of the files that it was made from.
+    cluster: Hashable  # Clients of the same cluster evict each other.
+    files: dict[str, Hashable] = field(default_factory=dict)  # The versions of its configuration files.
     used_at: float = field(default_factory=time.monotonic)
-    watch: object = None  # The weak reference that removes the entry when the function that has connected is gone.
+    watch: object = None  # The weak reference that removes the entry when the connect function is collected.
 
 
 _table: dict[tuple[int, Hashable], _Entry] = {}
-"""The clients, by process id and by what each was made from. So a fork does not find the clients of its parent."""
+"""The cached clients, by process id and settings. A forked child therefore does not find its parent's clients."""
 
 
 def checked_cluster(cluster: Cluster) -> Cluster:
-    """Return the argument. Raises RejectedError if it cannot lead to a client."""
-    # A client is recognised by its method, so that one for asyncio, or a test's stand-in, passes too.
+    """Validate and return a `cluster` argument. Raises RejectedError if no client can be obtained from it."""
+    # Duck typing lets asyncio clients and test doubles pass too.
     if not (cluster is None or callable(cluster) or hasattr(cluster, "lock")):
         raise RejectedError(f"cluster must be a client, or a function that connects, found {type(cluster).__name__}")
     return cluster
 
 
 def client_of(cluster: Cluster) -> Client:
-    """Return the client for threads that a `cluster` argument stands for.
+    """Resolve a `cluster` argument to a synchronous client.
 
-    - For a client, that is the client itself, or the one behind a client of redpaxos.asyncio.
-    - For a function, it is the client that this process shares, which the function makes at the first call.
+    - For a client, this is the client itself, or the one that a redpaxos.asyncio client wraps.
+    - For a function, it is this process's shared client, which the function creates on first use.
     - For None, it is the shared client of the cluster that the environment names.
     """
     if cluster is None:
@@ -97,12 +97,12 @@ def client_of(cluster: Cluster) -> Client:
 
 
 def _identity_of(function: Callable[[], Client]) -> tuple[Hashable, object]:
-    """Return a key that is equal for equal functions and keeps none alive, and the object with which it ends.
+    """Return a cache key that does not keep the function alive, and the object whose lifetime limits the entry.
 
-    If that object allows no weak reference, return the function itself and None.
+    Equal functions get equal keys. If the object cannot be weakly referenced, return the function itself and None.
     """
     try:
-        if isinstance(function, MethodType):  # Each `self.connect` is a new object, so its `self` counts.
+        if isinstance(function, MethodType):  # Each `self.connect` is a new object, so identify it by its `self`.
             ref(function.__self__)
             return (id(function.__self__), function.__func__), function.__self__
         reference = ref(function)
@@ -115,14 +115,14 @@ def _identity_of(function: Callable[[], Client]) -> tuple[Hashable, object]:
 def shared_client(
     cluster: str | None = None, login: Hashable = None, server: Callable[[], Any] = lambda: None
 ) -> Client:
-    """Return this process's client of a cluster. Keep a reference to it for as long as you use any part of it.
+    """Return this process's shared client of a cluster. Keep a reference to it while you use any part of it.
 
-    It uses the Redis that the environment names, or else `server()`. The default of `server` gives None, which means
-    the Redis on localhost. `login` stands for the address and credentials of `server()`, and tells clients apart.
+    It uses the Redis that the environment names, or else `server()`. By default `server` returns None, which means the
+    Redis on localhost. `login` identifies the address and credentials of `server()`, and is part of the cache key.
     """
 
     def connect() -> _Entry:
-        """Make the client, and note the versions of its files, so that a change to one gives a new client."""
+        """Create the client, and record the versions of its files, so that a changed file leads to a new client."""
         options = read_options()
         named_files = (os.environ.get(variable_of("config")), *map(options.get, _SECRET_FILES))
         paths = [expand_home(path) for path in named_files if path]
@@ -130,7 +130,7 @@ def shared_client(
         url = None if "redis" in options else server()
         target = Target.find(options, url, cluster, secret=None, timeout=None)
         client = target.connect()
-        # Not at the exit, where the program's exit handlers may still use the client.
+        # Not at exit, when the program's exit handlers may still use the client.
         finalize(client, _close_when_idle, client.kv).atexit = False
         return _Entry(client, target.cluster, files)
 
@@ -138,7 +138,7 @@ def shared_client(
 
 
 def _find(source: Hashable, connect: Callable[[], _Entry]) -> Client:
-    """Return this process's client that was made from `source`. Connect if there is none, or its files have changed."""
+    """Return this process's cached client for `source`. Connect if there is none, or if its files have changed."""
     key = os.getpid(), source
     known = _table.get(key)
     # A changed file may have a new secret or address. A missing file, whose version is None, changes nothing.
@@ -152,14 +152,15 @@ def _find(source: Hashable, connect: Callable[[], _Entry]) -> Client:
 
 
 def _add(key: tuple[int, Hashable], made: _Entry) -> _Entry:
-    """Put a new client into the table, drop the cluster's clients that were used least lately, and return the entry."""
-    entry = _table.setdefault(key, made)  # One step, so that threads which connect together agree on one client.
+    """Cache a new client, evict the cluster's least recently used clients, and return the entry."""
+    entry = _table.setdefault(key, made)  # Atomic, so that threads that connect concurrently agree on one client.
     if entry.client is not made.client:
         made.client.close()  # Another thread was faster.
     used_at = {
         other_key: other.used_at
         for other_key, other in _table.copy().items()
-        if other.cluster == entry.cluster and other_key[0] == os.getpid()  # A fork leaves its parent's entries alone.
+        # A forked child ignores its parent's entries.
+        if other.cluster == entry.cluster and other_key[0] == os.getpid()
     }
     oldest_first = sorted(used_at, key=used_at.__getitem__)
     for superseded in oldest_first[:-_KEPT_COUNT]:
@@ -168,17 +169,17 @@ def _add(key: tuple[int, Hashable], made: _Entry) -> _Entry:
 
 
 def _off_the_loop(connect: Callable[[], _Entry]) -> _Entry:
-    """Connect. If a task of asyncio calls, connect on another thread, so that the event loop is not blocked."""
+    """Connect. If called from an asyncio task, connect on another thread to avoid blocking the event loop."""
     if YIELD_TO_LOOP.get() is None:  # Only a call that a task awaits has this variable set.
         return connect()
     reply: Reply[_Entry] = Reply()
-    context = copy_context()  # A program's function may find its settings there.
+    context = copy_context()  # The user's function may read its settings from the context.
     context.run(YIELD_TO_LOOP.set, None)  # The other thread has no event loop, and may sleep.
 
     def call() -> None:
         try:
             reply.finish(context.run(connect))
-        except BaseException as error:  # The caller raises it. Without an outcome the caller would wait for ever.
+        except BaseException as error:  # The caller re-raises it, and would otherwise wait forever.
             reply.finish(error=error)
 
     start_thread("redpaxos-blocking", call)
@@ -187,9 +188,9 @@ def _off_the_loop(connect: Callable[[], _Entry]) -> _Entry:
 
 
 def _version(path: str) -> Hashable:
-    """Return what changes when a file is written or replaced.
+    """Return a fingerprint that changes when a file is written or replaced.
 
-    A missing file gives None, and is no reason to give a client up.
+    Returns None for a missing file, which does not invalidate a client.
     """
     try:
         found = os.stat(path)
@@ -199,9 +200,9 @@ def _version(path: str) -> Hashable:
 
 
 def _close_when_idle(store: KeyValueStore) -> None:
-    """Close a client that nothing refers to any more, once it holds no lock.
+    """Close an unreferenced client once it holds no lock.
 
-    The waiting task refers to the client's `store`. Otherwise the store's own finalizer would close the client at once.
+    The waiting task keeps the client's `store` alive, whose own finalizer would otherwise close the client immediately.
     """
     thread = store.session.thread
     loop = thread.engine.loop

@@ -1,15 +1,15 @@
-"""Tell the callers of one object apart, and know which `with` ends.
+"""Identify the callers of a shared object, and match each `__exit__` call to its `with` statement.
 
-The current thread identifies no caller, because tasks share a thread, and pools and generators move work between
-threads. So a caller is known by its flow, which stands for its `contextvars` context.
+The current thread does not identify a caller, because tasks share a thread, and pools and generators move work between
+threads. A caller is therefore identified by its flow, which represents its `contextvars` context.
 
-A caller also knows the flows that its context was copied from. There may be any number of those: asgiref's
-`sync_to_async` copies the context for each call and carries the copy's values back, and each task may start the next
-for ever. So a new flow keeps exactly those that a lock may still ask for.
+A caller also knows its ancestors: the flows that its context was copied from. Their number is unbounded, because
+asgiref's `sync_to_async` copies the context for each call and copies the values back, and each task may start another
+indefinitely. A new flow therefore keeps only the ancestors that a lock may still look up.
 
-Python does not tell `__exit__` which `with` ends. But each `with` fetches `__exit__` just before it calls `__enter__`,
-and drops it when the statement is over. `ends_block` uses this: each fetch makes a Block, which `__enter__` fills and
-`__exit__` gets as an argument.
+Python does not tell `__exit__` which `with` is exiting. But each `with` fetches `__exit__` just before it calls
+`__enter__`, and drops it when the statement finishes. `ends_block` relies on this: each fetch creates a Block, which
+`__enter__` fills and `__exit__` receives as an argument.
 """
 
 import inspect
@@ -34,12 +34,12 @@ class Flow:
     __slots__ = ("__weakref__", "owners")
 
     def __init__(self) -> None:
-        self.owners: dict[int, ref[object]] = {}  # By id, the living objects that were passed to keep_for().
+        self.owners: dict[int, ref[object]] = {}  # The live objects that were passed to keep_for(), by id.
 
     def keep_for(self, *owners: object) -> None:
-        """Let the flows that come from this one know it, for as long as one of these objects lives.
+        """Keep this flow visible to its descendants for as long as one of these objects is alive.
 
-        If several flows are kept for one object, a caller that comes from them all knows only the nearest.
+        If several ancestors of a caller are kept for the same object, the caller sees only the nearest.
         """
         for owner in owners:
             # The callback gets the reference as an argument, which pop() takes as its default.
@@ -47,40 +47,40 @@ class Flow:
 
 
 class Caller(Struct, frozen=True, weakref=True):
-    """Who calls. Each call has an object of its own."""
+    """The identity of a caller. Each call creates a new instance."""
 
     runner: Hashable  # The thread or task.
-    flows: tuple[Flow, ...]  # The caller's own flow, and then those that it comes from, the nearest first.
+    flows: tuple[Flow, ...]  # The caller's own flow, followed by its ancestors, nearest first.
 
 
 class Callers:
-    """Tells the callers of a lock apart by their threads. redpaxos.asyncio has a subclass for tasks."""
+    """Identifies the callers of a lock by their threads. redpaxos.asyncio has a subclass for tasks."""
 
     def current(self) -> Caller:
-        """Return the caller."""
+        """Return the current caller."""
         return Caller(threading.current_thread(), _flows.get(_NO_FLOWS)[0])
 
     def bind(self, on_lost: Callable[[], object]) -> Callable[[], object]:
-        """Return a function by which any thread calls `on_lost` for the caller."""
+        """Return a function that any thread can use to call `on_lost` on the caller's behalf."""
         return on_lost
 
 
 _flows: ContextVar[tuple[tuple[Flow, ...], list[Token[None]]]] = ContextVar("redpaxos.flows")
-"""A context's flows, as in Caller, and a list with one token of `_probe` from the context that began the first flow."""
+"""A context's flows, as in Caller, and a list with one `_probe` token from the context that started the first flow."""
 _NO_FLOWS: tuple[tuple[Flow, ...], list[Token[None]]] = ((), [])
 _probe: ContextVar[None] = ContextVar("redpaxos.probe")
-"""Tells a context from its copies. A copy has the same values, but only the original can reset a token."""
+"""Distinguishes a context from its copies. A copy has the same values, but only the original can reset a token."""
 
 
 def begin_flow() -> None:
-    """Give the present context a flow of its own, unless it has one.
+    """Start a new flow for the current context, unless it already has its own.
 
-    Code that gives a lock up must not call this. Such code may run in the collector, where setting a context variable
-    can corrupt memory in Python 3.11.
+    Code that releases a lock must not call this. Such code may run in the garbage collector, where setting a context
+    variable can corrupt memory in Python 3.11.
     """
     flows, tokens = _flows.get(_NO_FLOWS)
     try:
-        # This works only in the context that has made the token, which then has its flow already.
+        # This succeeds only in the context that created the token, which then already has its own flow.
         _probe.reset(tokens[0])
         tokens[0] = _probe.set(None)  # A token works only once.
     except (IndexError, ValueError, RuntimeError):
@@ -90,58 +90,59 @@ def begin_flow() -> None:
 
 
 def _still_needed(flows: tuple[Flow, ...]) -> list[Flow]:
-    """Return each of these flows that is the nearest one for some asker; see Flow.keep_for()."""
+    """Return the flows that are the nearest ancestor for at least one owner; see Flow.keep_for()."""
     needed = []
     answered: set[int] = set()
     for flow in flows:
         count_before = len(answered)
-        answered.update(flow.owners)  # One step, because askers come and go on other threads.
+        answered.update(flow.owners)  # Atomic, because other threads add and remove owners.
         if len(answered) > count_before:
             needed.append(flow)
     return needed
 
 
 def current_flows() -> tuple[Flow, ...]:
-    """Return the flow of the present context, if it has begun one, and the flows that the context comes from."""
+    """Return the current context's flow, if it has started one, followed by its ancestors."""
     return _flows.get(_NO_FLOWS)[0]
 
 
 class Block:
     """One `with` statement.
 
-    `__enter__` notes here what it has acquired, so `__exit__` releases that and nothing else, on any thread.
+    `__enter__` records here what it acquired, so that `__exit__` releases exactly that, on any thread.
 
-    An exception from a signal handler may come between `__enter__` and the statement's body, or before the first line
-    of `__exit__`. Then no code of `__exit__` runs, but Python still drops the statement's `__exit__`. The block sees
-    that through a weak reference, and calls `end`.
+    A signal handler may raise between `__enter__` and the statement's body, or before the first line of `__exit__`.
+    `__exit__` then never runs, but Python still drops its reference to it. The block detects that through a weak
+    reference, and calls `end`.
     """
 
     def __init__(self, subject: object = None) -> None:
-        """`subject` is the object that the statement enters; None while that is not known."""
+        """`subject` is the statement's context manager, or None if it is not yet known."""
         self.before: Container[object] = ()  # What the caller had acquired before the statement.
-        # Who has begun the statement. The collector may end the statement inside another caller.
+        # The caller that entered the statement. The garbage collector may exit it while another caller runs.
         self.caller: Caller | None = None
         self.held: Any = None  # What `__enter__` has acquired.
-        self.end: Callable[[], object] | None = None  # Gives that up without waiting; idempotent.
+        self.end: Callable[[], object] | None = None  # Releases `held` without waiting; idempotent.
         self.subject_id = id(subject)
-        self.watch: object = None  # The weak reference that calls note_end(). It has to be kept, or it calls nothing.
+        # The weak reference that calls note_end(). It must stay alive for its callback to run.
+        self.watch: object = None
 
     @staticmethod
     def of(subject: object) -> "Block":
-        """Return the statement for which Python calls `subject.__enter__` now.
+        """Return the block of the statement that is currently calling `subject.__enter__`.
 
-        If a program calls `__enter__` by hand, no `__exit__` was fetched. That call gets a block that never ends.
+        If a program calls `__enter__` directly, no `__exit__` was fetched, and the call gets a block that never exits.
         """
-        reference = vars(_next).pop("block", None)  # pop() is one step, so no second `__enter__` gets the same block.
+        reference = vars(_next).pop("block", None)  # pop() is atomic, so no other `__enter__` gets the same block.
         block: Block | None = None if reference is None else reference()
-        # An `__exit__` that was fetched from the class has None as its subject, and fits any object.
+        # An `__exit__` that was fetched from the class has None as its subject, and matches any object.
         if block is None or block.subject_id not in (id(subject), id(None)):
             return Block()
         block.subject_id = id(subject)
         return block
 
     def note_end(self, _: object) -> None:
-        """Give up what the statement still holds, because the statement is over."""
+        """Release whatever the statement still holds, because it has finished."""
         end = self.end
         self.end = None
         self.held = None
@@ -151,10 +152,10 @@ class Block:
 
 
 class _Witness:
-    """Belongs to one statement's `__exit__`, and dies with it. The block's weak reference watches this object.
+    """A sentinel with the same lifetime as one statement's `__exit__`. The block holds a weak reference to it.
 
-    If the block is garbage too, as in an abandoned generator, Python calls no weak reference's callback. It then
-    closes the generator, which calls `__exit__`.
+    If the block is garbage too, as in an abandoned generator, Python does not call the weak reference's callback. It
+    closes the generator instead, which calls `__exit__`.
     """
 
 
@@ -165,7 +166,7 @@ _next = threading.local()
 class _StackExit(partial[Any]):
     """An `__exit__` that was fetched from its class, as ExitStack does.
 
-    Such a fetch names no object. So the block is passed on only for the object that was entered just after the fetch.
+    The instance is unknown at that point, so the block is passed only if that instance was entered right afterwards.
     """
 
     def __get__(self, subject: object, kind: type | None = None) -> Callable[..., Any]:
@@ -178,9 +179,9 @@ class _StackExit(partial[Any]):
 
 
 class _BlockExit(LikeFunction, partial[Any]):
-    """An `__exit__` in its class, which makes a Block whenever Python fetches it.
+    """A descriptor for `__exit__` that creates a Block whenever Python fetches it.
 
-    It is a partial so that a mock that replaces it takes it for a function, or for a coroutine function.
+    It subclasses partial so that mocks treat it as a function or a coroutine function.
     """
 
     def __init__(self, method: Callable[..., Any]) -> None:
@@ -188,11 +189,11 @@ class _BlockExit(LikeFunction, partial[Any]):
         update_wrapper(self, method)
 
     def __get__(self, subject: object, kind: type | None = None) -> Callable[..., Any]:
-        """Return `__exit__` with a new Block, which this thread's next `__enter__` finds by Block.of()."""
+        """Return `__exit__` with a new Block, which this thread's next `__enter__` gets from Block.of()."""
         try:
             if subject is None:
-                # ExitStack fetches `__exit__` from the class. Dropping that one ends nothing, because pop_all() lets a
-                # program keep what it has entered.
+                # ExitStack fetches `__exit__` from the class. Dropping that must not release anything, because
+                # pop_all() lets a program keep what it has entered.
                 block = Block()
                 _next.block = ref(block)
                 return update_wrapper(_StackExit(self.func, block=block), self.func)
@@ -202,42 +203,42 @@ class _BlockExit(LikeFunction, partial[Any]):
             if self._is_async:
                 bound = partial(_begin_async_exit, block, bound)
             witness = _Witness()
-            vars(bound)["witness"] = witness  # So the witness lives exactly as long as `bound`.
+            vars(bound)["witness"] = witness  # Ties the sentinel's lifetime to `bound`.
             block.watch = ref(witness, block.note_end)
             _next.block = ref(block)
             return bound
         except BaseException:
-            # The statement will not begin, so an object that is held already gives itself up; see enter_held().
+            # The statement will not start, so release an object that is already held; see enter_held().
             if (abandon := getattr(subject, "_abandon", None)) is not None:
                 abandon()
             raise
 
 
 def _begin_async_exit(block: Block, method: Callable[..., Any], *error: object) -> Any:
-    """Return the coroutine of `__aexit__`, and let the block end when that coroutine is dropped.
+    """Return the `__aexit__` coroutine, and end the block when that coroutine is dropped.
 
-    The block cannot go on watching `__aexit__` itself, because `async with` drops that before it awaits the coroutine.
+    The block cannot keep watching `__aexit__` itself, because `async with` drops it before awaiting the coroutine.
     """
     try:
         coroutine = method(*error)
         block.watch = ref(coroutine, block.note_end)
         return coroutine
     except BaseException:
-        # No coroutine will run, so give up what the statement holds now.
+        # No coroutine will run, so release what the statement holds now.
         block.note_end(None)
         raise
 
 
 def ends_block(method: F) -> F:
-    """Let an `__exit__` or `__aexit__` get its statement's Block as the argument `block`."""
+    """Decorate an `__exit__` or `__aexit__` so that it receives its statement's Block as the argument `block`."""
     return cast(F, _BlockExit(method))
 
 
 def enter_held(self: S) -> S:
-    """Serve as `__enter__` of an object that is held before its `with` begins, as a queue item is.
+    """The `__enter__` of an object that is already held when its `with` starts, such as a queue item.
 
-    If an exception interrupts the statement as it begins, the caller has no name for the object yet, and could never
-    give the object up. So the object's `_abandon` is called, which gives it up without waiting.
+    If an exception interrupts the start of the statement, the caller has no reference to the object yet, and could
+    never release it. In that case this calls the object's `_abandon`, which releases it without waiting.
     """
     try:
         Block.of(self).end = self._abandon
@@ -248,7 +249,7 @@ def enter_held(self: S) -> S:
 
 
 async def aenter_held(self: S) -> S:
-    """Serve as `__aenter__`, as enter_held() serves as `__enter__`."""
+    """The `__aenter__` counterpart of enter_held()."""
     try:
         return enter_held(self)
     except BaseException:  # A signal handler may raise just before or after the `try` in enter_held().

@@ -1,9 +1,9 @@
-"""Read the queue of claims to a lock, and decide which claim is first. holding.py makes and removes the claims.
+"""Read the queue of claims to a lock, and decide which claim is first. holding.py creates and removes the claims.
 
-A claim is an ephemeral key: a prefix such as `lock/NAME/#`, and the revision at which the key was written. That
-revision is the claim's fencing token. A rule says which earlier claims are in a claim's way, so that locks, semaphores
-and read-write locks share this code. A claim that waits watches only its obstacle, so an unlock wakes few callers. Hunt
-and others, "ZooKeeper" (2010), section 2.4.
+A claim is an ephemeral key that consists of a prefix such as `lock/NAME/#` and the revision at which it was written.
+That revision is the claim's fencing token. A rule determines which earlier claims block a claim, so that locks,
+semaphores and read-write locks share this code. A waiter watches only the claim that blocks it, so an unlock wakes few
+callers. Hunt and others, "ZooKeeper" (2010), section 2.4.
 """
 
 import os
@@ -25,13 +25,13 @@ from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.thread import ClientThread
 
 LOCKS = "lock/"
-"""Begins the keys of all locks."""
+"""The key prefix of all locks."""
 _SEPARATOR = LOCK_MARK
 """Separates a lock's name from the revision of a claim."""
 NAME_LENGTH = 1000
-"""With a longer name, the key of a claim would have too many characters."""
+"""A longer name would make a claim's key exceed the length limit."""
 _CHECK_SECONDS = 10.0
-"""How often a caller that waits reads the keys again although it saw no change. It may have lost its place."""
+"""How often a waiter rereads the keys without seeing a change, in case its own claim was removed."""
 
 
 class Claim(Struct, frozen=True):
@@ -47,36 +47,36 @@ class Claim(Struct, frozen=True):
 
 
 def nearest(ahead: Sequence[Item]) -> str | None:
-    """The rule of a lock: a claim waits for the one before it."""
+    """The rule for exclusive locks: a claim waits for its predecessor."""
     return ahead[0].key if ahead else None
 
 
 class Line(Struct, frozen=True):
-    """Where a kind of claim queues up, and by which rule."""
+    """The key prefix under which claims queue, and the rule for when a claim may proceed."""
 
     prefix: str
-    value: bytes  # Of a new claim's key.
-    # The rule. It gets the claims ahead, the nearest first, and returns None if none of them is in the way. Otherwise
-    # it returns the key or prefix at whose removal to ask again. A claim that is first has to stay first when earlier
-    # claims are removed.
+    value: bytes  # The value of a new claim's key.
+    # The rule. It receives the earlier claims, nearest first, and returns None if none of them blocks. Otherwise it
+    # returns the key or prefix whose removal triggers the next check. A claim that is first must stay first when
+    # earlier claims are removed.
     obstacle: Callable[[Sequence[Item]], str | None] = nearest
-    lookahead: int = 1  # This many of the claims ahead are read at once. With 0 a claim never waits.
-    # Whether a claim that loses its place fails with OutcomeUnknownError, instead of taking a new place.
+    lookahead: int = 1  # The number of earlier claims read per request. With 0 a claim never waits.
+    # Whether losing the claim while waiting raises OutcomeUnknownError instead of queueing again.
     is_placed_once: bool = False
-    # Is carried out when the claim is first. If one of its conditions is false, the claim is given up.
+    # Executed when the claim is first. If one of its conditions is false, the claim is released.
     opening: Transaction | None = None
-    search: ClaimFree | None = None  # Makes the claim to a free key that the store chooses. Such a claim never waits.
+    search: ClaimFree | None = None  # Claims a free key that the store chooses. Such a claim never waits.
 
     async def obstacle_in(self, engine: Engine, page: Found, skip: int, deadline: float) -> str | None:
-        """Return what is in the way of a claim, or None if the claim is first.
+        """Return the key or prefix that blocks a claim, or None if the claim is first.
 
-        `page` has the claims ahead, the nearest first, after `skip` items that do not count. While the rule finds no
-        obstacle, this reads further pages, because an earlier claim may still be in the way.
+        `page` lists the earlier claims, nearest first, after `skip` items to ignore. As long as the rule finds no
+        obstacle, this reads further pages, because an even earlier claim may still block.
         """
         ahead = list(page.items[skip:])
         obstacle = self.obstacle(ahead)
         while obstacle is None and page.more:
-            # The next page goes on behind the last key of this one, towards the earlier claims.
+            # The next page continues after the last key of this one, towards the earlier claims.
             page = await read(engine, Range(self.prefix, page.items[-1].key, descending=True), deadline)
             ahead += page.items
             obstacle = self.obstacle(ahead)
@@ -85,7 +85,7 @@ class Line(Struct, frozen=True):
     async def is_blocked(self, thread: ClientThread, deadline: float) -> bool:
         """Return whether a new claim would have to wait.
 
-        This first waits for the client's own unlocks, so that a caller does not find a lock held that it has released.
+        This first waits for the client's own unlocks, so that a caller never sees a lock that it released as held.
         """
         engine = thread.engine
         seconds = deadline - engine.loop.now
@@ -119,7 +119,7 @@ class ClaimQueue:
         return thread.run(lambda: self.line.is_blocked(thread, thread.engine.loop.now + seconds))
 
     def claims(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[Claim]:
-        """Return the claims: first the holder's, then those of the callers that wait, in order."""
+        """Return the claims: first the holder's, then the waiters' in order."""
         return list(map(self._to_claim, self._store.items(self._prefix, timeout=timeout)))
 
     @never_ends_silently
@@ -145,7 +145,7 @@ class ClaimQueue:
                     thread.run(await_change, thread.engine, watched, page.revision, FOREVER_SECONDS)
                     page = read_within(thread, timeout, read_first)
                 except NotDoneError as error:
-                    # A cluster that is down may come back, so only these two cases end the observation.
+                    # A cluster that is down may recover, so only these two cases end the iteration.
                     if self._store.is_closed or isinstance(error, OtherClusterError):
                         raise
 
@@ -157,7 +157,7 @@ class ClaimQueue:
 def locks_of(
     store: KeyValueStore, prefix: str = "", *, timeout: float | timedelta = CLIENT_TIMEOUT
 ) -> Iterator[tuple[str, list[Claim]]]:
-    """Yield each held lock whose name begins with `prefix`, with its claims: first the holder's, then those that wait.
+    """Yield each held lock whose name begins with `prefix`, with its claims: first the holder's, then the waiters'.
 
     >>> with cluster.lock("report"):
     ...     [name for name, claims in redpaxos.locks.locks_of(cluster.kv, "rep")]
@@ -166,7 +166,7 @@ def locks_of(
     claims: dict[str, list[Claim]] = {}
     for item in store.items(LOCKS + prefix, timeout=timeout):
         name, separator, _ = item.key.removeprefix(LOCKS).rpartition(_SEPARATOR)
-        if separator:  # Any other key under lock/ is no claim.
+        if separator:  # Other keys under lock/ are not claims.
             claims.setdefault(name, []).append(_claim(item))
     yield from claims.items()
 
@@ -178,7 +178,7 @@ def guard_of(store: KeyValueStore, name: str, token: int, *, timeout: float | ti
     ...     redpaxos.locks.guard_of(cluster.kv, "report", lock.token) == lock.guard
     True
     """
-    # A claim that waits has a token too, so it is not enough that the claim exists: it has to be the first.
+    # A waiting claim has a token too, so the claim must not only exist but also be first.
     first = store.ls(_prefix_of(name, LOCKS, "lock"), limit=1, timeout=timeout).items
     if [claim.created for claim in first] != [token]:  # `first` has one claim, or none if the lock is free.
         raise LockLostError(f"lock {name!r} is not held with token {token}")
@@ -189,8 +189,8 @@ def guard_for(claim: Item) -> Condition:
     """Return the condition that is true while this claim exists."""
     if claim.session:  # The claim ends with its session, and is never written again.
         return Condition(claim.key, Subject.REVISION, "=", claim.created)
-    # A claim with a time limit is written again whenever the limit changes, so its revision does not stay.
-    # A version above 0 means that the key exists, and no later claim gets the same key.
+    # A claim with a TTL is rewritten whenever the TTL changes, so its revision is not stable. A version above 0 means
+    # that the key exists, and no later claim gets the same key.
     return Condition(claim.key, Subject.VERSION, ">", 0)
 
 
@@ -203,25 +203,25 @@ async def await_change(
     """
     position = Changes(prefix, revision + 1)
     until = engine.loop.now + min(seconds, _CHECK_SECONDS)
-    # watch() returns None when the time is over.
+    # watch() returns None on timeout.
     while body := await engine.reads.watch(KEY_VALUE, encode_query(position), node="", timeout=until - engine.loop.now):
         page = expect(decode_answer(body), Changed)
-        if page.lost:  # The store has forgotten some changes, which may include the awaited one.
+        if page.lost:  # The store has discarded some changes, which may include the awaited one.
             return
         if any(change.value is None or not only_removal for change in page.changes):  # A removal has no value.
             return
-        position = Changes(prefix, page.next_revision, page.next_skip)  # Go on behind the changes of this page.
+        position = Changes(prefix, page.next_revision, page.next_skip)  # Continue after the changes of this page.
 
 
 async def read(engine: Engine, question: Get | Range, deadline: float) -> Found:
     """Read keys on the client's thread. The read is linearizable, because it decides who holds a lock."""
-    seconds = round(deadline - engine.loop.now, 3)  # Rounded, because an error names this time.
+    seconds = round(deadline - engine.loop.now, 3)  # Rounded, because it appears in error messages.
     body = await engine.reads.ask(KEY_VALUE, encode_query(question), "linearizable", node="", timeout=seconds)
     return expect(decode_answer(body), Found)
 
 
 def holder_value(holder: str) -> bytes:
-    """Return what others see of a claim's caller, by default HOST:PID."""
+    """Return the encoded holder name that other callers see, by default HOST:PID."""
     if not isinstance(holder, str):
         raise RejectedError(f"holder must be text, found {reprlib.repr(holder)}")
     return (holder or f"{socket.gethostname()}:{os.getpid()}").encode(errors="replace")

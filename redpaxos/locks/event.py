@@ -1,4 +1,4 @@
-"""Tell a holder that its lock is lost. Unlike `threading.Event`, this event is safe to set in a signal handler."""
+"""Notify a holder that its lock is lost. Unlike `threading.Event`, this event is safe to set in a signal handler."""
 
 from datetime import timedelta
 
@@ -26,7 +26,7 @@ class Event:
         timeout = to_seconds(timeout)
         if self.is_set() or wait_for(self.future, timeout):
             return True
-        return self.is_set()  # A subclass reads the clock here, and may find a loss that no thread has noted yet.
+        return self.is_set()  # A subclass reads the clock here, and may find a loss that no thread has detected yet.
 
     def set(self) -> bool:
         """Set the event. Returns False if it was set before."""

@@ -1,10 +1,10 @@
-"""Let one of many processes run a function, and another process when that one fails.
+"""Leader election: one of many processes runs a function, and another takes over if it fails.
 
 The leader is the holder of the lock with the same name, and a candidate *campaigns* by waiting for that lock. The
-leader releases the lock only when its function has ended. So two functions overlap only if one does not stop in time
-after a loss.
+leader releases the lock only after its function has returned, so two functions overlap only if one does not stop in
+time after a loss.
 
-The lock's holding is also the event of its loss, and so serves as a term's `stop`.
+The lock's Holding is also its loss event, and serves as a term's `stop`.
 """
 
 import inspect
@@ -32,9 +32,9 @@ from redpaxos.support.durations import to_seconds
 from redpaxos.support.threads import start_thread
 
 _PAUSE_SECONDS = 1.0
-"""The pause between two campaigns, so that work which fails at once does not flood the log."""
+"""The pause between two campaigns, so that work that fails immediately does not flood the log."""
 _WITHDRAW_SECONDS = 2.0
-"""How long stop() waits for a candidate to leave the queue. If the cluster is away, it leaves later."""
+"""How long stop() waits for a candidate to leave the queue. If the cluster is unreachable, it leaves later."""
 
 
 class Term(Struct, frozen=True):
@@ -76,15 +76,15 @@ class Leader(Described):
         self._session = store.session
         self._client = store.session.thread
         self._work = work
-        # A placeholder until the first campaign, so that stop() always has a holding to give up.
+        # A placeholder until the first campaign, so that stop() always has an acquisition to release.
         self._holding = self._new_holding()
         self._term: Term | None = None  # While the work runs.
         self._stopped = Event()  # Set by stop().
-        self._ended = Event()  # Set when the campaign runs no more.
+        self._ended = Event()  # Set when the campaign has ended.
         self._thread: threading.Thread | None = None  # The campaign's own thread, if start() has made one.
         # A holder counts its lock as lost after SURE_PART of the `ttl`, and has the rest to stop.
         self._grace_seconds = (1 - SURE_PART) * self._session.ttl
-        self._client.locks.campaigns[self._stop_in_time] = None  # A client that closes runs the keys of this dict.
+        self._client.locks.campaigns[self._stop_in_time] = None  # The client calls the keys of this dict on close.
 
     def _describe(self) -> str:
         if self._ended.is_set() or self._client.is_forked:
@@ -99,12 +99,12 @@ class Leader(Described):
 
     @property
     def is_leading(self) -> bool:
-        """Return whether the work runs in this process, and was not told to stop."""
+        """Return whether the work is running in this process and has not been asked to stop."""
         term = self._term  # Read once, because the campaign's thread may clear it.
         return term is not None and not term.stop.is_set()
 
     def observe(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iteration[Claim | None]:
-        """Yield who leads, as `client.observe` does."""
+        """Yield the current leader and each change, as `client.observe` does."""
         return self._queue.observe(timeout=timeout)
 
     def wait(self, timeout: float | timedelta | None = None) -> bool:
@@ -126,18 +126,18 @@ class Leader(Described):
             self._ended.wait(seconds if timeout is None else min(timeout, seconds))
             return True
         if threading.current_thread() is self._thread:
-            return False  # The work itself has called stop(), and cannot wait for its own end.
+            return False  # The work itself called stop(), and cannot wait for itself to finish.
         return self._ended.wait(timeout)
 
     __enter__ = enter_held
 
     @ends_block
     def __exit__(self, kind: type[BaseException] | None = None, *error: object, block: Block | None = None) -> None:
-        # The collector must not wait for the work, which may need what the interrupted code holds.
+        # The garbage collector must not wait for the work, which may need a lock that the interrupted code holds.
         self.stop(timeout=0 if kind is GeneratorExit else None)
 
     def start(self) -> Self:
-        """Campaign on its own thread, which does not keep the program from exiting."""
+        """Run the campaign on a daemon thread."""
 
         def run() -> None:
             self._thread = threading.current_thread()
@@ -147,7 +147,7 @@ class Leader(Described):
             start_thread(f"redpaxos-lead-{self.name}", run)
             return self
         except BaseException:
-            self._abandon()  # The caller gets no object to stop it with.
+            self._abandon()  # The caller will have no object on which to call stop().
             raise
 
     def run(self) -> None:
@@ -168,7 +168,7 @@ class Leader(Described):
             self._end()
 
     def _tell_to_stop(self) -> bool:
-        """Tell the work to stop, or leave the queue, without waiting. Return whether work may still run."""
+        """Signal the work to stop, or leave the queue, without waiting. Return whether work may still be running."""
         self._stopped.set()
         # The campaign sets `_term` before it looks at `_stopped`. So without a term, no work will start.
         if (term := self._term) is None:
@@ -178,16 +178,16 @@ class Leader(Described):
         return True
 
     def _withdraw_seconds(self) -> float:
-        """Return how long to wait for the end of a campaign that is stopped, and has no work."""
+        """Return how long to wait for a stopped campaign that has no running work."""
         has_begun = self._holding.acquired_on is not None  # If acquire() has begun, a campaign runs and will end.
         return _WITHDRAW_SECONDS if has_begun else 0.0
 
     def _abandon(self) -> None:
-        """Stop without waiting. enter_held() calls this if an exception interrupts the beginning of a `with`."""
+        """Stop without waiting. enter_held() calls this if an exception interrupts entry into a `with`."""
         self.stop(timeout=0)
 
     def _end(self) -> None:
-        """Note that the campaign runs no more; idempotent."""
+        """Mark the campaign as ended; idempotent."""
         if (term := self._term) is not None:
             term.stop.set()
         self._holding.give_up()
@@ -201,17 +201,17 @@ class Leader(Described):
         """Wait for the lock, and return whether this process has it. Returns False if the campaign is stopped."""
         holding = self._new_holding()
         self._holding = holding
-        # stop() sets `_stopped` and then gives up `_holding`. So either this check sees it, or it ends this holding.
+        # stop() sets `_stopped` before it releases `_holding`, so it is either seen here or ends this acquisition.
         if self._stopped.is_set():
             return False
         return holding.acquire(FOREVER_SECONDS, self._client.seconds(CLIENT_TIMEOUT))
 
     def _lead(self) -> bool:
-        """Run the work for one term and resign. Return whether the work has returned of its own accord."""
+        """Run the work for one term and resign. Return whether the work returned without being asked to stop."""
         holding = self._holding
         is_finished = False
         assert holding.claim is not None
-        lost = holding.watch()  # From now on the client's thread looks out for a loss.
+        lost = holding.watch()  # From now on the client's thread watches for a loss.
         term = Term(holding.claim.created, guard_for(holding.claim), stop=lost)
         self._term = term
         try:
@@ -239,10 +239,10 @@ class Leader(Described):
         return is_finished
 
     async def _stop_in_time(self, closer: threading.Thread) -> None:
-        """Stop the campaign, and give the work as much time as after a loss. This runs on the client's thread."""
+        """Stop the campaign, and allow the work the same grace period as after a loss. Runs on the client's thread."""
         is_working = self._tell_to_stop()
         if closer is self._thread:
-            return  # The work itself closes the client, and cannot end before that is done.
+            return  # The work itself is closing the client, and cannot finish until that is done.
         seconds = self._grace_seconds if is_working else min(self._grace_seconds, self._withdraw_seconds())
         loop = self._client.engine.loop
         ended: Reply[None] = Reply()  # The loop can wait only for a reply that its own thread finishes.

@@ -1,14 +1,14 @@
-"""Give a lock to one caller at a time, in the order of asking. Each holder gets a higher fencing token.
+"""A fair distributed lock. Callers acquire it in request order, and each holder gets a higher fencing token.
 
 A paused holder may believe that it still has the lock, which no lock can prevent. So the system that the holder writes
 to should compare tokens, as `guard` does. Burrows, "The Chubby lock service" (2006), section 2.4.
 
-Many callers may share one Lock, so the object has to know which acquisition is whose. It identifies callers by their
-flows and blocks (callers.py). Each holding has its own token. It has an *entry* for each acquire() of its holder; only
-a reentrant lock has several.
+Many callers may share one Lock, so it must track which caller owns each acquisition. It identifies callers by their
+flows and blocks (callers.py). Each acquisition has its own token, and one *entry* per acquire() call by its holder;
+only a reentrant lock has several entries.
 
-An exception from a signal handler may come between any two lines. So each step that acquires is inside a `try` that
-undoes it, and each step that gives up may be repeated.
+A signal handler may raise between any two lines. Each step that acquires is therefore inside a `try` that undoes it,
+and each step that releases is idempotent.
 """
 
 import inspect
@@ -109,10 +109,10 @@ class Lock(ClaimQueue, Described):
     - After a fork the lock stays with the parent. In the child, `token` is 0 and `lost` is set.
     """
 
-    IS_COUNTED = False  # Whether one caller may hold it several times, each time with its own place in the queue.
+    IS_COUNTED = False  # Whether one caller may hold it several times, each time with a separate claim.
     _IS_SHARED = False  # Whether several callers may hold it at a time.
     callers = Callers()
-    _assigned_token: int | None = None  # Programs' tests patch `token`. That changes only what it reads.
+    _assigned_token: int | None = None  # Lets users' tests patch `token`. This changes only what it returns.
 
     def __init__(
         self,
@@ -138,14 +138,14 @@ class Lock(ClaimQueue, Described):
         self._confirms_release = confirm_release
         self._client_thread = store.session.thread
         self._what = f"{self.NOUN} {name!r}"
-        # The holdings that are not released, the oldest first. A client's reentrant objects of one lock share them.
+        # The unreleased acquisitions, oldest first. A client's reentrant objects for the same lock share them.
         self._holdings: dict[Holding, None] = {}
         if reentrant:
             tables = self._client_thread.locks.reentrant_tables
             self._holdings = tables.setdefault((type(self), self._prefix), _Holdings())
-        # The last holding of each flow that has used this object, so that the flow never reads another caller's token.
+        # The last acquisition of each flow that used this object, so that a flow never reads another caller's token.
         self._last: WeakKeyDictionary[Flow, Holding] = WeakKeyDictionary()
-        self._latest: Holding | None = None  # The last holding that any caller has entered through this object.
+        self._latest: Holding | None = None  # The latest acquisition by any caller through this object.
         self._losses = Losses()  # Chooses the event that `lost` returns.
 
     def _describe(self) -> str:
@@ -224,7 +224,7 @@ class Lock(ClaimQueue, Described):
             seconds = 0.0
         elif waits_for_ever_by_default and timeout is not CLIENT_TIMEOUT:
             self._advise(to_seconds(timeout))
-        begin_flow()  # Gives the caller's context a flow, by which later calls recognise the caller.
+        begin_flow()  # Gives the caller's context a flow, which identifies the caller in later calls.
         timeout = self._store.seconds(timeout)
         caller = self.callers.current()
         # A semaphore gives its holder a further permit. Any other lock has to know whether the caller holds it already.
@@ -237,8 +237,8 @@ class Lock(ClaimQueue, Described):
                 return True
             # The caller would wait for itself, unless the cluster says that it has lost the lock.
             if mine.holds(timeout):
-                # `threading` answers False to a holder that does not block, and programs rely on that. It has no
-                # argument `wait`, so a caller that passes one, even 0, is told of its mistake.
+                # `threading` returns False to a holder that does not block, and programs rely on that. It has no `wait`
+                # argument, so a caller that passes one, even 0, gets an error.
                 if seconds <= 0 and not has_wait:
                     return False
                 advice = "release it first, or pass reentrant=True"
@@ -285,15 +285,15 @@ class Lock(ClaimQueue, Described):
         self._release(self._releasable(self.callers.current()), self._store.seconds(timeout))
 
     def release_nowait(self) -> None:
-        """Release the lock if this caller has acquired it, without waiting for an answer.
+        """Release the lock if this caller has acquired it, without waiting for a response.
 
-        This does not tell whether it was lost.
+        This does not report whether the lock was lost.
         """
         if (holding := self._own(self.callers.current())) is not None:
             self._leave(holding, _last_entry(holding))
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
-        """Return a function that holds the lock during each call of this one."""
+        """Decorate a function so that each call holds the lock."""
         is_async = inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
         if is_async or inspect.isgeneratorfunction(function):
             advice = "use a `with` inside it, or a redpaxos.asyncio lock for a coroutine function"
@@ -307,13 +307,13 @@ class Lock(ClaimQueue, Described):
         return locked
 
     def __enter__(self) -> Self:
-        """Acquire the lock, and tie the acquisition to this `with`. Raises LockTimeoutError if the wait is over."""
+        """Acquire the lock, and tie the acquisition to this `with`. Raises LockTimeoutError if the wait times out."""
         block = self._begin_block(self)
         try:
             if not self.acquire():
                 raise self._timeout_error()
             self._fill_block(block)
-        except BaseException:  # Also Ctrl-C, which may come just after the lock was acquired.
+        except BaseException:  # Including Ctrl-C, which may arrive just after the lock was acquired.
             self._cancel_block(block)
             raise
         return self
@@ -327,24 +327,24 @@ class Lock(ClaimQueue, Described):
         *,
         block: Block | None = None,
     ) -> None:
-        """Release what this `with` has acquired, on whichever thread the statement ends."""
+        """Release what this `with` acquired, on whichever thread the statement exits."""
         if self._client_thread.is_forked:
             return  # The lock belongs to the parent process.
         block = block or Block()
-        # `block.held` is the holding that `__enter__` has acquired. It is None if the lock was entered by hand, or by
-        # an acquire() that a program has replaced.
+        # `block.held` is the acquisition made by `__enter__`. It is None if `__enter__` was called directly, or if the
+        # program has replaced acquire().
         if block.held is None and error is None:
             self.release()
             return
-        # The collector may close a generator while any other caller runs. `mine` is then the holding of the caller
-        # that began the `with`, and not of the caller that happens to run.
+        # The garbage collector may close a generator while another caller runs. `mine` must then be the acquisition of
+        # the caller that entered the `with`, not of the running caller.
         is_collected = isinstance(error, GeneratorExit)
         caller = block.caller if is_collected and block.caller else self.callers.current()
         mine = self._own(caller)
         if block.held is None:
             holding = self._releasable(caller)
         elif block.held.is_over:
-            holding = mine  # The body has released, and may have acquired again. Another caller's holding must stay.
+            holding = mine  # The body released, and may have reacquired. Leave other callers' acquisitions alone.
         else:
             holding = block.held
         if error is not None:
@@ -353,7 +353,7 @@ class Lock(ClaimQueue, Described):
             self.release()  # Through the public method, which a subclass or a mock may have replaced.
         else:
             self._release(holding, self._store.seconds(CLIENT_TIMEOUT))
-        # Only now, so that the block still gives the lock up if an exception interrupts the lines above.
+        # Cleared last, so that the block still releases the lock if an exception interrupts the lines above.
         block.end = None
         block.watch = None
 
@@ -361,26 +361,26 @@ class Lock(ClaimQueue, Described):
         when = f" within {self._wait:g} s" if self._is_blocking and self._wait else ""
         return LockTimeoutError(f"{self._what} was not free{when} ({self._client_thread.where})")
 
-    # ---- which holding is the caller's -------------------------------------------------------------------------------
+    # ---- finding the caller's acquisition ----------------------------------------------------------------------------
 
     def _unreleased(self) -> list[Holding]:
-        """Return the holdings that are not released, the oldest first."""
+        """Return the unreleased acquisitions, oldest first."""
         # A copy, because other threads acquire and release meanwhile.
         return [holding for holding in self._holdings.copy() if not holding.is_over]
 
     def _owners(self) -> dict[Holding, Caller]:
-        """Return the holdings that are not released, the oldest first, each with the caller that has acquired it."""
-        # Each owner is read once, because another thread may release the holding and clear that field.
+        """Return the unreleased acquisitions with their owners, oldest first."""
+        # Read each owner once, because another thread may release the acquisition and clear that field.
         return {holding: owner for holding in self._unreleased() if (owner := holding.owner)}
 
     def _own(self, caller: Caller) -> Holding | None:
-        """Return the last holding that this caller has acquired and not released.
+        """Return this caller's latest unreleased acquisition.
 
-        The thread or task has to be the same, and so has the flow, or one that the caller comes from. So two requests
-        on one thread of a pool are two callers.
+        The thread or task must match, and the owner's flow must be the caller's or one of its ancestors. Two requests
+        on the same pool thread are therefore different callers.
         """
         for held in reversed(self._holdings.copy()):
-            owner = held.owner  # Read once, because another thread may release the holding and clear the field.
+            owner = held.owner  # Read once, because another thread may release it and clear the field.
             if held.is_over or owner is None:
                 continue
             if owner.runner == caller.runner and owner.flows[0] in caller.flows:
@@ -388,10 +388,11 @@ class Lock(ClaimQueue, Described):
         return None
 
     def _holding(self) -> Holding | None:
-        """Return the holding of which `token`, `guard`, `lost` and holds() tell this caller.
+        """Return the acquisition that `token`, `guard`, `lost` and holds() refer to for this caller.
 
-        That is the caller's own holding, or that of the holder for which the caller works. Any other caller gets the
-        only holding, or the latest if all are released. Raises RejectedError if such a caller finds several.
+        This is the caller's own acquisition, or that of the holder that started the caller. Any other caller gets the
+        only acquisition, or the latest if all are released. Raises RejectedError if there are several for such a
+        caller.
         """
         if (mine := self._own(self.callers.current())) is not None:
             return mine
@@ -399,13 +400,13 @@ class Lock(ClaimQueue, Described):
         caller = self.callers.current()
         owners = self._owners()
         for flow in caller.flows:
-            # A task or thread that a holder has started with its context works for that holder, and for no later one.
+            # A task or thread that inherited a holder's context acts for that holder, and never for a later one.
             for held, owner in reversed(owners.items()):
                 if owner.flows[0] is flow:
                     return held
-            # A flow that has released keeps its last holding, so that it never reads the token of a successor.
-            # A caller that comes from such a flow gets that holding too, unless a present holder comes from the same
-            # flow: the caller may then be working for that holder.
+            # After a release, a flow keeps its last acquisition, so that it never reads a successor's token. Its
+            # descendants get that acquisition too, unless a current holder also descends from the flow, in which case
+            # they may be acting for that holder.
             is_own_flow = flow is caller.flows[0]
             leads_to_holder = any(flow in owner.flows for owner in owners.values())
             keeps_last = is_own_flow or not leads_to_holder
@@ -419,10 +420,10 @@ class Lock(ClaimQueue, Described):
         return next(iter(owners), self._latest)
 
     def _releasable(self, caller: Caller) -> Holding | None:
-        """Return the holding that release() ends for this caller, or None if the caller may end none.
+        """Return the acquisition that release() should end for this caller, or None if there is none.
 
-        That is the caller's own holding. A caller without one may release for another, as with `threading.Lock`: first
-        for a holder that the caller works for, and else for any holder. A reentrant lock stays with its thread.
+        This is the caller's own acquisition. A caller without one may release another's, as with `threading.Lock`,
+        preferring a holder whose context it inherited. A reentrant lock can be released only by its own thread.
         """
         if (mine := self._own(caller)) is not None:
             return mine
@@ -430,10 +431,10 @@ class Lock(ClaimQueue, Described):
             return next((held for held, owner in self._owners().items() if owner.runner == caller.runner), None)
         owners = self._owners()
         inherited = [held for flow in caller.flows for held, owner in owners.items() if owner.flows[0] is flow]
-        others = list(owners)  # The oldest first: of a lock with one holder, those are the lost ones.
+        others = list(owners)  # Oldest first: for an exclusive lock, the older ones are the lost ones.
         if self._IS_SHARED:
-            # The caller may have acquired in a copy of its context that is gone, as after a cancelled `sync_to_async`.
-            # That was not in a `with`, which releases for itself, and it was most likely on this thread.
+            # The caller may have acquired in a discarded copy of its context, as after a cancelled `sync_to_async`.
+            # That was outside a `with`, which releases automatically, and most likely on this thread.
             others.sort(key=lambda held: (held.is_in_block, owners[held].runner != caller.runner))
         candidates = [*inherited, *others]
         if candidates and self._has_failed_to_acquire(caller):
@@ -448,34 +449,34 @@ class Lock(ClaimQueue, Described):
                 "acquired"
             )
             log.warning(warning, self._what)
-        # Several callers may come here at once, and take() gives each holding to only one of them.
+        # Several callers may get here concurrently, and take() gives each acquisition to only one of them.
         return next((held for held in candidates if held.take("unlock")), None)
 
     def _has_failed_to_acquire(self, caller: Caller) -> bool:
-        """Return whether the caller's last acquire() of this object has not got the lock."""
+        """Return whether the caller's last acquire() on this object failed."""
         last = next((self._last[flow] for flow in caller.flows if flow in self._last), None)
-        # A holding has a `claim` from the moment at which it gets the lock, and keeps it after the release.
+        # `claim` is set once the lock is acquired, and stays set after the release.
         return last is not None and last.claim is None
 
     # ---- acquiring and releasing -------------------------------------------------------------------------------------
 
     def _acquire_anew(self, caller: Caller, wait: float, timeout: float) -> bool:
-        """Queue for the lock with a new holding, and return whether the caller has got the lock."""
+        """Queue for the lock with a new Holding, and return whether the caller acquired it."""
         holding = Holding(self._store.session, self.line, self._what)
         flow = caller.flows[0]
         self._last[flow] = holding
-        # `caller` lives as the holding's owner until the release. No other flow has it, so none takes this one's place.
+        # `caller` stays alive as the owner until the release. It is unique to this flow, so no other flow shadows it.
         flow.keep_for(self._last, caller)
         try:
             if not holding.acquire(wait, timeout):
                 return False
-            if self._losses.early:  # An event that `lost` has returned before now follows this holding.
+            if self._losses.early:  # An event that `lost` returned earlier now tracks this acquisition.
                 self._losses.settle(holding)
             holding.owner = caller
             holding.table = self._holdings  # The client refers to a reentrant table only weakly.
-            self._holdings[holding] = None  # After the owner is set, because other threads see the holding from now on.
+            self._holdings[holding] = None  # After setting the owner, because this publishes it to other threads.
             self._enter(holding)
-        except BaseException:  # Also Ctrl-C: the caller will not release a lock whose acquire() has raised.
+        except BaseException:  # Including Ctrl-C: the caller will not release a lock whose acquire() raised.
             self._drop(holding)
             raise
         return True
@@ -490,7 +491,7 @@ class Lock(ClaimQueue, Described):
         self._enter(holding)
 
     def _enter(self, holding: Holding) -> None:
-        """Add an entry for one acquire() to the holding. With `on_lost`, have the client's thread watch for a loss."""
+        """Add an entry for one acquire() call. With `on_lost`, also start watching for a loss."""
         self._latest = holding
         entry = object()  # Only its identity matters.
         holding.entries[entry] = None if self._on_lost is None else self.callers.bind(self._on_lost)
@@ -498,7 +499,7 @@ class Lock(ClaimQueue, Described):
             holding.watch()
 
     def _release(self, holding: Holding | None, timeout: float) -> None:
-        """Undo the last acquire() of this holding. If that was the only one, unlock as release() describes."""
+        """Undo the last acquire() of this acquisition. If it was the only one, unlock as release() describes."""
         if holding is None:
             by_whom = " by this caller" if self._is_reentrant else ""
             raise RejectedError(f"{self._what} is not held{by_whom}")
@@ -518,7 +519,7 @@ class Lock(ClaimQueue, Described):
         return not holding.is_over
 
     def _leave_after(self, error: BaseException, holding: Holding | None) -> None:
-        """Undo the last acquire() at the end of a `with` that has an exception. This never raises LockLostError."""
+        """Undo the last acquire() when a `with` exits with an exception. This never raises LockLostError."""
         if holding is None:
             return
         stays_held = self._leave(holding, _last_entry(holding))
@@ -526,15 +527,15 @@ class Lock(ClaimQueue, Described):
             holding.leave(error)  # May wait a moment for the unlock, since the exception may end the process.
 
     def _drop(self, holding: Holding) -> None:
-        """Give the holding up without waiting, and forget it; idempotent."""
-        holding.give_up()  # This comes first. If an exception skips the other lines, the holding is over all the same.
+        """Release the acquisition without waiting, and stop tracking it; idempotent."""
+        holding.give_up()  # First, so that the lock is released even if an exception skips the remaining lines.
         self._holdings.pop(holding, None)
         holding.owner = None
         holding.table = None
         holding.entries = {}
 
     def _begin_block(self, subject: object) -> Block:
-        """Return the `with` that begins. It notes the present entries, so that _fill_block() can tell a new one."""
+        """Return the block of the starting `with`, recording the current entries so that a new one can be detected."""
         # `subject` is the object in the statement: this lock, or its wrapper for asyncio.
         block = Block.of(subject)
         begin_flow()
@@ -551,7 +552,7 @@ class Lock(ClaimQueue, Described):
         assert block.caller is not None
         holding = self._own(block.caller)
         if holding is None:
-            return  # acquire() has failed, or a program has replaced it.
+            return  # acquire() failed, or the program has replaced it.
         entry = next(reversed(holding.entries), None)  # _last_entry(), inline to save a call in each `with`.
         if entry not in block.before:  # An older entry belongs to an outer acquire() of this caller.
             block.held = holding
@@ -564,12 +565,12 @@ class Lock(ClaimQueue, Described):
         A signal handler may have raised just after acquire() has succeeded.
         """
         self._fill_block(block)
-        block.note_end(None)  # Gives up what the block holds.
+        block.note_end(None)  # Releases what the block holds.
 
     def _advise(self, timeout: float) -> None:
-        """Log once for each client that `timeout` does not limit the wait for the lock, as it does in `threading`.
+        """Warn once per client that `timeout`, unlike in `threading`, does not limit the wait for the lock.
 
-        A Python warning would fail the tests of programs that use `timeout` as it is meant.
+        This logs, because a Python warning would fail the tests of programs that use `timeout` correctly.
         """
         locks = self._client_thread.locks
         if not locks.has_advised:
@@ -582,18 +583,18 @@ class Lock(ClaimQueue, Described):
 
 
 class _Holdings(dict[Holding, None]):
-    """The holdings of a reentrant lock. The client refers to this table weakly, which a plain dict does not allow."""
+    """The acquisitions of a reentrant lock. Unlike a plain dict, this subclass supports weak references."""
 
 
 def _last_entry(holding: Holding) -> object:
-    """Return the entry of the holder's last acquire(), or None if the holding has none."""
+    """Return the entry of the holder's last acquire(), or None if there is none."""
     return next(reversed(holding.entries), None)
 
 
 def _seconds_to_wait(
     wait: float | timedelta | UnsetType, blocking_timeout: float | timedelta | None, default: float
 ) -> float:
-    """Return how long to wait for other callers, under either of its names."""
+    """Return how long to wait for other callers, from either `wait` or `blocking_timeout`."""
     if wait is UNSET:
         return default if blocking_timeout is None else checked_seconds("blocking_timeout", blocking_timeout)
     if isinstance(wait, bool):

@@ -1,4 +1,4 @@
-"""Let an object that stands for a method pass for a function, so that mocks and `inspect` treat it as one."""
+"""Make a method descriptor look like a function to mocks and to `inspect`."""
 
 from collections.abc import Callable
 from types import FunctionType
@@ -6,9 +6,9 @@ from typing import Any
 
 
 class LikeFunction:
-    """A base for a descriptor that wraps a function, which functools.update_wrapper() has given it.
+    """Base class for descriptors that wrap a function with functools.update_wrapper().
 
-    A mock with `autospec` asks isinstance() whether a class's attribute is a function. Only then does it bind `self`.
+    A mock with `autospec` binds `self` only if isinstance() says that the class attribute is a function.
     """
 
     __wrapped__: Callable[..., Any]

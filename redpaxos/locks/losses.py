@@ -1,7 +1,7 @@
-"""Choose the event that the property `lost` of a lock or a party returns.
+"""Choose the event that the `lost` property of a lock or a party returns.
 
-Each acquisition has a holding (holding.py), which is the event of its own loss. But a program may ask for `lost` before
-it acquires, to hand the event to another thread. It then gets an *early event*, which follows the next holding.
+Each acquisition (holding.py) is its own loss event. But a program may read `lost` before it acquires, to pass the event
+to another thread. It then gets an *early event*, which tracks the next acquisition.
 """
 
 from redpaxos.locks.event import Event
@@ -9,12 +9,12 @@ from redpaxos.locks.holding import Holding
 
 
 class _EarlyEvent(Event):
-    """The event of a loss, which a program has asked for before it acquires."""
+    """A loss event that was requested before the acquisition."""
 
-    holding: Holding | None = None  # Once the program has acquired.
+    holding: Holding | None = None  # Set once the program has acquired.
 
     def is_set(self) -> bool:
-        # The holding reads the clock, so it may know of a loss that this event was not told of yet.
+        # The acquisition reads the clock, so it may detect a loss before this event is set.
         if self.holding is not None and self.holding.is_set():
             return True
         return super().is_set()
@@ -24,26 +24,26 @@ class Losses:
     """The events that one object's `lost` returns."""
 
     def __init__(self) -> None:
-        # The early event, if a program has one. It is in a list because pop() is one step, so only one thread takes it.
+        # The early event, if any. It is kept in a list because pop() is atomic, so only one thread takes it.
         self.early: list[_EarlyEvent] = []
 
     def of(self, holding: Holding | None) -> Event:
-        """Return the event of this holding while it is held, or if it was lost. Otherwise return an early event."""
-        # A holding has a `claim` once it has got the lock, `is_over` once it is given up, and is set if it was lost.
+        """Return this acquisition's event if it is held or was lost. Otherwise return an early event."""
+        # A Holding has a `claim` once acquired, has `is_over` once released, and is set if it was lost.
         if holding is not None and holding.claim is not None:
             was_released = holding.is_over and not holding.is_set()
             if not was_released:
-                # watch() returns the holding, and has it set at a loss. A program that has an early event keeps it.
+                # watch() returns the acquisition, and sets it on a loss. A program that has an early event keeps it.
                 return holding.watch() if holding.early_event is None else holding.early_event
         try:
-            return self.early[0]  # One step, because another thread may take the event meanwhile.
+            return self.early[0]  # A single operation, because another thread may take the event meanwhile.
         except IndexError:
             event = _EarlyEvent()
             self.early = [event]
             return event
 
     def settle(self, acquired: Holding) -> None:
-        """Let the early event, if a program has one, tell of the loss of this new holding."""
+        """Attach the early event, if there is one, to this new acquisition."""
         if not self.early:
             return
         try:
@@ -53,5 +53,5 @@ class Losses:
         event.holding = acquired
         acquired.early_event = event
         acquired.future.wakers[event.set] = None  # The keys of this dict, the wakers, are called at the loss.
-        if acquired.watch().is_set():  # The loss may have come before the waker.
+        if acquired.watch().is_set():  # The loss may have happened before the waker was added.
             event.set()

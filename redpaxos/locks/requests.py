@@ -1,8 +1,8 @@
-"""Send the requests that make one claim, wait until the claim is first, and remove the claim.
+"""Send the requests that create one claim, wait until it is first, and remove it.
 
-All of this runs on the client's thread, and holding.py decides when.
+All of this runs on the client's thread, driven by holding.py.
 
-A line's `lookahead` is how many of the claims ahead are read at once; with 0 a claim never waits.
+A line's `lookahead` is the number of earlier claims read per request; with 0 a claim never waits.
 """
 
 import math
@@ -27,7 +27,7 @@ class ClaimRequests:
     """The requests for one claim in one line, which go through the session with the claim's `ttl`."""
 
     def __init__(self, session: SessionHandle, line: Line) -> None:
-        # The last operation that makes the claim. Its result names the claim's key, which the removal needs.
+        # The last operation sent to create the claim. Its result contains the claim's key, which the removal needs.
         self.making: PendingOperation | None = None
         self._line = line
         self._ttl = session.ttl
@@ -35,10 +35,10 @@ class ClaimRequests:
         self._engine = session.thread.engine
 
     async def queue_up(self, deadline: float, timeout: float, end: float) -> Item | None:
-        """Enter the queue, and return the claim once it is first, or None if it is not by the `deadline`.
+        """Join the queue, and return the claim once it is first, or None if the `deadline` passes.
 
-        Each answer may take `timeout` seconds, but has to come by `end`. Raises OutcomeUnknownError if the claim has
-        lost its place, because its session has ended or an operator has removed it.
+        Each request may take `timeout` seconds, but must finish by `end`. Raises OutcomeUnknownError if the claim
+        disappears because its session expired or an operator deleted it.
         """
         engine = self._engine
         loop = engine.loop
@@ -51,7 +51,7 @@ class ClaimRequests:
         page = expect(entered.results[1], Found)
         # Append names the new key by the prefix and the revision of its transaction.
         key = appended_key(line.prefix, entered.revision)
-        while page.items and page.items[0].key == key:  # While the claim exists, it begins the page.
+        while page.items and page.items[0].key == key:  # While the claim exists, it is the page's first item.
             claim = page.items[0]
             is_alone = len(page.items) == 1 and not page.more
             if is_alone or not line.lookahead:
@@ -63,7 +63,7 @@ class ClaimRequests:
                 if loop.now >= deadline:
                     return None
                 await await_change(engine, obstacle, page.revision, deadline - loop.now, only_removal=True)
-                # Claims may have come behind this one, so the range ends just after this claim.
+                # Later claims may have been appended, so the range ends just after this claim.
                 up_to_claim = replace(tail, end=appended_key(line.prefix, entered.revision + 1))
                 page = await read(engine, up_to_claim, min(end, loop.now + timeout))
             except NotDoneError as error:
@@ -72,7 +72,7 @@ class ClaimRequests:
                 if is_hopeless or loop.now >= deadline:
                     raise
                 await loop.sleep(loop.now + PAUSE_SECONDS)
-        raise OutcomeUnknownError(PLACE_LOST, request_id="")  # The claim is in the queue no more.
+        raise OutcomeUnknownError(PLACE_LOST, request_id="")  # The claim is no longer in the queue.
 
     async def search(self, command: ClaimFree, deadline: float) -> ClaimedKey | None:
         """Claim the first free key, and return it; None if none is free.
@@ -84,14 +84,14 @@ class ClaimRequests:
         return claimed.keys[0] if claimed.keys else None
 
     async def remove(self, making: PendingOperation, session: ClientSession) -> bool:
-        """Remove the claim that this operation has made, however long that takes. Return whether the claim was there.
+        """Remove the claim that this operation created, however long that takes. Return whether it still existed.
 
-        Raises OutcomeUnknownError if the claim is gone, but may have been there until now.
+        Raises OutcomeUnknownError if the claim is gone but may have existed until this removal.
         """
         loop = self._engine.loop
         if not making.reply.outcomes:
-            # An operation that was sent may still make the claim, so only its outcome tells what to remove.
-            session.withdraw(making)  # Ends the operation at once if no node can execute it.
+            # An operation in flight may still create the claim, so wait for its outcome.
+            session.withdraw(making)  # Fails the operation immediately if no node can execute it.
             await loop.wait(making.reply)
         made, _error = making.reply.outcomes[0]
         # A Branch is the result of queue_up(), and a Claimed that of search().
@@ -100,13 +100,13 @@ class ClaimRequests:
         elif type(made) is Claimed and made.keys:
             key = made.keys[0].claim.key
         else:
-            return False  # The claim was never made, or has ended with its session.
+            return False  # The claim was never created, or expired with its session.
         doubt: OutcomeUnknownError | None = None
         while True:
             try:
                 deleted = await self.execute(operation(Delete(key)), math.inf)
             except OutcomeUnknownError as error:
-                doubt = error  # The session has ended. Delete again, because a claim with a time limit outlasts it.
+                doubt = error  # The session has expired. Delete again, because a claim with a TTL outlives it.
             except NotDoneError:
                 if self._thread.is_closed:
                     raise
@@ -117,26 +117,27 @@ class ClaimRequests:
                 return bool(deleted.count)
 
     async def execute(self, pending: PendingOperation, deadline: float) -> Any:
-        """Have an operation executed, and return its result.
+        """Execute an operation, and return its result.
 
         Raises NotDoneError at the deadline or if the client is closed, and OutcomeUnknownError if the session has
-        ended. NotDoneError speaks of the caller's lock: a claim that the operation makes later is removed again.
+        expired. NotDoneError refers to the caller's lock: if the operation creates a claim later, that claim is
+        removed.
         """
         engine = self._engine
         began = engine.loop.now
         session = engine.sessions.use(self._ttl)
         session.submit(pending)
         if not await engine.loop.wait(pending.reply, deadline):
-            session.withdraw(pending)  # An operation that a node may still execute goes on, so remove() learns its end.
+            session.withdraw(pending)  # If a node may still execute it, it stays pending, so remove() gets its outcome.
             raise engine.connection.silence(f"no answer within {deadline - began:.1f} s")
-        # Closing ends an operation that was sent as unknown. The callers would take that error for a lost place, and
-        # queue again.
+        # Closing the client fails operations in flight with OutcomeUnknownError. Callers would mistake that for a lost
+        # claim, and queue again.
         if self._thread.is_closed and isinstance(pending.reply.outcomes[0][1], OutcomeUnknownError):
             raise NotDoneError(CLOSED)
         return pending.reply.take()
 
 
 def operation(command: KeyValueCommand) -> PendingOperation:
-    """Return the operation for a command to the key-value store. It has no time limit of its own."""
+    """Return the pending operation for a key-value command. It has no timeout of its own."""
     returns_values = traits_of(command).returns_values
     return PendingOperation(KEY_VALUE, encode_query(command), decode_answer, returns_values=returns_values)

@@ -3,12 +3,12 @@
 decorator  `once`, for functions and coroutine functions
 keys       the key of a call, which is the same in every process
 job        one call of a job: get the stored result, or do the work and store it
-note       what the cluster knows of a job, written under the job's lock
+note the job's record in the cluster, written under the job's lock
 pruning    deletes old results
-results    which results can be stored, and their form in the note
+results    which results can be stored, and their form in the record
 exact      the form of a result that plain JSON would change
 
-A *job* is the work under one key. Its *note* is the key in the cluster that says whether it is started or done.
+A *job* is the work under one key. Its *record* is the key in the cluster that says whether it is started or done.
 """
 
 from redpaxos.once.decorator import once

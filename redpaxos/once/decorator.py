@@ -1,4 +1,4 @@
-"""Make a job of a function: find its client, its key and the type of its result."""
+"""The `once` decorator, which derives a job's client, key and result type from a function."""
 
 import inspect
 from collections.abc import Awaitable, Callable
@@ -67,7 +67,7 @@ def once(
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise RejectedError(f"{function.__name__} is a generator, which has no result to store: return a list")
         key_of = key_function(key, function)
-        # cloudpickle sends a script's function by value, with all that it refers to here. So all this has to pickle.
+        # cloudpickle serializes a script's function by value, including its closure, so all of this must be picklable.
         codec = _LateCodec(function)
 
         def job_for(key: Key) -> Job:
@@ -91,14 +91,14 @@ def once(
 
 
 class _LateCodec:
-    """Makes a function's codec at the first call, because the annotation may name a class that is defined later."""
+    """Creates a function's codec on first use, because the annotation may name a class that is defined later."""
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
         self._codec: ResultCodec | None = None
 
     def get(self) -> ResultCodec:
-        """Return the codec."""
+        """Return the codec, creating it if necessary."""
         if self._codec is None:
             self._codec = codec_of(self._function)
         return self._codec

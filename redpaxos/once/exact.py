@@ -1,10 +1,10 @@
-"""Write a value with the names of its types, for a result that plain JSON would change, such as bytes, tuples or NaN.
+"""Encode a value with its type names, for results that plain JSON would change, such as bytes, tuples or NaN.
 
-The text is Python's JSON, which has NaN and any string. Null, booleans, numbers and strings stand for themselves. Every
-other value is a pair of its class's name and its content, such as `["builtins:tuple", [1, 2]]`.
+The format is Python's JSON dialect, which allows NaN and any string. Null, booleans, numbers and strings are encoded as
+themselves. Every other value is a pair of its class name and its content, such as `["builtins:tuple", [1, 2]]`.
 
-A reader imports nothing, and builds only classes of data: collections, paths, dataclasses, models of pydantic, and what
-msgspec knows.
+Decoding imports nothing, and builds only data classes: collections, paths, dataclasses, pydantic models, and the types
+that msgspec supports.
 """
 
 import dataclasses
@@ -20,39 +20,39 @@ import msgspec
 
 COLLECTIONS = (list, tuple, set, frozenset, deque)
 _DICTS = (dict, OrderedDict, Counter)
-"""Any other kind of dict comes back as a plain one, which is equal to it."""
+"""Any other dict subclass is decoded as an equal plain dict."""
 
 
 class UnstorableError(Exception):
-    """A value cannot come back as it went in. The message is for users."""
+    """A value would not survive a round trip. The message is shown to users."""
 
 
 def is_model(kind: type) -> bool:
-    """Return whether this is a model of pydantic, which need not be installed."""
+    """Return whether this is a pydantic model, without importing pydantic."""
     return hasattr(kind, "model_validate_json")
 
 
 def has_fields(kind: type) -> bool:
-    """Return whether this is a dataclass, a Struct, a named tuple or a model of pydantic."""
+    """Return whether this is a dataclass, a Struct, a named tuple or a pydantic model."""
     return _fields_of(kind) is not None or is_model(kind)
 
 
 class ExactJson:
-    """Writes and reads values in this form. It looks a class up among the given classes, and then in loaded modules."""
+    """Encodes and decodes values in this format. Classes are looked up in `classes`, and then in loaded modules."""
 
     def __init__(self, classes: Iterable[type] = ()) -> None:
         self._classes = {_name_of(kind): kind for kind in classes}
 
     def encode(self, value: object) -> str:
-        """Return the value as ASCII. Raises UnstorableError if a part of it would not come back."""
+        """Encode the value as ASCII. Raises UnstorableError if any part of it would not survive a round trip."""
         return json.dumps(self._written(value), separators=(",", ":"))
 
     def decode(self, text: str) -> Any:
-        """Return the value. Raises an exception if its classes are missing or have changed."""
+        """Decode a value. Raises an exception if its classes are missing or have changed."""
         return self._read(json.loads(text))
 
     def _written(self, value: Any) -> Any:
-        """Return the value for JSON: a simple value as it is, and any other as its class's name and content."""
+        """Convert a value for JSON: a scalar is unchanged, and anything else becomes its class name and content."""
         if value is None or type(value) in (bool, int, float, str):
             return value
         kind = type(value)
@@ -66,7 +66,10 @@ class ExactJson:
         return [_name_of(kind), content]
 
     def _content_of(self, value: Any, kind: type) -> Any:
-        """Return the content from which _value_of() builds the value again. Raises UnstorableError if there is none."""
+        """Return the content from which _value_of() rebuilds the value.
+
+        Raises UnstorableError if that is impossible.
+        """
         if kind in COLLECTIONS:
             return list(map(self._written, value))
         if kind in _DICTS:
@@ -77,7 +80,7 @@ class ExactJson:
             return self._written(value.__getstate__())  # The state that pickle uses, which no validator changes.
         if issubclass(kind, PurePath):
             return str(value)
-        try:  # What is left may be a class that msgspec knows, such as a date. Trying it out shows that.
+        try:  # msgspec may support the remaining classes, such as dates. A round trip shows whether it does.
             content = msgspec.to_builtins(value, str_keys=True)
             back = self._value_of(json.loads(json.dumps(content)), kind)
         except (TypeError, ValueError, msgspec.MsgspecError):
@@ -87,7 +90,7 @@ class ExactJson:
         return content
 
     def _read(self, written: Any) -> Any:
-        """Return the value for what _written() has returned. Raises LookupError if its class is not found."""
+        """The inverse of _written(). Raises LookupError if the value's class is not found."""
         if not isinstance(written, list):
             return written
         name, content = written
@@ -102,7 +105,7 @@ class ExactJson:
         if kind in _DICTS:
             return kind({self._read(key): self._read(value) for key, value in content})
         if dataclasses.is_dataclass(kind):
-            instance = object.__new__(kind)  # Not by __init__, or __post_init__ would change the fields twice.
+            instance = object.__new__(kind)  # Skip __init__, or __post_init__ would change the fields twice.
             for field in dataclasses.fields(kind):
                 object.__setattr__(instance, field.name, self._read(content[field.name]))
             return instance
@@ -128,7 +131,7 @@ class ExactJson:
 
 
 def drop_cache(kind: Any) -> None:
-    """Remove what msgspec has cached in a program's class, because cloudpickle cannot send the class with it."""
+    """Remove msgspec's cache from a user's class, because cloudpickle cannot serialize it."""
     with suppress(AttributeError, TypeError):  # It has no cache, or is built in.
         del kind.__msgspec_cache__
 
@@ -141,7 +144,7 @@ def _fields_of(kind: type) -> Iterable[str] | None:
 
 
 def _name_of(kind: type) -> str:
-    """Return the name by which other processes find the class, whichever Python they have."""
+    """Return a name under which other processes can find the class, in any Python version."""
     module = kind.__module__
     if module.startswith("pathlib."):  # Python 3.13 has its paths in a submodule.
         module = "pathlib"

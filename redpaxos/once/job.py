@@ -1,13 +1,13 @@
 """Run one call of a job: return the stored result, or do the work while holding the job's lock.
 
-- Before the work the caller notes that it has started. The next holder of the lock that finds this note knows that the
+- Before the work, the caller records that it has started. If the next lock holder finds this record, it knows that the
   worker died.
-- After the work the caller replaces that note by the result. If the work raised an exception, it deletes the note.
-- A cancellation, Ctrl-C and SystemExit leave the note, as a death does: they end the work at any line.
-- With `keep=0` a result counts only for callers that came before it. A later caller replaces it by the note of its own
-  start.
+- After the work, the caller replaces that record with the result. If the work raised, it deletes the record.
+- Cancellation, Ctrl-C and SystemExit leave the record in place, like a crash, because they may interrupt any line.
+- With `keep=0` a result is valid only for callers that arrived before it. A later caller replaces it with its own start
+  record.
 
-`known` is the note as this caller has last read or written it.
+`known` is the record as this caller last read or wrote it.
 """
 
 import inspect
@@ -37,11 +37,11 @@ T = TypeVar("T")
 IfDied: TypeAlias = Literal["repeat", "raise"]
 
 _HANDOVER_SECONDS = 60.0
-"""How long a result with `keep=0` stays, so that the callers that have waited can read it."""
+"""How long a result with `keep=0` is retained, so that the waiting callers can read it."""
 
 
 class _Working(NamedTuple):
-    """The job whose work runs in a context."""
+    """The job that is running in the current context."""
 
     token: int
     process: int
@@ -73,7 +73,7 @@ class ResultNotStoredError(RedpaxosError):
 
 
 def current_token() -> int:
-    """Return the fencing token of the job that calls this. A caller that repeats the job has a higher one.
+    """Return the fencing token of the job that calls this. A caller that repeats the job gets a higher token.
 
     Give it to the database that the job writes to::
 
@@ -122,16 +122,16 @@ class Job:
         self._rules = rules
         self._codec = codec
         self._message = message
-        self._start: Note | None = None  # The note with which this caller has last tried to start.
-        self._working: _Working | None = None  # What this caller has put into the context for its work.
-        self.done: Note | None = None  # The note of another caller that has done the job.
+        self._start: Note | None = None  # The start record that this caller last tried to write.
+        self._working: _Working | None = None  # The value that this caller set in the context for its work.
+        self.done: Note | None = None  # The record of another caller that has done the job.
         self.has_started = False  # Whether this caller has begun the work.
         self.has_finished = False  # Whether its work has returned.
         self.was_replaced = False  # Whether another caller took the job over during the work.
 
     def run(self, work: Callable[[], T]) -> T:
         """Return the stored result, or do the work."""
-        with self._note:  # _begin() takes the job's lock, and the end of the `with` gives it up.
+        with self._note:  # _begin() acquires the job's lock, and leaving the `with` releases it.
             if (done := self._begin()) is not None:
                 return cast(T, self._result_in(done))
             try:
@@ -143,7 +143,7 @@ class Job:
                         f"the function of {self._key!r} returned a coroutine: put `once` directly above the `async def`"
                     )
                 self._leave_work()
-            except BaseException as error:  # The note is deleted only after an Exception; see _leave_work().
+            except BaseException as error:  # Only an Exception deletes the record; see _leave_work().
                 if self._leave_work(error):
                     self._fail()
                 raise
@@ -161,7 +161,7 @@ class Job:
                 self._enter_work()
                 result = await work()
                 self._leave_work()
-            except BaseException as error:  # The note is deleted only after an Exception; see _leave_work().
+            except BaseException as error:  # Only an Exception deletes the record; see _leave_work().
                 if self._leave_work(error):
                     await run_in_greenlet(self._fail)
                 raise
@@ -174,25 +174,25 @@ class Job:
         _working.set(self._working)
 
     def _leave_work(self, error: BaseException | None = None) -> bool:
-        """Take the token out of the context, and return whether the work has failed with an ordinary exception.
+        """Remove the token from the context, and return whether the work failed with an ordinary exception.
 
-        Only then may the caller delete its note, so that the next caller tries again.
+        Only then may the caller delete its record, so that the next caller retries.
         """
         if isinstance(error, GeneratorExit):
-            # The collector closes a coroutine in the middle of other code, where it must not set a variable or wait.
+            # The garbage collector closes a coroutine amid other code, where it must not set a variable or wait.
             return False
         if self._working is None or _working.get() is not self._working:
-            return False  # The token is not in this context: it was never put in, or is taken out already.
+            return False  # The token is not in this context: it was never set, or was already removed.
         _working.set(self._working.outer)
         return isinstance(error, Exception)
 
     def _begin(self) -> Note | None:
-        """Return the note of a job that is done. Otherwise take the lock, note the start, and return None."""
+        """Return the record if the job is done. Otherwise acquire the lock, record the start, and return None."""
         note = self._note
         note.read()
         outdated = note.known if self._is_outdated(note.known) else None
-        # The caller tries to start until the job has a result that counts. A failed start updates `known`, so each
-        # turn sees what the last holder of the lock has left.
+        # Keep trying to start until the job has a valid result. A failed start updates `known`, so each iteration sees
+        # what the last lock holder left.
         while not _is_done(note.known) or note.known == outdated:
             if not note.acquire(self._rules.wait):
                 raise NotDoneError(
@@ -205,9 +205,9 @@ class Job:
         return self.done
 
     def _is_outdated(self, first: Note | None) -> bool:
-        """Return whether the note that this caller finds on arrival is of an earlier run, whose result does not count.
+        """Return whether the record found on arrival belongs to an earlier run, whose result must not be reused.
 
-        That is so only with `keep=0`. A Celery message that comes again does get the result of its own first delivery.
+        This applies only with `keep=0`. A redelivered Celery message does get the result of its own first delivery.
         """
         if self._rules.keep != 0 or first is None:
             return False
@@ -215,13 +215,13 @@ class Job:
         return not is_same_message
 
     def _try_to_start(self) -> bool:
-        """Note the start, and return True, unless the note has changed since it was read or the lock is lost."""
+        """Record the start and return True, unless the record has changed since it was read or the lock is lost."""
         known = self._note.known
         was_started = known is not None and known.state == "started"
-        # The note may be this caller's own, from an attempt that got no answer.
+        # The record may be this caller's own, from an attempt that got no response.
         has_died = was_started and known != self._start
         if has_died and self._rules.if_died == "raise":
-            # The note was read before this caller had the lock, and the worker may have finished since.
+            # The record was read before this caller had the lock, and the worker may have finished since.
             if self._note.is_unchanged():
                 self._note.release()
                 # A job may have a second key for hosts with release 3, and the user has to delete both.
@@ -230,11 +230,11 @@ class Job:
                     f"a worker started {self._key!r} and left no result: delete {keys} to run the job again",
                     request_id="",
                 )
-            return False  # is_unchanged() has read the present note, which _begin() looks at next.
-        # The time also reserves room under the quota for the time of the end.
+            return False  # is_unchanged() has read the current record, which _begin() checks next.
+        # The start timestamp also reserves quota for the finish timestamp.
         self._start = Note("started", self._note.token, at_ms=now_ms())
-        # The note must outlast any work. With `keep` it still gets a ttl, the longest there is. So a cluster that is
-        # too old for a ttl refuses before the work, and not when the result is stored.
+        # The record must outlive any work. With `keep` it still gets the maximum TTL, so that a cluster without TTL
+        # support rejects the job before the work, rather than when the result is stored.
         ttl = None if self._rules.keep is None else LONGEST_TTL_SECONDS
         is_started = self._note.replace(self._start, ttl)
         if is_started and has_died:
@@ -249,37 +249,37 @@ class Job:
         is_at_quota = False
         done = Note("done", self._note.token, message=self._message, at_ms=now_ms())
         for note in self._codec.notes_with(result, done):
-            if not note.has_result:  # The last note has only the reason why the result is not stored.
+            if not note.has_result:  # The last record has only the reason why the result is not stored.
                 self._end_without_result(note, WHY_AT_QUOTA if is_at_quota else note.why_not_stored)
                 break
             try:
                 self._end(note)
                 break
-            except RejectedError as error:  # The cluster finds the note too large, so try the next, shorter one.
+            except RejectedError as error:  # The record is too large for the cluster, so try the next, shorter one.
                 is_at_quota = str(error).startswith(NO_ROOM)
         return result
 
     def _end_without_result(self, note: Note, why: str) -> None:
-        """Note that the job is done, even at the cluster's quota. Otherwise the next caller would do it again."""
+        """Record that the job is done, even at the cluster's quota. Otherwise the next caller would repeat it."""
         _log.error("%.200r is done, but other callers will not get its result: %s", self._key, why)
         try:
             self._end(replace(note, why_not_stored=why))
         except RejectedError:
-            # This note is shorter than that of the start, which it replaces.
+            # This record is shorter than the start record that it replaces.
             self._end(Note("done", note.token, at_ms=note.at_ms))
 
     def _fail(self) -> None:
-        """Delete the note, so that the next caller tries again. An error here must not hide that of the work."""
+        """Delete the record, so that the next caller retries. An error here must not mask the work's exception."""
         with suppress(RedpaxosError):
             self._end(None)
 
     def _end(self, last: Note | None) -> None:
-        """Replace the note of this caller's start by `last`, or delete the note, and release the lock.
+        """Replace this caller's start record with `last`, or delete it if `last` is None, and release the lock.
 
-        Raises LockLostError if another caller has replaced the note first.
+        Raises LockLostError if another caller replaced the record first.
         """
-        # replace() sets `known`: to `last` if it has written, and otherwise to what the cluster has. So the loop
-        # repeats only if the lock was lost and the note is still this caller's.
+        # replace() sets `known` to `last` on success, and to the stored record otherwise. So the loop repeats only if
+        # the lock was lost and the record is still this caller's.
         while self._note.known == self._start:
             # If the lock was lost, the work still counts unless another caller has started since.
             self._note.acquire_again()

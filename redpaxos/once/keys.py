@@ -1,8 +1,7 @@
-"""Make a job's key from the arguments of a call, so that it means the same call in every process.
+"""Derive a job's key from the arguments of a call, so that the same call has the same key in every process.
 
-The key is the text that Python gives the arguments, changed where equal values print differently: sets and dicts are
-sorted, and 7.0 becomes 7. Text that does not tell calls apart is refused, such as a memory address, which the next
-object gets too.
+The key is the printed form of the arguments, normalized where equal values print differently: sets and dicts are
+sorted, and 7.0 becomes 7. Ambiguous text is rejected, such as a memory address, which a later object may reuse.
 """
 
 import gc
@@ -19,19 +18,19 @@ from typing import Any, NamedTuple
 from redpaxos.errors import RejectedError
 from redpaxos.support.signatures import signature_of
 
-# A number that may be the id() of an object. A shorter id, such as that of None in some builds of Python, is not looked
-# for, because it could as well be the number of an order.
+# A number that may be an object's id(). Shorter ids, such as that of None in some Python builds, are ignored, because
+# they could just as well be order numbers.
 _NUMBER = re.compile(r"0x[0-9a-fA-F]{9,16}|[1-9][0-9]{10,19}")
 _MOST_DIGITS = 100
-"""A decimal with a larger exponent stays as it prints, because writing it out could fill the memory."""
+"""A decimal with a larger exponent is not normalized, because expanding it could exhaust memory."""
 _ADDRESS = "a memory address"
 _VAGUE = {
     _ADDRESS: re.compile(r" at 0x[0-9a-f]+>"),
     "a model that is not saved": re.compile(r" object \(None\)"),  # As Django prints it.
-    # As NumPy, pandas and Django print a long one.
+    # As NumPy, pandas and Django print a long collection.
     "a truncated collection": re.compile(r"\s\.\.\.[\s,]|\(remaining elements truncated\)"),
 }
-"""What makes a text fit different values, each with the pattern that finds it."""
+"""The kinds of text that different values may share, each with the pattern that detects it."""
 
 
 class Key(NamedTuple):
@@ -76,7 +75,7 @@ def key_of_all_arguments(prefix: str, function: Callable[..., Any]) -> Callable[
 
 
 def _checking(make_text: Callable[..., str]) -> Callable[..., Key]:
-    """Return a function that calls the user's function for a key, and checks the text that it returns."""
+    """Wrap the user's key function so that the text it returns is validated."""
 
     def key_of(*args: Any, **kwargs: Any) -> Key:
         text = make_text(*args, **kwargs)
@@ -94,9 +93,9 @@ def _check_fields(key: str, signature: inspect.Signature) -> None:
 
 
 class _PlainFormatter(Formatter):
-    """Formats as `str.format` does, but prints a field that has no format in its plain form, such as 7 for 7.0.
+    """Formats like `str.format`, but normalizes fields without a format spec, such as 7.0 to 7.
 
-    The formatter keeps the values that it has printed, so that the text can be checked against them.
+    It records the values that it formats, so that the text can be checked against them.
     """
 
     def __init__(self) -> None:
@@ -104,7 +103,7 @@ class _PlainFormatter(Formatter):
 
     def convert_field(self, value: Any, conversion: str | None) -> Any:
         self.values.append(value)
-        # `!r` and `!s` make text of the value here, so format_field() would come too late to make it plain.
+        # `!r` and `!s` convert the value to text here, so format_field() would be too late to normalize it.
         return super().convert_field(self._made_plain(value) if conversion else value, conversion)
 
     def format_field(self, value: Any, format_spec: str) -> Any:
@@ -112,7 +111,7 @@ class _PlainFormatter(Formatter):
         return super().format_field(value if format_spec else self._made_plain(value), format_spec)
 
     def _made_plain(self, value: Any) -> Any:
-        """Return the value's plain form, and keep that form too, because it is what the text shows."""
+        """Return the normalized value, and record it too, because that is what the text shows."""
         plain = _plain(value)
         if plain is not value:
             self.values.append(plain)
@@ -120,12 +119,12 @@ class _PlainFormatter(Formatter):
 
 
 def _plain(value: Any, holders: tuple[int, ...] = ()) -> Any:
-    """Return an equal value that prints as all equal values do: 7 for 7.0, and a dict in the order of its keys.
+    """Normalize a value so that equal values print identically: 7.0 becomes 7, and dicts are sorted by key.
 
-    `holders` has the ids of the collections that the value is inside of.
+    `holders` contains the ids of the enclosing collections.
     """
     kind = type(value)
-    if id(value) in holders:  # A list or dict that holds itself.
+    if id(value) in holders:  # A list or dict that contains itself.
         return value
     holders = (*holders, id(value))
     if kind is float and value.is_integer():
@@ -146,16 +145,16 @@ def _can_be_written_out(number: Decimal) -> bool:
 
 
 def _by_name(signature: inspect.Signature, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the arguments of a call by their names, with the defaults of those that the caller has left out."""
+    """Return the arguments of a call by name, including defaults."""
     bound = signature.bind(*args, **kwargs)
     bound.apply_defaults()
     return bound.arguments
 
 
 def _checked(text: str, values: list[object]) -> str:
-    """Return the key for a text that was made of these values, with each set in the text sorted.
+    """Return the key for a text that was built from these values, with each set in the text sorted.
 
-    Raises RejectedError if calls with other values may get the same text.
+    Raises RejectedError if calls with other values could produce the same text.
     """
     if not text or not isinstance(text, str):
         raise RejectedError(f"the key of a job must be text, found {reprlib.repr(text)}")
@@ -168,10 +167,10 @@ def _checked(text: str, values: list[object]) -> str:
 
 
 def _parts_of(values: list[object], text: str) -> list[Any]:
-    """Return the values and the objects that they refer to, the nearest first: all that `text` may have printed.
+    """Return the values and the objects reachable from them, breadth first: everything that `text` may show.
 
-    An object may refer to the whole program, so the search ends at a limit that grows with the text's length. Code that
-    uses the parts has to look at their type(), because isinstance() makes a lazy object load itself.
+    An object may reference the whole program, so the search stops at a limit that grows with the text's length. Callers
+    must inspect the results with type(), because isinstance() makes a lazy object load itself.
     """
     limit = 1000 + 4 * len(text)
     seen = {id(value): value for value in values}
@@ -187,16 +186,16 @@ def _parts_of(values: list[object], text: str) -> list[Any]:
 
 
 def _held_by(part: Any) -> list[Any]:
-    """Return the objects to which this one refers, but none for a class, a module or a function."""
+    """Return the objects that `part` references, or none if it is a class, a module or a function."""
     if issubclass(type(part), type | ModuleType | FunctionType):
         return []
     if type(part) is dict:
-        return [*part, *part.values()]  # The collector leaves out the keys of a dict that are text.
+        return [*part, *part.values()]  # gc.get_referents() omits the string keys of a dict.
     return gc.get_referents(part)
 
 
 def _flaw_in(text: str, parts: list[Any]) -> str:
-    """Return what keeps the text from telling calls apart, or "" if nothing does. `parts` are the objects behind it."""
+    """Return why the text is ambiguous, or "" if it is not. `parts` are the objects that it was built from."""
     numbers = {int(number, 0) for number in _NUMBER.findall(text)}  # With base 0, the prefix 0x means hexadecimal.
     if not numbers.isdisjoint(map(id, parts)):  # An object's id() is its memory address.
         return _ADDRESS
@@ -208,13 +207,13 @@ def _flaw_in(text: str, parts: list[Any]) -> str:
 
 
 def _was_passed_as_text(piece: str, parts: list[Any]) -> bool:
-    """Return whether a piece of a key comes from the caller's own text, which is no flaw however it looks."""
+    """Return whether a piece of a key comes from a string argument, which is always acceptable."""
     # The key may show a text as it is, or as its repr.
     return any(piece in f"{part}{part!r}" for part in parts if issubclass(type(part), str | bytes))
 
 
 def _with_sorted_sets(text: str, parts: list[Any]) -> str:
-    """Sort the members of each set among the parts that the text shows. Processes print a set in different orders."""
+    """Sort the members of each set that appears in the text, because set order differs between processes."""
     if "{" not in text:
         return text
     for part in parts:

@@ -1,13 +1,12 @@
-"""Keep what the cluster knows of a job: nothing, that a caller has started it, or its result.
+"""Store a job's record, which is either absent, says that a caller has started the job, or holds its result.
 
-A job has the lock `once/KEY`, and its note is JSON under the key `once/KEY`. Only the holder of the lock writes the
-note, and only if the note is still the one that it has read. A KEY that no lock can have as its name is replaced by its
-beginning and its digest.
+A job has the lock `once/KEY`, and its record is JSON under the key `once/KEY`. Only the lock holder writes the record,
+and only if it is unchanged since it was read. A KEY that is not a valid lock name is replaced by a prefix and a digest.
 
-Some calls had another KEY in release 3 (keys.py). Such a call takes the locks of both keys and writes its note under
-both, in one transaction. So a host of release 3 waits for it and finds its result, and the other way round.
+Some calls had a different KEY in release 3 (keys.py). Such a call acquires the locks of both keys and writes its record
+under both, in one transaction. A release 3 host therefore waits for it and finds its result, and vice versa.
 
-A holding has a `token` only from acquiring the lock until it is given up.
+A Holding has a `token` only while its lock is held.
 """
 
 import re
@@ -30,17 +29,17 @@ from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, can_wait
 
 NOTE_PREFIX = "once/"
 
-# Release 3 put NaN into the note of a Celery task, which then is no JSON.
+# Release 3 put NaN into the record of a Celery task, which is then not valid JSON.
 _WITH_ANY_RESULT = re.compile(rb'\{"state":"done","token":(\d+),"result":(.+)\}')
 _LARGEST_COPY_BYTES = 500_000
-"""Two larger notes do not fit into one transaction, so the second key then says only that the job is done."""
+"""Two larger records do not fit in one transaction, so the second key then says only that the job is done."""
 
 
 class Note(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What the cluster knows of a job."""
+    """The stored record of a job."""
 
     state: Literal["started", "done"]
-    token: int  # Of the caller that started the job.
+    token: int  # The token of the caller that started the job.
     result: msgspec.Raw = msgspec.Raw()  # Plain JSON. Empty until the job is done, and if the result has no such form.
     why_not_stored: str = ""
     exact: str = ""  # The result in its exact form, if plain JSON changes it.
@@ -54,7 +53,7 @@ class Note(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def now_ms() -> int:
-    """Return the Unix time in milliseconds. Unlike a float it has a fixed length, so it never makes a note grow."""
+    """Return the Unix time in milliseconds. Unlike a float it has a fixed length, so a record never grows."""
     return int(time.time() * 1000)
 
 
@@ -64,32 +63,32 @@ def key_of_note(key: str) -> str:
     printable = whole.encode(errors="replace").decode()
     if printable == whole and len(_name_of_lock(whole)) <= NAME_LENGTH:
         return whole
-    # The beginning is for people who list the keys, and the digest keeps the jobs apart.
+    # The prefix helps people who list the keys, and the digest keeps the keys unique.
     return f"{printable[:100]}#{sha256(whole.encode(errors='surrogatepass')).hexdigest()}"
 
 
 def _name_of_lock(key: str) -> str:
-    return key.replace("/#", "/%23")  # No lock's name has "/#". Jobs that share a lock only wait for each other.
+    return key.replace("/#", "/%23")  # Lock names cannot contain "/#". A collision only makes jobs wait for each other.
 
 
 class LockedNote:
-    """The note of one job with its lock, as one caller uses them. A `with` gives the lock up, however it ends."""
+    """One caller's handle on a job's record and lock. Leaving a `with` always releases the lock."""
 
     def __init__(self, client: Client, keys: Iterable[str], ttl: float) -> None:
-        """`keys` has the job's key, and then that of release 3 if it differs."""
+        """`keys` contains the job's key, followed by its release 3 key if that differs."""
         self.keys = list(dict.fromkeys(map(key_of_note, keys)))
         self.key = self.keys[0]
         self._store = client._store(ttl)  # noqa: SLF001 - a part of the client.
-        # The latest attempt to hold the lock of each key. The attempt may be over, or may not have begun.
+        # The latest acquisition of each key's lock. It may be released, or not yet started.
         self._holdings = {key: self._new_holding(key) for key in self.keys}
-        self.known: Note | None = None  # The note as this caller has last read or written it.
-        self._values = dict.fromkeys(self.keys, b"")  # The bytes of that note under each key; empty for no note.
+        self.known: Note | None = None  # The record as this caller last read or wrote it.
+        self._values = dict.fromkeys(self.keys, b"")  # That record's bytes under each key; empty if absent.
         self._client = client
-        self.may_block = True  # False in a task of asyncio, whose thread must not wait at the end of the `with`.
+        self.may_block = True  # False in an asyncio task, whose thread must not block when the `with` exits.
         self.where = self._store.session.thread.where  # The cluster and its servers, for errors.
 
     def __enter__(self) -> None:
-        Block.of(self).end = self._give_up  # Is called even if a signal keeps `__exit__` from running.
+        Block.of(self).end = self._give_up  # Called even if a signal prevents `__exit__` from running.
 
     @ends_block
     def __exit__(
@@ -97,7 +96,7 @@ class LockedNote:
     ) -> None:
         if error is not None and self.may_block:
             for holding in self._holdings.values():
-                holding.leave(error)  # Gives the lock up, and may wait a moment for the cluster.
+                holding.leave(error)  # Releases the lock, and may wait briefly for the cluster.
         self._give_up()
 
     @property
@@ -113,17 +112,17 @@ class LockedNote:
         return self._store.session.thread.is_forked
 
     def read(self) -> None:
-        """Read the note, which needs no lock."""
+        """Read the record, which needs no lock."""
         self._learn_from([self._client.kv.get(key) for key in self.keys])
 
     def is_unchanged(self) -> bool:
-        """Return whether the lock is held and the stored note is the known one. If the note differs, learn it."""
+        """Return whether the lock is held and the stored record equals `known`. Updates `known` if it differs."""
         return self._if_unchanged([])
 
     def replace(self, note: Note | None, ttl: float | None = None) -> bool:
-        """Write or delete the note, and return True, if the lock is held and the note is the known one.
+        """Write or delete the record, and return True, if the lock is held and the stored record equals `known`.
 
-        Otherwise learn the present note, or that the lock is lost. This waits for as long as the cluster is away.
+        Otherwise update `known`, or detect that the lock is lost. This blocks while the cluster is unreachable.
         """
         values = dict.fromkeys(self.keys, msgspec.json.encode(note) if note else b"")
         if note and len(values[self.key]) > _LARGEST_COPY_BYTES:
@@ -146,12 +145,12 @@ class LockedNote:
                 began = time.monotonic()
                 if not holding.acquire(wait, self._store.seconds(CLIENT_TIMEOUT)):
                     return False
-                holding.is_in_block = True  # Tells the holding that a `with` will give it up.
+                holding.is_in_block = True  # A `with` will release it.
                 wait = max(0.0, wait - (time.monotonic() - began))
         return bool(self.token)
 
     def acquire_again(self) -> None:
-        """Acquire the lock if it was lost. This waits for as long as the cluster is away."""
+        """Reacquire the lock if it was lost. This blocks while the cluster is unreachable."""
         while not self.token:
             with suppress(NotDoneError):
                 self.acquire(FOREVER_SECONDS)
@@ -168,14 +167,14 @@ class LockedNote:
         return Holding(self._store.session, ClaimQueue(self._store, _name_of_lock(key)).line, f"the lock of {key!r}")
 
     def _give_up(self) -> None:
-        """Give up the locks without waiting for the cluster, which is safe even in a finalizer."""
+        """Release the locks without waiting for the cluster, which is safe even in a finalizer."""
         for holding in self._holdings.values():
             holding.give_up()
 
     def _if_unchanged(self, writes: list[Operation]) -> bool:
-        """Carry out the writes, and return True, if the lock is held and the stored note is the known one.
+        """Execute the writes, and return True, if the lock is held and the stored record equals `known`.
 
-        Otherwise learn the stored note. If that is the known one, the lock was lost, and this caller lets go of it.
+        Otherwise update `known`. If the record is unchanged, the lock was lost, and this caller releases it.
         """
         conditions = [holding.guard for holding in self._holdings.values()]
         # A missing key compares equal to the empty value.
@@ -186,19 +185,19 @@ class LockedNote:
             # Each result is the Get of one key, and has one item or none.
             self._learn_from([next(iter(cast(Found, found).items), None) for found in outcome.results])
             if self._values == before:
-                self.release()  # The note is the same, so the condition that failed was the guard of a lock.
+                self.release()  # The record is unchanged, so a lock's guard must have failed.
         return outcome.succeeded
 
     def _until_answered(self, conditions: list[Condition], writes: list[Operation]) -> Branch:
-        """Send the transaction until the cluster answers. If its conditions fail, the answer has the stored notes."""
+        """Retry the transaction until the cluster responds. If its conditions fail, it returns the stored records."""
         while True:
-            # A repetition is safe: if an earlier transaction has changed the note, the conditions fail.
+            # Retrying is safe: if an earlier attempt changed the record, the conditions fail.
             with suppress(NotDoneError, OutcomeUnknownError):
                 return self._client.kv.txn(conditions, writes, [Get(key) for key in self.keys])
             self._check_waiting()
 
     def _check_waiting(self) -> None:
-        """Raise OutcomeUnknownError if it is of no use to wait for the cluster."""
+        """Raise OutcomeUnknownError if waiting for the cluster cannot succeed."""
         connection = self._store.session.thread.engine.connection
         if connection.other_cluster is not None:  # Only another cluster of the same name answers.
             raise connection.doubt(f"the state of job {self.key!r} is unknown")
@@ -212,14 +211,14 @@ class LockedNote:
             )
 
     def _learn_from(self, items: list[Item | None]) -> None:
-        """Take the note from what the keys have. If they differ, prefer a job that is done, then the later start."""
+        """Set `known` from the keys' values. If they differ, prefer a finished job, and then the later start."""
         notes = [decode_note(item) for item in items if item]
         self.known = max(notes, key=lambda note: (note.state == "done", note.has_result, note.token), default=None)
         self._values = {key: item.value if item else b"" for key, item in zip(self.keys, items, strict=True)}
 
 
 def _write_of(key: str, value: bytes, ttl: float | None) -> Operation:
-    """Return the operation that stores the value for `ttl` seconds or for ever. An empty value deletes the key."""
+    """Return the operation that stores the value for `ttl` seconds or forever. An empty value deletes the key."""
     if not value:
         return Delete(key)
     put = Put(key, value)
@@ -227,10 +226,10 @@ def _write_of(key: str, value: bytes, ttl: float | None) -> Operation:
 
 
 def decode_note(item: Item) -> Note:
-    """Return the note under a key. Raises RejectedError if the key has a value of another program."""
+    """Decode the record in a key. Raises RejectedError if another program wrote the value."""
     with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return msgspec.json.decode(item.value, type=Note)
-    if done := _WITH_ANY_RESULT.fullmatch(item.value):  # A note of release 3 that is no JSON.
+    if done := _WITH_ANY_RESULT.fullmatch(item.value):  # A release 3 record that is not valid JSON.
         return Note("done", int(done[1]), msgspec.Raw(done[2]))
     found = reprlib.repr(item.value)
     raise RejectedError(f"the key {item.key!r} has a value that `once` did not write, {found}: choose another key")

@@ -1,7 +1,7 @@
-"""Put a job's result into its note, so that other callers get an equal value, or an error that says why they cannot.
+"""Store a job's result in its record, so that other callers get an equal value or an error that explains why not.
 
-A note has the result as plain JSON, which the return annotation turns into its types again. Where that would change the
-result, the note also has its exact form (exact.py). Release 3 reads only the plain one.
+A record holds the result as plain JSON, which is decoded according to the return annotation. Where that would change
+the result, the record also holds its exact form (exact.py). Release 3 reads only the plain form.
 """
 
 import inspect
@@ -24,7 +24,7 @@ from redpaxos.once.note import Note
 from redpaxos.support.signatures import annotations_of
 
 WHY_AT_QUOTA = "the cluster has reached its quota"
-"""Why a note has neither a result nor a reason: there was no room for them."""
+"""The implied reason when a record has neither a result nor a reason, because the quota left no space."""
 _NO_JSON = "JSON cannot hold it"
 _PRINTED_EXCEPTION = re.compile(r"\w+\(")  # Release 3 gave the repr of an exception as its reason.
 
@@ -32,7 +32,7 @@ _PRINTED_EXCEPTION = re.compile(r"\w+\(")  # Release 3 gave the repr of an excep
 class ResultCodec:
     """Stores and reads the results of one function. `encode` and `decode` convert them to plain JSON and back.
 
-    With `may_change`, a result that has no exact form is stored as plain JSON all the same.
+    With `may_change`, a result that has no exact form is stored as plain JSON anyway.
     """
 
     def __init__(
@@ -49,26 +49,26 @@ class ResultCodec:
         self._may_change = may_change
 
     def notes_with(self, result: object, done: Note) -> Iterator[Note]:
-        """Yield the note `done` with the result, and then shorter notes, for a cluster that finds a note too large.
+        """Yield the record `done` with the result, and then shorter fallbacks in case the cluster rejects its size.
 
-        The last note has no result, only the reason for that.
+        The last record has no result, only the reason why.
         """
         plain, is_same = self._plain(result)
         exact, why_not = ("", "") if is_same else self._exact_or_why_not(result)
         is_good_enough = is_same or bool(exact) or self._may_change  # Otherwise readers would get a changed result.
         if plain and is_good_enough:
             yield replace(done, result=msgspec.Raw(plain), exact=exact)
-        # Without the plain form the note is shorter, and the reason is what a host with release 3 then reports.
+        # Omitting the plain form shortens the record, and a release 3 host then reports the reason.
         if exact:
             yield replace(done, exact=exact, why_not_stored="only release 4 and later can read it")
         has_both_forms = bool(plain and exact)
         if has_both_forms and self._may_change:  # The exact form was too large even alone, but the plain one may fit.
             yield replace(done, result=msgspec.Raw(plain))
-        # Without another reason, the caller has come this far because the cluster refused all notes above.
+        # Unless there is another reason, the cluster rejected all the records above as too large.
         yield replace(done, why_not_stored=why_not[:200] or "it is larger than 1 MiB")
 
     def result_in(self, note: Note) -> Any:
-        """Return the result of a job that is done. Raises UnstorableError if this process cannot have it."""
+        """Return the result of a job that is done. Raises UnstorableError if it is missing or cannot be decoded."""
         if not note.has_result:
             why_not = note.why_not_stored or WHY_AT_QUOTA
             if _PRINTED_EXCEPTION.match(why_not):
@@ -86,12 +86,12 @@ class ResultCodec:
         """
         with suppress(Exception):
             plain = self._encode(result)
-            msgspec.json.decode(plain, type=msgspec.Raw)  # Python's own JSON has NaN, which would spoil the note.
+            msgspec.json.decode(plain, type=msgspec.Raw)  # Python's JSON allows NaN, which would corrupt the record.
             return plain, bool(self._decode(plain) == result)
         return b"", False
 
     def _exact_or_why_not(self, result: object) -> tuple[str, str]:
-        """Return the result's exact form and no reason, or no form and the reason why the result has none."""
+        """Return the result's exact form and "", or "" and the reason why it has no exact form."""
         try:
             return self._exact.encode(result), ""
         except UnstorableError as error:
@@ -101,11 +101,11 @@ class ResultCodec:
 
 
 def codec_of(function: Callable[..., Any]) -> ResultCodec:
-    """Return how a function's results are stored.
+    """Return the codec for a function's results.
 
     Raises RejectedError if the function's return annotation names a class that JSON cannot hold.
     """
-    decoder = cache(partial(_decoder_of, _return_annotation(function)))  # Late, because msgspec may refuse the type.
+    decoder = cache(partial(_decoder_of, _return_annotation(function)))  # Lazy, because msgspec may reject the type.
     return ResultCodec(
         lambda result: msgspec.json.encode(result, enc_hook=_encode_other),
         lambda plain: decoder().decode(plain),
@@ -114,7 +114,7 @@ def codec_of(function: Callable[..., Any]) -> ResultCodec:
 
 
 def _decoder_of(annotation: Any) -> "msgspec.json.Decoder[Any]":
-    """Return a decoder of this type, and leave the program's classes as they were."""
+    """Return a decoder for this type, without leaving msgspec's caches in the user's classes."""
     try:
         return msgspec.json.Decoder(annotation, dec_hook=_decode_other)
     finally:
@@ -142,7 +142,7 @@ def result_classes(function: Callable[..., Any], is_allowed: Callable[[type], bo
 
 
 def _return_annotation(function: Callable[..., Any]) -> Any:
-    """Return the type that the function says it returns, even if its other annotations cannot be resolved."""
+    """Return the function's return annotation, even if its other annotations cannot be resolved."""
     try:
         only_return = SimpleNamespace(__annotations__={"return": annotations_of(function)["return"]})
         return get_type_hints(only_return, getattr(inspect.unwrap(function), "__globals__", {}))["return"]
@@ -152,9 +152,9 @@ def _return_annotation(function: Callable[..., Any]) -> Any:
 
 
 def _types_in(annotation: Any, *, with_defaults: bool = False) -> list[Any]:
-    """Return msgspec's descriptions of an annotation and of all types in it.
+    """Return msgspec's type info for an annotation and for all types nested in it.
 
-    Fields that have a default count only `with_defaults`, because a result need not have a value of their type.
+    Fields with a default are included only if `with_defaults` is set, because a result need not contain their types.
     """
     try:
         parts: list[Any] = [type_info(annotation)]
@@ -170,7 +170,7 @@ def _types_in(annotation: Any, *, with_defaults: bool = False) -> list[Any]:
 
 
 def _inside(part: Any) -> tuple[Any, ...]:
-    """Return what one of msgspec's descriptions holds. A description is a Struct, and may hold tuples of others."""
+    """Return the children of a msgspec type info, which is a Struct that may contain tuples of other type infos."""
     if isinstance(part, msgspec.Struct):
         return astuple(part)
     return part if isinstance(part, tuple) else ()
@@ -179,9 +179,9 @@ def _inside(part: Any) -> tuple[Any, ...]:
 def _may_be_stored(kind: type) -> bool:
     """Return whether a class that msgspec does not know may have values that can be stored.
 
-    That is so for models of pydantic, dicts and paths, and for general classes such as `object` and `Iterable`.
+    This is true for pydantic models, dicts and paths, and for general classes such as `object` and `Iterable`.
     """
-    with suppress(TypeError):  # issubclass() refuses most protocols, which then get the benefit of the doubt.
+    with suppress(TypeError):  # issubclass() rejects most protocols, which are then assumed to be storable.
         # A class is general if one that can be stored is a subclass of it.
         is_general = any(issubclass(stored, kind) for stored in (*COLLECTIONS, dict, str, int, float, PurePath))
         return is_general or is_model(kind) or issubclass(kind, dict | PurePath)
@@ -189,7 +189,7 @@ def _may_be_stored(kind: type) -> bool:
 
 
 def _encode_other(value: Any) -> Any:
-    """Convert a value that msgspec does not know, a model of pydantic or a path, to what JSON can hold."""
+    """Convert a pydantic model or a path, which msgspec does not support, to JSON-compatible data."""
     if is_model(type(value)):
         return value.model_dump(mode="json", by_alias=True, round_trip=True, warnings=False)
     if isinstance(value, PurePath):
@@ -198,7 +198,7 @@ def _encode_other(value: Any) -> Any:
 
 
 def _decode_other(kind: Any, plain: Any) -> Any:
-    """Convert plain JSON to a class that msgspec does not know, as the reverse of _encode_other()."""
+    """Convert plain JSON to a class that msgspec does not support. The inverse of _encode_other()."""
     if is_model(kind):
         return kind.model_validate_json(msgspec.json.encode(plain))
     return kind(plain) if isinstance(kind, type) and issubclass(kind, PurePath) else plain

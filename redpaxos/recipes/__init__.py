@@ -1,11 +1,11 @@
 """Recipes on the key-value store. A client creates them: `cluster.semaphore(...)`, `cluster.queue(...)` and so on.
 
-semaphore        a number of holders at a time
+semaphore        a limited number of holders at a time
 read_write_lock  many readers or one writer
 queue            items that workers claim, and that come back if a worker dies
-counters         a counter, and ids that are given only once
+counters         a counter, and a generator of unique ids
 barrier          callers wait until all have arrived
-party            the members that are alive
+party            group membership of live processes
 keys             names the keys of a recipe, and waits for a change to them
 exemption        lets schedulers record their runs above the quota
 """

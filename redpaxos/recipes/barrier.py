@@ -1,11 +1,11 @@
-"""Let callers wait until a number of them have arrived, and then let these pass together.
+"""A barrier, which blocks callers until enough of them have arrived and then releases them together.
 
-Each waiting caller has a *place*: a key that ends with the caller's session, and whose value is its `parties`. Places
-are ordered by their revisions. One more key, the *gate*, has the revision of the last place that has passed.
+Each waiting caller has a *place*: an ephemeral key whose value is the caller's `parties`. Places are ordered by
+revision. One more key, the *gate*, holds the revision of the last place that has passed.
 
-A caller that counts enough places beyond the gate moves the gate behind them. A caller that gives up writes the gate
-too, so that no count made before can open the gate. The last caller to leave removes the gate, since all later places
-are beyond it anyway.
+A caller that counts enough places beyond the gate advances the gate past them. A caller that times out also writes the
+gate, so that no earlier count can open it. The last caller to leave deletes the gate, because all later places are
+beyond it anyway.
 """
 
 from contextlib import suppress
@@ -55,16 +55,15 @@ class Barrier(Described):
         """
         timeout = to_seconds(timeout)
         deadline = Deadline(self._store, timeout)
-        # The holding keeps the place, and the line says which key to write. A caller that loses its place takes no
-        # second one, because it could then be counted twice.
+        # A caller that loses its place does not take a second one, because it could then be counted twice.
         line = Line(self._places, b"%d" % self.parties, lookahead=0, is_placed_once=True)
         place = Holding(self._store.session, line, f"the place in {self.name!r}")
         try:
-            place.acquire(wait=0.0, timeout=deadline.answer_seconds())  # Writes the key, and waits for no other.
+            place.acquire(wait=0.0, timeout=deadline.answer_seconds())  # Writes the key without waiting for others.
             has_passed = self._has_passed(place, deadline)
             self._tidy_up(place)
         except (NotDoneError, OutcomeUnknownError, RejectedError) as error:
-            # The cluster's quota may reject the place, or later the gate. Others can have counted only a place.
+            # The quota may reject the place, or later the gate. Others can count this caller only if it had a place.
             if isinstance(error, RejectedError) and not place.token:
                 raise
             raise OutcomeUnknownError(
@@ -77,13 +76,13 @@ class Barrier(Described):
             raise NotDoneError(f"{problem} ({self._store.session.thread.where})")
 
     def _has_passed(self, place: Holding, deadline: Deadline) -> bool:
-        """Wait until the gate is behind the place. Return False if the caller has left before that."""
+        """Wait until the gate has advanced past the place. Return False if the caller leaves before that."""
         while True:
             try:
                 has_passed = self._step(place, deadline)
             except (NotDoneError, OutcomeUnknownError):
                 # Until the deadline, a caller that still has its place waits for the cluster to come back.
-                # A place that was given up has the token 0.
+                # A released place has the token 0.
                 is_still_waiting = place.token and deadline.left()
                 if not is_still_waiting or self._store.is_closed:
                     raise
@@ -99,28 +98,28 @@ class Barrier(Described):
         # The gate is read first: a place that is still there afterwards was there when the gate was moved.
         found = self._store.ls(self._gate, timeout=deadline.answer_seconds())
         items = list(self._store.items(self._places, timeout=deadline.answer_seconds()))
-        # A missing gate stands for one that no place has passed.
+        # A missing gate means that no place has passed.
         gate = found.items[0] if found.items else Item(self._gate, b"0", revision=0, created=0, version=0)
         passed = int(gate.value)  # The revision of the last place that has passed. A place's token is its revision.
-        if place.token not in (item.revision for item in items):  # The place has gone, as when its session has ended.
+        if place.token not in (item.revision for item in items):  # The place is gone, as when its session has expired.
             place.give_up()
             raise OutcomeUnknownError(_LOST, request_id="")
         if place.token <= passed:
             return True
         last = _last_of_group([item for item in items if item.revision > passed])
         if last:
-            self._write_gate(gate, last, deadline)  # Whether this write wins or another caller's, the next read tells.
+            self._write_gate(gate, last, deadline)  # The next read shows which caller's write won.
             return None
         if deadline.left():
             deadline.await_change(self._gate, found.revision)
             return None
-        # The time is over, so delete the place, whose key is `guard.key`. Writing the gate with its old value fails
-        # the write of any caller that has counted this place.
+        # The wait has timed out, so delete the place, whose key is `guard.key`. Rewriting the gate with its old value
+        # fails the write of any caller that has counted this place.
         has_left = self._write_gate(gate, passed, deadline, Delete(place.guard.key))
         return False if has_left else None
 
     def _write_gate(self, gate: Item, passed: int, deadline: Deadline, *more: Operation) -> bool:
-        """Set the gate to `passed`, carry out `more`, and return True, unless the gate changed after it was read."""
+        """Set the gate to `passed`, execute `more`, and return True, unless the gate changed after it was read."""
         unchanged = Condition(gate.key, Subject.REVISION, "=", gate.revision)
         writes = [Put(gate.key, b"%d" % passed), *more]
         return self._store.txn([unchanged], writes, timeout=deadline.answer_seconds()).succeeded

@@ -1,6 +1,6 @@
-"""Count in the key-value store: a number that callers add to, and ids that are given only once.
+"""Atomic counters and unique id generators on the key-value store.
 
-A client takes its cluster for release 1 until the first answer.
+A client assumes that its cluster runs release 1 until it gets the first response.
 """
 
 import reprlib
@@ -19,7 +19,7 @@ from redpaxos.rpc.kv_messages import expect
 from redpaxos.rpc.reprs import Described
 
 SYSTEM_RANDOM = SystemRandom()
-"""It has no state, so forked processes pause differently, and the program's own `random` is left alone."""
+"""Stateless, so forked processes back off differently, and the program's own `random` is unaffected."""
 
 
 class Counter(Described):
@@ -53,8 +53,8 @@ class Counter(Described):
         seconds = self._store.seconds(timeout)
         deadline = time.monotonic() + seconds
         if self._store.release == FIRST_RELEASE:
-            self._store.ls(self._key, limit=0, timeout=seconds)  # A client learns the release from its first answer.
-        # The store has the command Add from CLAIM_RELEASE on, and only for amounts of a limited size.
+            self._store.ls(self._key, limit=0, timeout=seconds)  # The first response reveals the cluster version.
+        # The store supports Add since CLAIM_RELEASE, and only for amounts of a limited size.
         can_store_add = self._store.release >= CLAIM_RELEASE and abs(amount) < AMOUNT_LIMIT
         if can_store_add:
             added = self._store.call(Add(self._key, int(amount)), _answer_seconds(seconds, deadline))
@@ -63,10 +63,10 @@ class Counter(Described):
         return self._add_by_comparing(amount, seconds, deadline)
 
     def _add_by_comparing(self, amount: int, seconds: float, deadline: float) -> int:
-        """Read the number, and write the sum if the number is unchanged, until that works or the deadline is over.
+        """Add with a compare-and-swap loop, until it succeeds or the deadline passes.
 
-        This adds where the store cannot: before release 4, and with numbers that are too long for the store or written
-        in another way.
+        This is the fallback for when the store cannot add: before release 4, and for numbers that are too long for the
+        store or are in another format.
         """
         pause_seconds = 0.0
         while True:
@@ -82,8 +82,8 @@ class Counter(Described):
                     f"nothing was added to counter {self.name!r}: for {seconds} s other callers changed it first "
                     f"({self._store.session.thread.where})"
                 )
-            # Each addition fails all callers that have read before it. So they pause for a random time, which grows
-            # with each failure and with the time that the answers take.
+            # Each addition fails all callers that read before it. So back off for a random time, which grows with each
+            # failure and with the response time.
             pause_seconds = min(3 * max(pause_seconds, time.monotonic() - began), seconds / 2)
             drawn_seconds = SYSTEM_RANDOM.uniform(0.0, pause_seconds)
             self._store.session.thread.pause(min(drawn_seconds, deadline - time.monotonic()))
@@ -106,7 +106,7 @@ class Ids(Described):
         return f"{self.name!r}, {self._store.session.thread.where}"
 
     def next(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
-        """Return an id that is higher than every id given before the call.
+        """Return an id that is higher than every id issued before the call.
 
         It takes one command, however many callers there are.
         After NotDoneError or OutcomeUnknownError call it again. After OutcomeUnknownError an id may be skipped.
@@ -117,9 +117,9 @@ class Ids(Described):
 
 
 def _answer_seconds(seconds: float, deadline: float) -> float:
-    """Return the time limit of one answer: a little beyond the deadline, but at most the call's own `seconds`.
+    """Return the timeout for one request: slightly past the deadline, but at most the call's own `seconds`.
 
-    A write that is cut off at the deadline itself would often end as unknown.
+    A write that timed out exactly at the deadline would often have an unknown outcome.
     """
     return min(seconds, round(max(0.0, deadline - time.monotonic()) + ROUND_TRIP_SECONDS / 2, 1))
 

@@ -17,7 +17,7 @@ _WARNING_INTERVAL_SECONDS = 3600.0
 
 
 class QuotaExemption:
-    """Retries the transactions that the quota rejects as exempt ones, and warns of that at most once an hour."""
+    """Retries transactions that the quota rejects as exempt transactions, and warns at most once an hour."""
 
     def __init__(self, log: Logger) -> None:
         self._log = log
@@ -30,7 +30,7 @@ class QuotaExemption:
         then: Sequence[Operation],
         otherwise: Sequence[Operation] = (),
     ) -> Branch:
-        """Run a transaction as `store.txn()` does. Only a cluster that runs as release 5 rejects it for the quota."""
+        """Run a transaction as `store.txn()` does. Only a cluster at release 5 still rejects it for the quota."""
         try:
             return store.txn(conditions, then, otherwise=otherwise)
         except RejectedError as error:

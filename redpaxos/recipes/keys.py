@@ -1,7 +1,7 @@
-"""Name the keys of a recipe, check its numbers, keep its time limit, and wait for a change to its keys.
+"""Helpers for recipes: key names, argument checks, deadlines, and waiting for changes.
 
-A key is *free* while no caller has claimed it, as a worker claims an item of a queue. A `Free` asks for such keys in a
-range.
+A key is *free* while no caller has claimed it, in the way that a worker claims a queue item. A `Free` query finds such
+keys in a range.
 """
 
 import reprlib
@@ -16,12 +16,12 @@ from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, checked_second
 from redpaxos.rpc.kv_messages import checked_key, decode_answer, encode_query, expect
 
 _NAME_END = "/#"
-"""Ends a name, so that the keys of "a" and "a/b" stay apart."""
+"""Terminates a name, so that the keys of "a" and "a/b" do not overlap."""
 _NAME_LENGTH = 900
 
 
 def prefix_of(kind: str, name: object) -> str:
-    """Return what all keys of the recipe with this name begin with. Raises RejectedError if the name is invalid."""
+    """Return the key prefix of the recipe with this name. Raises RejectedError if the name is invalid."""
     if not _is_name(name):
         rule = f"text of 1 to {_NAME_LENGTH} characters without {_NAME_END}"
         raise RejectedError(f"the name of a {kind} must be {rule}, found {reprlib.repr(name)}")
@@ -35,7 +35,7 @@ def _is_name(name: object) -> bool:
 
 
 def is_whole(number: object) -> bool:
-    """Return whether this is a whole number, which True is not."""
+    """Return whether this is an int and not a bool."""
     return isinstance(number, int) and not isinstance(number, bool)
 
 
@@ -47,10 +47,10 @@ def checked_count(argument: str, count: int) -> int:
 
 
 class Deadline:
-    """The end of one call that waits for other callers, and asks the cluster several times."""
+    """The deadline of one call that waits for other callers and sends several requests."""
 
     def __init__(self, store: KeyValueStore, timeout: float | None) -> None:
-        """Let it end in `timeout` seconds. None stands for no limit."""
+        """Set the deadline `timeout` seconds from now. None means no limit."""
         self._store = store
         self._seconds = FOREVER_SECONDS if timeout is None else checked_seconds("timeout", timeout)
         self._end = time.monotonic() + self._seconds
@@ -60,27 +60,27 @@ class Deadline:
         return max(0.0, self._end - time.monotonic())
 
     def answer_seconds(self) -> float:
-        """Return the time limit of the next answer: the client's timeout, but at most a round trip beyond the end."""
+        """Return the timeout for the next request: the client's timeout, but at most a round trip past the deadline."""
         limit = self._store.seconds(CLIENT_TIMEOUT)
         if self._seconds == 0:
             return limit  # A timeout of 0 means "do not wait for other callers", not "do not wait for the cluster".
         return min(limit, round(self.left() + ROUND_TRIP_SECONDS, 1))
 
     def is_overdue(self) -> bool:
-        """Return whether the call has also used up the time that it has for answers after its end."""
+        """Return whether the grace period for responses after the deadline has also expired."""
         return time.monotonic() >= self._end + self.answer_seconds()
 
     def await_change(self, prefix: str, revision: int) -> None:
-        """Wait until a key with this prefix has changed after `revision`, but not beyond the end.
+        """Wait until a key with this prefix has changed after `revision`, or until the deadline.
 
         May return earlier.
         """
-        # If the cluster is away, the caller's next read says so.
+        # If the cluster is unreachable, the caller's next read raises.
         thread = self._store.session.thread
         thread.run(await_change, thread.engine, prefix, revision, self.left())
 
     def await_removals(self, prefix: str) -> None:
-        """Wait until the claims with this prefix that this client has given up are gone.
+        """Wait until this client's released claims with this prefix have been removed.
 
         Raises NotDoneError if the cluster does not answer in time.
         """
@@ -95,7 +95,7 @@ class Deadline:
         thread.run(finish)
 
     def has_free(self, free: Free) -> bool:
-        """Return whether a key of this range is free now, which means that no caller has claimed the key."""
+        """Return whether this range currently has an unclaimed key."""
         thread = self._store.session.thread
         query = encode_query(free)
         no_chosen_node = ""
@@ -107,9 +107,9 @@ class Deadline:
     def await_free(self, free: Free) -> bool:
         """Wait until a key of this range is free for this caller, and return True.
 
-        Returns False when the time is over, and may do so earlier.
+        Returns False at the deadline, and may do so earlier.
         """
         thread = self._store.session.thread
-        # All rivals wait at the leader, which wakes only one of them for a free key. None means no answer.
+        # All contenders wait at the leader, which wakes only one of them per free key. None means no response.
         body = thread.run(thread.engine.reads.watch_leader, KEY_VALUE, encode_query(free), self.left())
         return body is not None and bool(expect(decode_answer(body), Found).items)

@@ -1,7 +1,7 @@
-"""Know which members of a party are alive.
+"""Group membership: track which members of a party are alive.
 
-A member has a *place*: a claim that never has to wait, and that ends with the member's session. A holding
-(locks/holding.py) keeps that claim, and has a `token` only from joining until it is given up.
+A member has a *place*: a claim that never waits, and that expires with the member's session. A Holding
+(locks/holding.py) keeps that claim, and has a `token` only from joining until it is released.
 """
 
 from collections.abc import Iterator
@@ -39,9 +39,9 @@ class Party(Described):
         self._line = Line(prefix_of("party", name), holder_value(holder), lookahead=0)
         self._store = store
         self._what = f"the place in {name!r}"
-        # All callers of this object share one place. Threads that join at the same time make one each, and the first
-        # counts. The dict is a set that keeps its order, and each change to it is atomic, so it needs no lock.
-        # The first holding is a placeholder that is never acquired, so that _place() always finds one.
+        # All callers of this object share one place. Threads that join concurrently each create one, and the first
+        # wins. The dict serves as an ordered set whose updates are atomic, so it needs no lock. Its first entry is a
+        # placeholder that is never acquired, so that _place() always finds one.
         self._places = {Holding(store.session, self._line, self._what): None}
         self._losses = Losses()
         self.name = name
@@ -129,23 +129,23 @@ class Party(Described):
         return next((place for place in places if place.token), places[-1])
 
     def _join(self, timeout: float | timedelta, block: Block) -> None:
-        """Take a place unless this object has one, and let the end of the `with` in `block` give the new place up."""
+        """Join unless this object is already a member, and release the new place when `block` exits."""
         former = self._place()
         seconds = self._store.seconds(timeout)
-        is_member = former.token and not former.is_set()  # A holding is set once it counts as lost.
+        is_member = former.token and not former.is_set()  # A Holding is set once it counts as lost.
         if is_member:
             return
         place = Holding(self._store.session, self._line, self._what)
         former.give_up()  # A place that counts as lost may still be in the cluster, and would be listed twice.
         try:
-            place.acquire(wait=0.0, timeout=seconds)  # A place waits for no other, so this succeeds or raises.
-            self._losses.settle(place)  # An event that `lost` has returned before now follows this place.
+            place.acquire(wait=0.0, timeout=seconds)  # A place never waits, so this succeeds or raises.
+            self._losses.settle(place)  # An event that `lost` returned earlier now tracks this place.
             self._places[place] = None
             self._places.pop(former, None)
-            if place is not self._place():  # Another thread has joined at the same time, and its place counts.
+            if place is not self._place():  # Another thread joined concurrently, and its place won.
                 place.give_up()
                 self._places.pop(place, None)
             block.end = self._place().give_up
-        except BaseException:  # Also Ctrl-C: a caller whose join() has raised must not stay a member.
+        except BaseException:  # Including Ctrl-C: a caller whose join() raised must not remain a member.
             place.give_up()
             raise

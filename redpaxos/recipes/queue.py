@@ -1,11 +1,11 @@
-"""Hand items to workers, each to one at a time. An item stays in the queue until a worker says that it is done.
+"""A work queue that gives each item to one worker at a time, and keeps it until a worker marks it as done.
 
 An item has two keys. Its *entry* is an empty key under order/, where keys sort by priority and age. The other key,
-under value/, has the item's value. A worker's claim is a key that begins with the entry's key, and so follows the
-entry. The claim ends with the worker's session, and the item is then free again. A delay is a claim too, which has a
-time to live instead of a session.
+under value/, holds the item's value. A worker's claim is a key that has the entry's key as its prefix, and so sorts
+directly after it. The claim expires with the worker's session, and the item is then free again. A delay is also a
+claim, with a TTL instead of a session.
 
-The store finds and claims the first free item in one command. Before release 4 workers race for that item, with the
+The store finds and claims the first free item in one command. Before release 4, workers race for that item, using the
 same keys.
 """
 
@@ -50,9 +50,9 @@ from redpaxos.rpc.reprs import Described
 from redpaxos.support.durations import to_seconds
 
 _PAGE_COUNT = 64
-"""How many keys a worker that races reads at first."""
+"""The size of the first page that a racing worker reads."""
 _PAUSE_SECONDS = 0.05
-"""The pause before a worker asks a cluster again that was silent."""
+"""The delay before a worker retries after the cluster did not respond."""
 
 log = logging.getLogger("redpaxos.recipes")
 
@@ -83,10 +83,10 @@ class QueueItem(Described):
 
     def __init__(self, store: KeyValueStore, lock: Holding, entry: Item, value: Item) -> None:
         self._store = store
-        self._holding = lock  # It keeps the claim.
+        self._holding = lock  # Keeps the claim.
         self._entry_key = entry.key
         self._value_key = value.key
-        self._abandon = lock.give_up  # Is called if an exception comes before a `with` has begun.
+        self._abandon = lock.give_up  # Called if an exception interrupts entry into a `with`.
         self.id = entry.created  #: What put() has returned.
         self.value = value.value  #: What was put, as bytes.
         # A key's version counts its writes: put() writes the entry once, and each claim writes it again.
@@ -126,9 +126,9 @@ class QueueItem(Described):
             self._end_claim([delaying, Delete(self.guard.key)], (), timeout)
 
     def _end_claim(self, removing: Sequence[Operation], then: Sequence[Operation], timeout: float | timedelta) -> None:
-        """Carry out operations that remove the claim, and `then`, if the claim still holds.
+        """Execute the operations that remove the claim, together with `then`, if the claim is still held.
 
-        If that fails, give the claim up.
+        If that fails, release the claim.
         """
         self._check_claimed()
         try:
@@ -223,7 +223,7 @@ class Queue(Described):
                 is_hopeless = thread.is_closing or isinstance(error, OtherClusterError) or not can_wait()
                 if is_hopeless or timeout not in (None, math.inf):
                     raise
-                if not has_warned:  # A wrong address or secret would look like an empty queue.
+                if not has_warned:  # A wrong address or secret would otherwise look like an empty queue.
                     log.warning("a worker of queue %r is still waiting for the cluster: %s", self.name, error)
                     has_warned = True
             thread.pause(_PAUSE_SECONDS)
@@ -231,19 +231,19 @@ class Queue(Described):
     def _get(self, timeout: float | None) -> QueueItem:
         """Claim the first free item, as get() does with a limit."""
         deadline = Deadline(self._store, timeout)
-        # A line says which claim to make. Each one is one attempt, which fails if other workers are faster.
+        # Each Line describes one attempt to claim an item, which fails if another worker is faster.
         lines = self._race_lines(deadline) if self._store.release < CLAIM_RELEASE else self._search_lines(deadline)
         was_late = False
         for line in lines:
-            # The client takes a claim back unless the worker picks it up within `patience` seconds, which a stalled
-            # event loop prevents. The last try of such a late worker has no limit, or it would never get an item.
+            # The client revokes a claim that the worker does not pick up within `pickup_timeout`, as with a blocked
+            # event loop. Such a worker's last attempt has no limit, or it would never get an item.
             is_last_try = was_late and not deadline.left()
             patience = FOREVER_SECONDS if is_last_try else deadline.left()
             holding = Holding(self._store.session, line, f"an item of queue {self.name!r}")
             try:
                 if holding.acquire(wait=0.0, timeout=deadline.answer_seconds(), patience=patience):
                     return self._item_of(holding)
-            except BaseException:  # Also Ctrl-C: an item that no worker has got must become free again.
+            except BaseException:  # Including Ctrl-C: an item that no worker received must become free again.
                 holding.give_up()
                 raise
             was_late |= holding.was_late
@@ -254,26 +254,26 @@ class Queue(Described):
         return sum(1 for item in self._store.items(self._order, timeout=timeout) if _is_entry(item))
 
     def _search_lines(self, deadline: Deadline) -> Iterator[Line]:
-        """Yield the line by which the store claims the first free item, each time that an item is likely to be free.
+        """Yield a Line that makes the store claim the first free item, whenever an item is likely to be free.
 
-        Between two lines this waits for a free item, until the deadline.
+        Between two attempts this waits for a free item, until the deadline.
         """
         free = Free(self._order)
         is_likely = self._had_item
         while True:
             # A worker that expects no item reads first, so an idle queue writes nothing to the log.
             if is_likely or deadline.has_free(free):
-                # With `attached`, the answer has the item's value too. The search writes the claim, so the line's own
-                # `value` is not used.
+                # With `attached`, the response also has the item's value. The search writes the claim, so the line's
+                # own `value` is not used.
                 yield Line(self._order, value=b"", search=ClaimFree(free, holder_value(""), attached=self._values))
-            # get() asks for a further line only if the last one has claimed nothing.
+            # get() requests another Line only if the last one claimed nothing.
             self._had_item = False
             if not deadline.left():
                 return
             is_likely = deadline.await_free(free)
 
     def _item_of(self, holding: Holding) -> QueueItem:
-        """Return the item that this holding has just claimed."""
+        """Return the item that this acquisition has just claimed."""
         entry, value = _keys_of(holding)
         if value is None:
             raise RejectedError(
@@ -283,13 +283,13 @@ class Queue(Described):
         self._had_item = True
         return QueueItem(self._store, holding, entry, value)
 
-    # ---- before the cluster has turned to release 4 ------------------------------------------------------------------
+    # ---- before the cluster is upgraded to release 4 -----------------------------------------------------------------
 
     def _race_lines(self, deadline: Deadline) -> Iterator[Line]:
-        """Read the entries, and yield the line that claims the first free item, again and again until the deadline."""
+        """Until the deadline, repeatedly read the entries and yield a Line that claims the first free item."""
         while True:
             page = self._store.ls(self._order, limit=_PAGE_COUNT, timeout=deadline.answer_seconds())
-            # The cluster may have turned to release 4 meanwhile, or the client has only now learned its release.
+            # The upgrade to release 4 may have been finalized meanwhile, or the client has only now learned of it.
             if self._store.release >= CLAIM_RELEASE:
                 yield from self._search_lines(deadline)
                 return
@@ -298,7 +298,7 @@ class Queue(Described):
                 yield self._line_to(entry)
                 if deadline.is_overdue():  # A lost race is tried again even after the deadline, but not for long.
                     return
-                # The failed try may have made a claim. Until that is gone, its item would look claimed.
+                # The failed attempt may have left a claim, which makes its item look claimed until it is removed.
                 deadline.await_removals(entry.key)
             elif deadline.left():
                 deadline.await_change(self._order, page.revision)
@@ -306,15 +306,15 @@ class Queue(Described):
                 return
 
     def _line_to(self, entry: Item) -> Line:
-        """Return the line that claims this entry, unless another worker has claimed the entry since it was read."""
+        """Return a Line that claims this entry, unless another worker has claimed it since it was read."""
         unchanged = Condition(entry.key, Subject.REVISION, "=", entry.revision)
         # Each claim writes the entry again, so that its version counts the attempts. _keys_of() uses the two reads.
         counting = (Put(entry.key, b""), Get(entry.key), Get(appended_key(self._values, entry.created)))
-        opening = Transaction((unchanged,), then=counting, otherwise=())  # Is carried out once the claim is first.
+        opening = Transaction((unchanged,), then=counting, otherwise=())  # Executed once the claim is first.
         return Line(entry.key + CLAIM_MARK, holder_value(""), opening=opening)
 
     def _first_free_entry(self, page: Found, deadline: Deadline) -> Item | None:
-        """Return the first entry that no claim follows, from this page on."""
+        """Return the first unclaimed entry, starting at this page."""
         for item, following in pairwise(chain(self._keys_from(page, deadline), [None])):
             assert item is not None  # Only the last `following` is None.
             is_claimed = following is not None and following.key.startswith(item.key)
@@ -337,7 +337,7 @@ def _is_entry(item: Item) -> bool:
 
 
 def _keys_of(holding: Holding) -> tuple[Item, Item | None]:
-    """Return the entry of a claimed item, and the key with its value. Both came with the answer to the claim."""
+    """Return the entry of a claimed item, and the key with its value. Both were in the response to the claim."""
     if holding.found is not None:  # The store has searched for the item.
         return holding.found.item, holding.found.attachment
     assert holding.opened is not None  # The worker has raced for the item.

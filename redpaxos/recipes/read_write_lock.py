@@ -1,7 +1,7 @@
-"""Give a lock to many readers or to one writer, in the order of asking.
+"""A fair read-write lock, which is held by many readers or one writer, in request order.
 
 Readers and writers share one queue of claims. A writer waits for all claims ahead, and a reader for the writers ahead.
-So a reader that comes later does not pass a waiting writer, and neither kind starves. Hunt and others, "ZooKeeper"
+So a later reader does not overtake a waiting writer, and neither kind starves. Hunt and others, "ZooKeeper"
 (2010), section 2.4.
 """
 
@@ -24,7 +24,7 @@ class _Side(Lock):
 
     def __init__(self, store: KeyValueStore, name: str, holder: str = "", **options: Unpack[LockOptions]) -> None:
         super().__init__(store, name, holder, **options)
-        # The obstacle is the claim ahead for whose removal a new claim waits: for a writer, the nearest of any kind.
+        # A writer waits for the nearest earlier claim of any kind, and a reader for the nearest earlier writer.
         obstacle = _nearest_writer if self.MODE == ReadLock.MODE else nearest
         self.line = Line(self.line.prefix, self.MODE + self.line.value, obstacle)
 
@@ -42,12 +42,12 @@ class _Side(Lock):
 
     @staticmethod
     def _to_claim(item: Item) -> Claim:
-        """Return the claim in a key, whose value is the mode, a space and the holder."""
+        """Parse a claim from a key, whose value is the mode, a space and the holder."""
         return Claim(item.value.partition(b" ")[2].decode(errors="replace"), item.revision)
 
 
 class ReadLock(_Side):
-    """The side of a read-write lock that many callers hold together. It has the methods of Lock.
+    """The shared side of a read-write lock. It has the methods of Lock.
 
     >>> with cluster.read_write_lock("prices").read as reader:
     ...     reader.locked()
@@ -60,7 +60,7 @@ class ReadLock(_Side):
 
 
 class WriteLock(_Side):
-    """The side of a read-write lock that one caller holds alone. It has the methods of Lock.
+    """The exclusive side of a read-write lock. It has the methods of Lock.
 
     >>> with cluster.read_write_lock("prices", holder="ann").write as writer:
     ...     [claim.holder for claim in writer.holders()]
@@ -96,7 +96,7 @@ class ReadWriteLock(Described):
 
 
 def _nearest_writer(ahead: Sequence[Item]) -> str | None:
-    """Return the key of the nearest writer ahead, for whose removal a reader waits; None if the reader may read."""
+    """Return the key of the nearest earlier writer, which blocks a reader, or None if there is none."""
     return next((item.key for item in ahead if not _reads(item)), None)
 
 

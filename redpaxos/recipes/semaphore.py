@@ -1,7 +1,7 @@
-"""Let a number of callers hold a permit at a time, in the order of asking.
+"""A fair distributed semaphore, which grants permits in request order.
 
-A semaphore is a queue of claims, as a lock is. Each claim has the number of permits that its caller believes in. A
-claim gets a permit when fewer claims are ahead of it than the smallest of these numbers. So no holder ever sees more
+Like a lock, a semaphore is a queue of claims. Each claim records the number of permits that its caller specified. A
+claim gets a permit when fewer claims are ahead of it than the smallest of these numbers, so no holder ever sees more
 holders than it allows.
 """
 
@@ -27,7 +27,7 @@ class Semaphore(Lock):
     ...     [claim.holder for claim in second.holders()], second.locked()
     (['ann', 'bob'], True)
 
-    Threads may share it. Each acquire() takes one permit, which ends with its holder, as a lock does. If callers
+    Threads may share it. Each acquire() takes one permit, which is lost with its holder, as a lock is. If callers
     disagree about `permits`, the smallest number among the holders and the next caller counts.
     """
 
@@ -41,8 +41,7 @@ class Semaphore(Lock):
     ) -> None:
         super().__init__(store, name, holder, **options)
         self.permits = checked_count("permits", permits)
-        # A line has the prefix and value of a new claim, the rule for what is in its way, and how many of the claims
-        # ahead are read at once. The base class has made one for a lock, whose value is the holder.
+        # Replace the base class's Line, which has the rule of an exclusive lock and only the holder as its value.
         value = b"%d %b" % (permits, self.line.value)
         self.line = Line(self.line.prefix, value, partial(_obstacle, permits), lookahead=permits)
 
@@ -62,14 +61,14 @@ class Semaphore(Lock):
 
     @staticmethod
     def _to_claim(item: Item) -> Claim:
-        """Return the claim in a key, whose value is the number of permits, a space and the holder."""
+        """Parse a claim from a key, whose value is the number of permits, a space and the holder."""
         return Claim(item.value.partition(b" ")[2].decode(errors="replace"), item.revision)
 
 
 def _obstacle(permits: int, ahead: Sequence[Item]) -> str | None:
-    """Return None if a claim gets a permit. Otherwise return a prefix of keys, one of which has to go first.
+    """Return None if a claim gets a permit. Otherwise return a prefix of the keys of which one must be removed first.
 
-    `permits` is the claim's own number, and `ahead` has the claims before it, the nearest first.
+    `permits` is the claim's own limit, and `ahead` lists the earlier claims, nearest first.
     """
     allowed = permits
     for count, item in enumerate(ahead, 1):

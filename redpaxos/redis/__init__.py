@@ -1,12 +1,12 @@
-"""Replace the lock of redis-py by one of a cluster: put `redpaxos.` in front of the module in the import.
+"""Drop-in replacements for redis-py's locks, backed by a cluster: prefix the imported module with `redpaxos.`.
 
-lock         in place of redis.lock
-asyncio/     in place of redis.asyncio.lock
-client       in place of redis.client, for libraries that make the locks
-base         the work of both
-local        which acquisition is the caller's
-acquisition  one time of holding such a lock, which a token names and a time limit ends
-clients      the shared client for a client of redis-py
+lock         replaces redis.lock
+asyncio/     replaces redis.asyncio.lock
+client       replaces redis.client, for libraries that create the locks themselves
+base         the implementation that both locks share
+local        tracks which acquisition belongs to which caller
+acquisition  one acquisition, identified by a token and limited by a TTL
+clients      finds the shared cluster client for a redis-py client
 
-An *acquisition* is one period of holding the lock, or of trying to. Flows and blocks are those of redpaxos/locks/.
+An *acquisition* is one period of holding the lock, or one attempt to. Flows and blocks are defined in redpaxos/locks/.
 """

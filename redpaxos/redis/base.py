@@ -1,6 +1,6 @@
-"""Implement both replacements of redis-py's lock, in blocking calls. The lock for asyncio runs them in a greenlet.
+"""The blocking implementation that both drop-in locks share. The asyncio lock runs it in a greenlet.
 
-The `local` of a lock (local.py) knows which acquisition is the caller's.
+A lock's `local` (local.py) tracks which acquisition belongs to which caller.
 """
 
 import logging
@@ -35,10 +35,10 @@ _log = logging.getLogger("redpaxos.locks")
 
 
 class OnCluster(Described):
-    """A mixin for a lock of redis-py, which replaces its Lua scripts by calls to the cluster.
+    """A mixin for redis-py's lock classes that replaces their Lua scripts with calls to the cluster.
 
-    Its errors have redis-py's words, because programs may look for those. An *acquisition* is one time of holding the
-    lock, and is *open* until its caller releases the lock. A *block* is one `with` statement on the lock.
+    Its error messages match redis-py's, because programs may depend on them. An acquisition is *open* until its caller
+    releases the lock. A *block* is one `with` statement on the lock.
     """
 
     name: Any
@@ -56,7 +56,7 @@ class OnCluster(Described):
         *,
         cluster: Client | AsyncClient | str | None = None,
     ) -> None:
-        # A client for asyncio wraps one for threads, which does the work.
+        # An asyncio client wraps a synchronous one, which does the work.
         self._cluster: Client | str | None = getattr(cluster, "_wrapped", cluster)  # type: ignore[arg-type]
         self.redis = redis
         self.name = name
@@ -115,7 +115,7 @@ class OnCluster(Described):
         """Do nothing: the cluster keeps the lock, and Redis runs no script."""
 
     def _claim(self) -> Item:
-        """Return the claim by which the caller holds the lock. Raises LockError if the caller has none."""
+        """Return the caller's claim on the lock. Raises LockError if the caller has none."""
         found = self.local.to_read()
         claim = found.claim if found is not None and found.is_open else None
         if claim is None:
@@ -123,14 +123,15 @@ class OnCluster(Described):
         return claim
 
     def _bound(self, acquisition: Acquisition) -> Acquisition:
-        """Give the acquisition a client of the cluster unless it has one that fits, and return the acquisition.
+        """Bind the acquisition to a cluster client unless it already has a suitable one, and return it.
 
-        If the login of `redis` has changed, the acquisition gets another client, since the former login may be refused.
+        If the credentials of `redis` have changed, it gets a new client, because the old ones may be rejected.
         """
         cluster = self._cluster
-        # A client that the program has given does not depend on the login of `redis`.
+        # An explicitly passed client does not depend on the credentials of `redis`.
         login = None if isinstance(cluster, Client) else login_of(self.redis)
-        should_move = login != acquisition.login and can_wait()  # Connecting has to wait, which a finalizer may not.
+        # Connecting blocks, which a finalizer may be unable to do.
+        should_move = login != acquisition.login and can_wait()
         if acquisition.client is None or should_move:
             client = cluster if isinstance(cluster, Client) else client_for(self.redis, cluster)
             acquisition.bind(client, login, self.name)
@@ -143,12 +144,12 @@ class OnCluster(Described):
         blocking_timeout: float | timedelta | None,
         sleep: float | timedelta | None,
     ) -> bool:
-        """Acquire the lock, and note the attempt as the caller's latest. An argument that is None has its default."""
+        """Acquire the lock, and record the attempt as the caller's latest. None selects an argument's default."""
         wait = self._wait_seconds(blocking, blocking_timeout, sleep)
         if token is None:
             # `redpaxos lock ls` shows the token, so the token names its process.
             token = f"{socket.gethostname()}:{os.getpid()}:{secrets.token_hex(8)}"
-        # A flow stands for a `contextvars` context. This one stands for the calling thread or task.
+        # This flow identifies the calling thread or task by its `contextvars` context.
         new = Acquisition(to_bytes(token), current_flows()[0])
         try:
             with _errors_of_redis():
@@ -156,9 +157,9 @@ class OnCluster(Described):
                 if not is_acquired:
                     new.forget()
             self.local.add(new)
-        except BaseException:  # Also Ctrl-C and a cancellation, which may come when the lock is held already.
+        except BaseException:  # Including Ctrl-C and cancellation, which may arrive once the lock is held.
             new.abandon()
-            self.local.add(new)  # A failed attempt is noted too, so that its caller cannot release another's lock.
+            self.local.add(new)  # Record a failed attempt too, so that its caller cannot release another's lock.
             raise
         return is_acquired
 
@@ -204,7 +205,7 @@ class OnCluster(Described):
             self._require(self._bound(acquisition).release(), "release")
 
     def _renew(self, verb: str, seconds: float | timedelta, *, adds: bool = False) -> Literal[True]:
-        """Let the lock end after `seconds`, or with `adds` that much later than it would. `verb` is for errors."""
+        """Set the lock's TTL to `seconds`, or with `adds` extend it by that much. `verb` is for error messages."""
         seconds = to_seconds(seconds)
         with _errors_of_redis():
             found = self._bound(self._acquired(verb))
@@ -230,7 +231,7 @@ class OnCluster(Described):
     # ---- the `with` statement ----------------------------------------------------------------------------------------
 
     def _fill_block(self, block: Block, before: Acquisition | None) -> None:
-        """Tie the acquisition that acquire() has just added, if any, to the `with`, whose end then gives it up.
+        """Tie the acquisition that acquire() has just added, if any, to the `with`, which releases it on exit.
 
         `before` is the acquisition that the caller had before that call.
         """
@@ -241,23 +242,23 @@ class OnCluster(Described):
             return  # The attempt has failed.
         block.held = new
         block.end = new.abandon
-        # These flags keep other callers from releasing the lock, and let it end with the process despite a time limit.
+        # These flags keep other callers from releasing the lock, and release it at process exit despite its TTL.
         new.is_in_block = True
         if new.holding is not None:
             new.holding.is_in_block = True
 
     def _cancel_block(self, block: Block, before: Acquisition | None) -> None:
-        """Give up what acquire() may have added, because `__enter__` fails and `__exit__` will not be called.
+        """Release whatever acquire() added, because `__enter__` is failing and `__exit__` will not be called.
 
-        The lock may be held all the same: a signal handler may have raised an exception just after acquire().
+        The lock may be held anyway, because a signal handler may have raised just after acquire().
         """
         self._fill_block(block, before)
-        block.note_end(None)  # Gives up what the block holds.
+        block.note_end(None)  # Releases what the block holds.
 
     def _empty_block(self, block: Block | None, held: Acquisition | None) -> None:
-        """Untie the acquisition from its `with` once release() has returned, so that the `with` does not give it up.
+        """Detach the acquisition from its `with` after release() has returned, so that the `with` does not release it.
 
-        The release() of a subclass may keep the lock on purpose.
+        A subclass's release() may deliberately keep the lock.
         """
         if block is None or held is None:
             return
@@ -273,7 +274,7 @@ class OnCluster(Described):
     def _held_by(self, block: Block | None) -> Acquisition | None:
         """Return the acquisition that a `with` releases at its end."""
         own = self.local.own()
-        if block is None or block.held is None:  # The program has called `__enter__` or `__exit__` by hand.
+        if block is None or block.held is None:  # The program has called `__enter__` or `__exit__` directly.
             return own or self.local.to_act_on()
         held: Acquisition = block.held
         # The caller that ends the `with` holds nothing of its own, as when the `with` began on another thread.
@@ -284,7 +285,7 @@ class OnCluster(Described):
         return own if is_acquired_again else held
 
     def _release_for_block(self, held: Acquisition | None) -> None:
-        """Release what a `with` holds, although the `with` ends in another task or thread than it began in."""
+        """Release what a `with` holds when it exits in a different task or thread from the one that entered it."""
         if held is None or not held.is_open:
             raise LockError(f"Cannot release {_UNLOCKED}", lock_name=self.name)
         with self._releasing(held):
@@ -292,7 +293,7 @@ class OnCluster(Described):
 
     @contextmanager
     def _ending_block(self) -> Iterator[None]:
-        """Turn an error of releasing at the end of a `with` into a warning, unless `raise_on_release_error` is set."""
+        """Turn a release error at the end of a `with` into a warning, unless `raise_on_release_error` is set."""
         try:
             yield
         except LockError:
@@ -303,7 +304,7 @@ class OnCluster(Described):
 
 @contextmanager
 def _errors_of_redis() -> Iterator[None]:
-    """Raise what a program expects when Redis is away."""
+    """Translate cluster errors into those that redis-py raises when Redis is unreachable."""
     try:
         yield
     except NotDoneError as error:

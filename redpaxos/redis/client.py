@@ -1,4 +1,4 @@
-"""Replace redis-py's client, for a library that makes the locks itself and takes no `lock_class`.
+"""Replace redis-py's client, for a library that creates the locks itself and takes no `lock_class`.
 
 Use `redpaxos.redis.client.Redis` in place of `redis.client.Redis`.
 """

@@ -1,4 +1,4 @@
-"""Find the shared client that has the address and the login of a client of redis-py."""
+"""Find the shared cluster client that has the address and credentials of a redis-py client."""
 
 import os
 from collections.abc import Hashable
@@ -23,7 +23,7 @@ _CONNECTIONS: dict[type, Any] = {
     redis.asyncio.UnixDomainSocketConnection: redis.UnixDomainSocketConnection,
 }
 _SETTINGS = ("host", "port", "path", "username", "password", "credential_provider", "ssl_")
-"""The beginnings of the settings that make up an address and a login, for threads and for asyncio alike."""
+"""The name prefixes of the settings for address and credentials, in both synchronous and asyncio clients."""
 _PROBE_SECONDS = 1.0
 
 
@@ -33,9 +33,9 @@ def client_for(server: Any, cluster: str | None) -> Client:
 
 
 def login_of(server: Any) -> Hashable:
-    """Return a value that is equal for two clients of redis-py if they log in alike, at the same server.
+    """Return a value that is equal for redis-py clients with the same server and credentials.
 
-    Returns None if the environment names the Redis of the cluster, so that `server` is not used.
+    Returns None if the environment names the cluster's Redis, in which case `server` is not used.
     """
     if os.environ.get(variable_of("redis")):
         return None
@@ -45,14 +45,14 @@ def login_of(server: Any) -> Hashable:
     if has_one_server:
         return pool.connection_class.__name__, _fingerprint(pool.connection_kwargs)
     with suppress(TransportUrlError):  # Connecting raises that again, unless the configuration file names the servers.
-        # A client without a single server, such as one of Sentinel, is known by all its addresses.
+        # A client without a single server, such as one of Sentinel, is identified by all its addresses.
         addresses = [each for address in addresses_of_client(server) for each in (address, *address.sentinels)]
         return tuple((address.service, _fingerprint(address.settings)) for address in addresses)
     return type(server).__name__  # The address of this client cannot be read.
 
 
 def _fingerprint(settings: dict[str, Any]) -> Hashable:
-    """Return those settings of a connection that make up its address and its login, in a form that can be hashed."""
+    """Return the address and credential settings of a connection, in a hashable form."""
     return frozenset(
         (name, _comparable(value))
         for name, value in settings.items()
@@ -61,14 +61,14 @@ def _fingerprint(settings: dict[str, Any]) -> Hashable:
 
 
 def _comparable(value: Any) -> Hashable:
-    """Return a setting in a form that can be hashed, and that is equal for equal logins."""
+    """Return a setting in a hashable form that is equal for equal credentials."""
     if type(value) is UsernamePasswordCredentialProvider:
         return value.username, value.password
     return value if isinstance(value, Hashable) else repr(value)
 
 
 def _checked_server(server: Any) -> Any:
-    """Return a client for threads that can carry the cluster's messages. Raises NotDoneError for a gateway."""
+    """Return a synchronous client that can carry the cluster's messages. Raises NotDoneError for a gateway."""
     client = _for_threads(server)
     if _is_gateway(client):
         raise NotDoneError(
@@ -102,7 +102,7 @@ def _settings_of(pool: Any) -> dict[str, Any]:
 
 
 def _for_threads(server: Any) -> Any:
-    """Return a client of redis-py for threads, with the address and login of this one."""
+    """Return a synchronous redis-py client with the same address and credentials as `server`."""
     if not isinstance(server, redis.asyncio.Redis | redis.asyncio.RedisCluster):
         return server
     pool: Any = getattr(server, "connection_pool", None)

@@ -1,10 +1,10 @@
 """Give each caller of a lock object its own acquisition, in place of redis-py's `lock.local`, which has one token.
 
-An acquisition is *open* until its caller releases the lock. A caller is known by its flow (locks/callers.py). A task
-that a caller starts works for that caller.
+An acquisition is *open* until its caller releases the lock. A caller is identified by its flow (locks/callers.py). A
+task that a caller starts acts on that caller's behalf.
 
-redis-py also lets one caller acquire the lock, and a *stranger*, which has never acquired it, go on with the same
-object. The stranger gets the latest acquisition, unless it may be working for an earlier one.
+redis-py also lets one caller acquire the lock and a second caller, which never acquired it, continue with the same
+object. The second caller gets the latest acquisition, unless it may be acting for an earlier one.
 """
 
 import asyncio
@@ -21,35 +21,35 @@ class Local:
     """The acquisitions of one lock object. It keeps the last one of each caller, for as long as that caller exists."""
 
     def __init__(self) -> None:
-        # By flow. A token that the program has set is under the task or thread instead.
+        # Keyed by flow, or by task or thread for a token that the program has assigned.
         self._last: WeakKeyDictionary[object, Acquisition] = WeakKeyDictionary()
         # The successful acquisitions that a caller or a `with` still has.
         self._known: WeakKeyDictionary[Acquisition, None] = WeakKeyDictionary()
         self._latest: Acquisition | None = None  # The last successful acquisition of any caller.
-        self._overtaken: Acquisition | None = None  # The one before the latest, if another caller has made it.
+        self._overtaken: Acquisition | None = None  # The previous acquisition, if another caller made it.
 
     @property
     def token(self) -> Any:
-        """The token of the caller's acquisition, or None. Set it to go on with a lock that was acquired elsewhere."""
+        """The token of the caller's acquisition, or None. Set it to take over a lock that was acquired elsewhere."""
         # A caller whose own acquisition is over gets None, and not the token of the next holder.
         found = self.own() or self.to_act_on()
         return found.token if found is not None and found.is_open else None
 
     @token.setter
     def token(self, token: Any) -> None:
-        if token is None:  # This is how redis-py lets go of a token. The lock stays held in the cluster.
+        if token is None:  # This is how redis-py discards a token. The lock stays held in the cluster.
             found = self.own() or self.to_act_on()
             if found is not None:
                 found.forget()
             return
         acquisition = self.with_token(token)
-        # A finalizer may set the token, and no flow can begin there. So the key is the task or thread.
+        # A finalizer may set the token, and cannot start a flow. So the key is the task or thread.
         self._last[_task_or_thread()] = acquisition
         self._known[acquisition] = None
         self._latest = acquisition
 
     def add(self, acquisition: Acquisition) -> None:
-        """Note how the caller's attempt has ended. A failed attempt does not replace what the caller holds."""
+        """Record the outcome of the caller's attempt. A failed attempt does not replace what the caller holds."""
         flow = current_flows()[0]
         runner = _task_or_thread()
         former = self._last.get(runner) or self._last.get(flow) or self._made_by(runner)
@@ -71,11 +71,11 @@ class Local:
 
     @property
     def latest(self) -> Acquisition | None:
-        """Return the last acquisition that has got the lock, whichever caller has made it."""
+        """Return the last successful acquisition of any caller."""
         return self._latest
 
     def own(self) -> Acquisition | None:
-        """Return the last acquisition of the caller, or else of a caller that started it, even if that is not open."""
+        """Return the last acquisition of the caller, or else of its nearest ancestor, even if it is no longer open."""
         for key in (_task_or_thread(), *current_flows()):
             found = self._last.get(key)
             if found is not None:
@@ -87,7 +87,7 @@ class Local:
         own = self.own()
         if own is not None:
             return own
-        # While several acquisitions are open, a stranger may be working for an earlier one, whose token is lower.
+        # If several acquisitions are open, a caller without one may be acting for an earlier one, with a lower token.
         return None if self._rivals() else self._latest
 
     def to_act_on(self) -> Acquisition | None:
@@ -99,15 +99,15 @@ class Local:
         if latest is None or not latest.is_open:
             return None
         if own is not None:
-            # The caller may go on with the latest acquisition only if its own was over before the latest began.
-            # Otherwise it has failed or lost against the latest, and must not release the winner's lock.
+            # The caller may take over the latest acquisition only if its own ended before the latest began. Otherwise
+            # it failed or lost to the latest, and must not release the winner's lock.
             was_done_before = own.forgotten_at < latest.began_at
-            # Nor is an acquisition handed over that a `with` will release.
+            # An acquisition that a `with` will release is never handed over.
             return latest if was_done_before and not latest.is_in_block else None
         rivals = self._rivals()
         if not rivals:
             return latest
-        # Several acquisitions are open, and the stranger may be working for the `with` of any of them.
+        # Several acquisitions are open, and this caller may be acting for the `with` of any of them.
         return None if any(each.is_in_block for each in (latest, *rivals)) else latest
 
     def with_token(self, token: Any) -> Acquisition:
@@ -120,25 +120,28 @@ class Local:
         return Acquisition(token)
 
     def _made_by(self, runner: object) -> Acquisition | None:
-        """Return own() if this task or thread has made it. Under `sync_to_async` each of its calls has another flow."""
+        """Return own() if this task or thread made it.
+
+        Under `sync_to_async`, each of its calls has a different flow.
+        """
         own = self.own()
         is_its_own = own is not None and own.runner == ref(runner)
         return own if is_its_own else None
 
     def _rivals(self) -> list[Acquisition]:
         """Return the acquisitions before the latest that their callers have not released."""
-        # The references are copied at once, because other threads acquire meanwhile.
+        # Copy the references atomically, because other threads may acquire concurrently.
         known = [reference() for reference in self._known.keyrefs()]
         earlier = [each for each in (self._overtaken, *known) if each is not None and each is not self._latest]
         return [each for each in earlier if each.is_open]
 
 
 class ThreadLocal(Local, threading.local):
-    """The same for `thread_local=True`: each thread has acquisitions of its own."""
+    """The variant for `thread_local=True`, in which each thread has its own acquisitions."""
 
 
 def _task_or_thread() -> object:
-    """Return the running task of asyncio, or else the current thread."""
+    """Return the running asyncio task, or else the current thread."""
     with suppress(RuntimeError):  # This thread has no event loop.
         if (task := asyncio.current_task()) is not None:
             return task

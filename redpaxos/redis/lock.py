@@ -47,7 +47,7 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         Callers get it in FIFO order, and do not poll. So `sleep`, redis-py's pause between attempts, has only one
         effect: if it is longer than `blocking_timeout`, the caller does not wait, as in redis-py.
         """
-        begin_flow()  # So later calls recognise this caller, and the tasks and threads that have its context.
+        begin_flow()  # Lets later calls identify this caller, and the tasks and threads that inherit its context.
         return self._acquire(token, blocking, blocking_timeout, sleep)
 
     def locked(self) -> bool:
@@ -61,7 +61,7 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
     def release(self) -> None:
         """Release this caller's acquisition, or the one that was handed over to it."""
         acquisition = self._acquired("release")
-        # The acquisition is forgotten once it holds nothing. If the cluster is away, the caller may try again.
+        # Forget the acquisition only once it holds nothing, so that the caller can retry after an outage.
         with self._releasing(acquisition):
             self.do_release(acquisition.token)
 
@@ -91,9 +91,9 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         return self._renew("reacquire", self.timeout or 0)
 
     def __enter__(self) -> Self:
-        """Acquire the lock, and tie the acquisition to this `with`. Raises LockError if the wait is over first."""
+        """Acquire the lock, and tie the acquisition to this `with`. Raises LockError if the wait times out."""
         block = Block.of(self)
-        before = self.local.own()  # An acquisition other than this one will be the block's.
+        before = self.local.own()  # Used to detect the acquisition that this block adds.
         try:
             if not self.acquire():
                 raise self._refusal()
@@ -113,7 +113,7 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
         *,
         block: Block | None = None,
     ) -> None:
-        """Release what this `with` holds. After Ctrl-C and the like, give the lock up without a long wait."""
+        """Release what this `with` holds. After an interruption such as Ctrl-C, wait only briefly."""
         held = self._held_by(block)
         is_interrupted = error is not None and not isinstance(error, Exception)
         if held is not None and (held.is_forked or is_interrupted):
@@ -125,5 +125,5 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
                 self.release()  # A subclass may have overridden it.
                 self._empty_block(block, held)  # So the lock stays held if that subclass has kept it on purpose.
             else:
-                # release() would not find this acquisition, as when the block ends on another thread than it began on.
+                # release() would not find this acquisition, as when the block was entered on a different thread.
                 self._release_for_block(held)

@@ -1,9 +1,9 @@
-"""Show the protocol to people: frames come in, and events, lines and ladders come out.
+"""Protocol tracing: decode frames into events, and render them as lines, JSON or sequence diagrams.
 
-`redpaxos trace` and the textbook's recordings use all of it, and the simulator uses the ladders.
+`redpaxos trace` and the textbook's recordings use all of it, and the simulator uses the diagrams.
 
-listener  hears a cluster's frames on a transport, and sends none
-decoder   from frames to events; infers what a node tells only itself
-events    one step of the protocol: as a line, as JSON, and as a row of a ladder
-ladder    message ladders as text, and messages in a few words
+listener  passively receives a cluster's frames from a transport
+decoder   decodes frames into events, and infers the messages that a node sends to itself
+events    one protocol step, rendered as a line, as JSON, or as a diagram row
+ladder    text sequence diagrams, and short descriptions of messages
 """

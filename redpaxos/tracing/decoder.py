@@ -1,9 +1,9 @@
 """Decode a cluster's frames into events. The decoder has no thread and no clock.
 
-From release 4 on, a node hands its proposals to its own acceptor and gets the answers without the transport. The
-decoder infers them from the node's next step: a promise when the node leads with the ballot, and a vote when it says
-that the value is chosen. Once that acceptor has promised a higher ballot, only the votes that it reports with the
-promise are inferred.
+Since release 4, a node exchanges messages with its own acceptor directly, bypassing the transport. The decoder infers
+the acceptor's responses from the node's next step: a promise when the node leads with the ballot, and a vote when it
+announces that the value is chosen. Once that acceptor has promised a higher ballot, only the votes that it reports with
+the promise are inferred.
 """
 
 from collections.abc import Iterator
@@ -30,33 +30,33 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 _VALUE_CHARACTERS = 100
-# Without a secret anyone may publish under any name, so everything that is remembered has a limit.
+# Without a secret anyone may publish under any name, so all state is bounded.
 _NODE_COUNT = 64
 _REMEMBERED_COUNT = 20_000
 
 
 class EventDecoder:
-    """Decodes the frames of one cluster, in the order in which they were heard."""
+    """Decodes the frames of one cluster, in the order in which they were received."""
 
     def __init__(
         self, cluster: str, secret: Secret = b"", cluster_id: str = "", operation: DescribeOperation | None = None
     ) -> None:
-        """Make a decoder. With `cluster_id`, it refuses the frames of other clusters of this name.
+        """Create a decoder. With `cluster_id`, it rejects the frames of other clusters of this name.
 
         `operation` returns the text for a state machine's operation.
         """
-        # The nodes that were heard, for each audience: a target such as `acceptors`, which stands for several nodes.
+        # The nodes seen so far in each audience, which is a broadcast target such as `acceptors`.
         self.audiences: dict[str, set[str]] = {name: set() for name in BROADCAST_TARGETS}
-        # The sender of the last frame and a question for it, if that frame was a repeat of an unknown original.
+        # The sender of the last frame and a request to send it, if that frame was a repeat of an unknown original.
         self.missing: tuple[str, AskOriginal] | None = None
         self.codec = Codec(cluster, secret)
         self._reader = FrameReader(self.codec)
         self._cluster_id = cluster_id
         self._operation = operation
         self._duplicates = DuplicateFilter()
-        # The own acceptor's answers that were not heard, by group, ballot and slot. The slot of a promise is None.
+        # Unpublished responses of a node's own acceptor, by group, ballot and slot. The slot of a promise is None.
         self._unheard: dict[tuple[str, Ballot, int | None], ProtocolEvent] = {}
-        # The highest promise that was heard, by group and acceptor.
+        # The highest promise seen, by group and acceptor.
         self._promised: dict[tuple[str, str], Ballot] = {}
 
     def decode(self, time: float, channel: str, frame: bytes) -> list[ProtocolEvent]:
@@ -71,11 +71,11 @@ class EventDecoder:
         if self._cluster_id and envelope.cluster_id not in ("", self._cluster_id):
             raise MalformedError("other cluster", f"its id is {envelope.cluster_id}, expected {self._cluster_id}")
         if not (envelope.store and envelope.sequence):
-            return []  # Clients have no store, and no message of Paxos is without a number.
-        # The same frame may be heard again, for example over another server.
+            return []  # Clients have no store, and every Paxos message has a sequence number.
+        # The same frame may arrive again, for example through another server.
         if not self._duplicates.is_fresh(f"{channel} {envelope.store_id}", envelope.incarnation, envelope.sequence):
             return []
-        # A node has an acceptor if that sent the frame, or if the node has handed the same messages to it.
+        # A node has an acceptor if its acceptor sent the frame, or was given the same messages locally.
         has_acceptor = envelope.store == "acceptor" or _is_handed_over(target)
         # The sender of any other frame is a proposer or a learner, and both learn.
         self._note_node(envelope.source, ACCEPTORS if has_acceptor else LEARNERS)
@@ -89,7 +89,7 @@ class EventDecoder:
         return events
 
     def _note_unread(self, channel: str, question: AskOriginal) -> None:
-        """Note what the channel tells of a repeat whose original was sent before the listening began."""
+        """Record what the channel reveals about a repeat whose original was sent before the listener started."""
         source = Channels.sender(channel)
         target = _target(channel, source)
         self.missing = (source, question)
@@ -108,7 +108,7 @@ class EventDecoder:
             self.audiences[EVERYONE].add(node)
 
     def _event(self, time: float, source: str, target: str, group_message: GroupMessage) -> ProtocolEvent | None:
-        """Return the event for one message, or None if the message is no step of Paxos."""
+        """Return the event for one message, or None if the message is not a Paxos step."""
         event = partial(ProtocolEvent, time, source=source, target=target, group=group_message.group)
         match group_message.message:
             case Prepare(ballot, first_slot):
@@ -135,17 +135,17 @@ class EventDecoder:
         return printable(shortened(describe_value(value, self._operation), _VALUE_CHARACTERS))
 
     def _infer(self, event: ProtocolEvent, envelope: Envelope, target: str) -> Iterator[ProtocolEvent]:
-        """Yield the answers of the sender's own acceptor that this event shows, and remember those that it asks for."""
+        """Yield the local acceptor's responses that this event implies, and remember those that it requests."""
         match event.kind:
             case "promise" | "accepted" | "refused":
                 yield from self._note_answer(event)
             case "prepare":
-                # From this release on, the own acceptor's promise is not published.
+                # Since this release, the promise of the node's own acceptor is not published.
                 if event.target == ACCEPTORS and envelope.release >= HAND_OVER_RELEASE:
                     promise = _own_answer(event, "promise")
                     _remember(self._unheard, (event.group, event.ballot, None), promise)
             case "accept" | "heartbeat":
-                # The sender leads with this ballot, which shows the promise of its own acceptor.
+                # The sender leads with this ballot, which implies a promise from its own acceptor.
                 yield from self._take_unheard(event, slot=None)
                 if _is_handed_over(target):
                     vote = replace(_own_answer(event, "accepted"), last_slot=event.slot)
@@ -155,11 +155,11 @@ class EventDecoder:
                 yield from self._take_unheard(event, event.slot)
 
     def _note_answer(self, event: ProtocolEvent) -> Iterator[ProtocolEvent]:
-        """Note an acceptor's answer that was heard, and yield the unheard votes for its own node that it reports."""
+        """Record an acceptor's published response, and yield the unpublished votes for its own node that it reports."""
         node = event.source
         group = event.group
         known = self._promised.get((group, node), ZERO)
-        # Every answer shows a promise: a refusal names the promised ballot, and any other answer is at that ballot.
+        # Every response implies a promise: a refusal names the promised ballot, and any other is at that ballot.
         _remember(self._promised, (group, node), max(event.promised or event.ballot, known))
         for vote in event.votes:
             # A vote for another node's proposal went through the transport, and need not be inferred.
@@ -173,9 +173,10 @@ class EventDecoder:
             self._unheard.pop((group, event.ballot, None), None)
 
     def _take_unheard(self, event: ProtocolEvent, slot: int | None) -> Iterator[ProtocolEvent]:
-        """Yield the unheard vote of the sender's own acceptor in this slot, or its promise if `slot` is None.
+        """Yield the unpublished vote of the sender's own acceptor in this slot, or its promise if `slot` is None.
 
-        Yield nothing if the sender has no acceptor, or that has promised a higher ballot and so may have refused.
+        Yield nothing if the sender has no acceptor, or if its acceptor promised a higher ballot and so may have
+        refused.
         """
         answer = self._unheard.pop((event.group, event.ballot, slot), None)
         if answer is None or event.source not in self.audiences[ACCEPTORS]:
@@ -185,13 +186,13 @@ class EventDecoder:
 
 
 def _own_answer(event: ProtocolEvent, kind: EventKind) -> ProtocolEvent:
-    """Return the answer that the sender's own acceptor would give to this prepare or accept."""
+    """Return the response that the sender's own acceptor would give to this prepare or accept."""
     node = event.source
     return ProtocolEvent(event.time, kind, node, node, event.group, event.ballot, event.slot, inferred=True)
 
 
 def _is_handed_over(target: str) -> bool:
-    """Return whether the sender's own acceptor has got the frame's messages too, without the transport."""
+    """Return whether the frame's messages were also delivered locally to the sender's own acceptor."""
     return target == OTHER_ACCEPTORS or target.endswith(THRIFTY_SUFFIX)
 
 
@@ -214,7 +215,7 @@ def _target(channel: str, source: str) -> str:
 
 
 def _remember(memory: dict[K, V], key: K, value: V) -> None:
-    """Store a value, and forget the oldest one if there are too many."""
+    """Store a value, and evict the oldest one if there are too many."""
     memory[key] = value
     if len(memory) > _REMEMBERED_COUNT:
         del memory[next(iter(memory))]

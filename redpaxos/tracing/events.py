@@ -1,4 +1,4 @@
-"""One step of the protocol, and its three forms: a line, a JSON object, and a row of a ladder."""
+"""One protocol step, rendered as a line, a JSON object, or a row of a sequence diagram."""
 
 import time
 from collections.abc import Collection, Mapping, Sequence
@@ -16,7 +16,7 @@ EventKind = Literal[
 ]
 
 HEARTBEATS: frozenset[EventKind] = frozenset(("heartbeat", "echo", "confirm", "confirmed"))
-"""These only check who leads: all the time, and for each linearizable read."""
+"""These events only confirm leadership, periodically and for each linearizable read."""
 
 _SHOWN_VOTE_COUNT = 3
 _LABEL_CHARACTERS = 60
@@ -31,9 +31,9 @@ class ReportedVote(Struct, frozen=True):
 
 
 class ProtocolEvent(Struct, frozen=True):
-    """A message of Paxos that was sent. Whether it arrived shows only in the answer."""
+    """A Paxos message that was sent. Only a response shows whether it arrived."""
 
-    time: float  # When it was heard, in seconds since 1970.
+    time: float  # When it was received, as Unix time.
     kind: EventKind
     source: str
     target: str  # A node, or `acceptors`, `learners` or `everyone`.
@@ -44,16 +44,16 @@ class ProtocolEvent(Struct, frozen=True):
     value: str | None = None  # Shortened.
     promised: Ballot | None = None  # The ballot for which the acceptor refuses.
     votes: tuple[ReportedVote, ...] = ()
-    inferred: bool = False  # A node's answer to itself, which was not heard, but follows from the node's next step.
+    inferred: bool = False  # A node's response to itself, which was not published but follows from its next step.
 
     def line(self, *, names_group: bool = True) -> str:
-        """Return the line of `redpaxos trace`."""
+        """Format the event as a line of `redpaxos trace`."""
         clock = f"{time.strftime('%H:%M:%S', time.localtime(self.time))}.{int(self.time % 1 * 1000):03}"
         way = f"{self.source} -> {self.target}"
         return printable(f"{clock}  {way:<18}  {self.kind:<8}  {self._details(names_group=names_group)}")
 
     def as_json(self) -> dict[str, Any]:
-        """Return the keys of `redpaxos trace -o json`. Those that do not apply to the kind are left out."""
+        """Return the event for `redpaxos trace -o json`, without the keys that do not apply to its kind."""
         record = {
             "time": round(self.time, 6),
             "kind": self.kind,
@@ -79,7 +79,7 @@ class ProtocolEvent(Struct, frozen=True):
         return printable(shortened(f"{self.kind} {self._details(names_group=names_group)}", _LABEL_CHARACTERS))
 
     def concerns_slot(self, slot: int) -> bool:
-        """Return whether the event has a part in this slot of the log. A refusal names no slot, so it may be in any."""
+        """Return whether the event concerns this slot of the log. A refusal names no slot, so it may concern any."""
         if self.group != LOG:
             return False
         if self.slot is None:
@@ -121,7 +121,7 @@ class ProtocolEvent(Struct, frozen=True):
 
 
 def draw_events(events: Sequence[ProtocolEvent], audiences: Mapping[str, Collection[str]]) -> str:
-    """Return the events as a ladder. `audiences` has the nodes that a target such as `acceptors` stands for."""
+    """Render the events as a sequence diagram. `audiences` maps a target such as `acceptors` to its nodes."""
     names_group = len({event.group for event in events}) > 1
     rows: list[Row] = []
     actors: set[str] = set()

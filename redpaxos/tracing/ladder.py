@@ -1,7 +1,7 @@
-"""Draw messages between actors as plain text, a message ladder to read from top to bottom.
+"""Draw messages between actors as a plain text sequence diagram, to be read from top to bottom.
 
 Each actor is a vertical line, and each row is one event, in order. An arrow ends where the message was delivered. The
-arrow of a lost message ends in `x`. A message without an arrow is still on its way. This draws the ladders of
+arrow of a lost message ends in `x`. A message without an arrow is still in flight. This draws the diagrams in
 tests/diagrams.md, the transcripts of the scripted schedules, the counterexamples of the exhaustive search, and traces.
 """
 
@@ -89,7 +89,7 @@ Row = Arrow | ActorEvent | Remark
 
 
 def draw(actors: Sequence[str], rows: Sequence[Row], *, is_compact: bool = False) -> str:
-    """Return the ladder as text: the names of the actors, then one line for each row. Lines have no trailing blanks.
+    """Return the diagram as text: the names of the actors, then one line for each row. Lines have no trailing blanks.
 
     The actors are evenly spaced. With `is_compact`, each gap is only as wide as its own labels need.
     """
@@ -99,12 +99,12 @@ def draw(actors: Sequence[str], rows: Sequence[Row], *, is_compact: bool = False
 
 
 class _Ladder:
-    """Lay out the vertical lines at distances that leave room for every label."""
+    """Lays out the vertical lines far enough apart for every label to fit."""
 
     def __init__(self, actors: Sequence[str], rows: Sequence[Row], *, is_compact: bool) -> None:
         self._actors = actors
         arrows = [row for row in rows if isinstance(row, Arrow)]
-        # A label stands in the widest gap of its arrow, with three characters on each side.
+        # A label is placed in the widest gap of its arrow, with three characters on each side.
         needed = [math.ceil((len(arrow.label) + 6) / self._longest_span(arrow)) for arrow in arrows]
         # The distance between two neighbouring vertical lines, if they are evenly spaced.
         self._width = max([_LEAST_WIDTH, *needed, *(len(actor) + 2 for actor in actors)])
@@ -166,7 +166,7 @@ class _Ladder:
         return gaps
 
     def _longest_span(self, arrow: Arrow) -> int:
-        """Return how many columns wide the widest gap is between the actors that an arrow touches."""
+        """Return the width, in columns, of the widest gap between the actors that an arrow touches."""
         stops = sorted({self._actors.index(name) for name in (arrow.source, *arrow.targets)})
         return max((right - left for left, right in itertools.pairwise(stops)), default=1)
 

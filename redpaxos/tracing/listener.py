@@ -1,11 +1,11 @@
-"""Hear the frames of a cluster on a transport. The listener changes nothing in the cluster.
+"""Receive a cluster's frames from a transport. The listener changes nothing in the cluster.
 
-An idle cluster sends repeats of earlier heartbeats and echoes. A listener that needs those asks for their originals.
-Any other only subscribes, so no node knows of it. If an ACL forbids the question, heartbeats may show only after half a
-minute, and echoes after a minute and a half.
+An idle cluster sends repeats of earlier heartbeats and heartbeat responses. A listener that needs those requests their
+originals. Any other listener only subscribes, and is invisible to the nodes. If an ACL forbids the request, heartbeats
+may appear only after half a minute, and their responses after a minute and a half.
 
 The transport's thread only queues frames, and the reader's thread decodes them. A slow reader therefore loses frames
-here, where they are counted, and never fills the buffers of the server.
+here, where they are counted, and never fills the server's buffers.
 """
 
 import queue
@@ -27,16 +27,16 @@ _NAME = f"{CLIENT_PREFIX}trace"
 
 
 class Listener:
-    """Subscribes to the messages between the nodes of a cluster. One thread takes the events."""
+    """Subscribes to the messages between the nodes of a cluster. One thread consumes the events."""
 
     def __init__(self, transport: Transport, channels: Channels, decoder: EventDecoder, *, asks: bool = False) -> None:
-        """Begin to listen; the caller closes the transport. With `asks`, ask for the originals of repeats.
+        """Start listening; the caller closes the transport. With `asks`, request the originals of repeats.
 
         Raises TransportError if the server refuses the subscriptions.
         """
         self.decoder = decoder
-        self.dropped_count = 0  # Frames that came while too many others waited.
-        self.refusals: dict[str, str] = {}  # For each kind of fault in a frame, the first example.
+        self.dropped_count = 0  # Frames dropped because the queue was full.
+        self.refusals: dict[str, str] = {}  # The first error message for each kind of invalid frame.
         self._transport = transport
         self._channels = channels
         self._asks = asks
@@ -49,12 +49,12 @@ class Listener:
             transport.subscribe(channels.everything(), self._deliver)
         except TransportError:
             # A server without PSUBSCRIBE offers only the channels of one target at a time. A node's own channels are
-            # followed only once it has been heard, so its first messages may be missed without notice.
+            # subscribed to only once it has been seen, so its first messages may be missed silently.
             self._followed = set()
             self._follow(ACCEPTORS, LEARNERS, EVERYONE)
 
     def take(self, timeout: float) -> list[ProtocolEvent] | None:
-        """Return the events of the next frame, which may be none. Return None if no frame comes within the time."""
+        """Return the possibly empty list of events in the next frame, or None on timeout."""
         try:
             heard_at, channel, frame = self._frames.get(timeout=timeout)
         except queue.Empty:
@@ -71,7 +71,7 @@ class Listener:
         return events
 
     def _ask_for_missing(self) -> None:
-        """Ask for the original of the last frame, if that was a repeat which the decoder could not read."""
+        """Request the original of the last frame, if that frame was a repeat that the decoder could not read."""
         if not self._asks or self.decoder.missing is None:
             return
         node, question = self.decoder.missing
@@ -80,15 +80,15 @@ class Listener:
             self._transport.publish(channel, self.decoder.codec.encode_short(question, channel))
 
     def _follow_new_nodes(self) -> None:
-        """Subscribe to the channels of each node that was heard for the first time, unless a pattern covers them."""
+        """Subscribe to the channels of each newly seen node, unless a pattern covers them."""
         if self._followed is None:
             return
         for node in self.decoder.audiences[EVERYONE] - self._followed:
             self._followed.add(node)
-            # What is sent to the node, and to its proposer or learner alone. Then its proposals to the other acceptors.
+            # Messages to the node and to its proposer or learner, and then its proposals to the other acceptors.
             self._follow(node, node + LEARNER_SUFFIX)
             self._transport.subscribe(self._channels.outgoing(OTHER_ACCEPTORS, node), self._deliver)
-            # A leader sends a lone proposal only to some acceptors, its partners, each on a channel for that pair.
+            # A leader sends a single proposal only to its thrifty quorum, on one channel per acceptor.
             for other in self._followed - {node}:
                 self._transport.subscribe(self._channels.outgoing(other + THRIFTY_SUFFIX, node), self._deliver)
                 self._transport.subscribe(self._channels.outgoing(node + THRIFTY_SUFFIX, other), self._deliver)
@@ -98,8 +98,8 @@ class Listener:
             self._transport.subscribe(self._channels.incoming(target), self._deliver)
 
     def _deliver(self, channel: str, frame: bytes) -> None:
-        """Queue a frame between nodes for the reader, or count it as dropped if too much waits."""
-        # A channel is named `redpaxos:{CLUSTER.0}:TARGET:from:SENDER`. The frames of clients have no steps of Paxos.
+        """Queue a frame between nodes for the reader, or count it as dropped if the queue is full."""
+        # A channel is named `redpaxos:{CLUSTER.0}:TARGET:from:SENDER`. Client frames contain no Paxos steps.
         is_to_or_from_client = f"}}:{CLIENT_PREFIX}" in channel or f":from:{CLIENT_PREFIX}" in channel
         if is_to_or_from_client:
             return

@@ -1,4 +1,4 @@
-"""Replace the lock of redis.asyncio by one of a cluster.
+"""A drop-in replacement for redis.asyncio's lock, backed by a cluster.
 
-lock  in place of redis.asyncio.lock
+lock  replaces redis.asyncio.lock
 """

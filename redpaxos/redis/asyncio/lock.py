@@ -1,6 +1,6 @@
 """Use `from redpaxos.redis.asyncio.lock import Lock` in place of `from redis.asyncio.lock import Lock`.
 
-The mixin `OnCluster` does the work in blocking calls, which run in a greenlet here so that the event loop goes on.
+The mixin `OnCluster` makes blocking calls, which run in a greenlet here so that they do not block the event loop.
 """
 
 from collections.abc import Callable, Coroutine
@@ -23,11 +23,11 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class _ForItsCaller(LikeFunction, partial[Any]):
-    """A coroutine method that acts for the task that calls it, even if `wait_for` runs the coroutine in another task.
+    """A coroutine method that acts on behalf of the calling task, even if `wait_for` runs it in another task.
 
-    For that it marks the caller's context with a *flow* at the call, before the coroutine runs. The other task inherits
-    that mark, by which the caller finds its acquisition later. As a partial, the method still counts as a coroutine
-    function.
+    It starts a flow in the caller's context at call time, before the coroutine runs. The other task inherits that flow,
+    which lets the caller find its acquisition later. It subclasses partial so that it is still recognised as a
+    coroutine function.
     """
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
@@ -40,7 +40,7 @@ class _ForItsCaller(LikeFunction, partial[Any]):
 
 
 def _for_its_caller(method: F) -> F:
-    """Decorate a coroutine method so that it acts for the task that calls it."""
+    """Decorate a coroutine method so that it acts on behalf of the calling task."""
     return cast(F, update_wrapper(_ForItsCaller(method), method))
 
 
@@ -79,9 +79,9 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         return await run_in_greenlet(self._is_owned)
 
     async def release(self) -> None:
-        """Release this caller's acquisition, or one that another caller has made and left to it."""
+        """Release this caller's acquisition, or the one that was handed over to it."""
         acquisition = self._acquired("release")
-        # The acquisition is forgotten once it holds nothing. If the cluster is away, the caller may try again.
+        # Forget the acquisition only once it holds nothing, so that the caller can retry after an outage.
         with self._releasing(acquisition):
             await self.do_release(acquisition.token)
 
@@ -115,9 +115,9 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         return await run_in_greenlet(partial(self._renew, "reacquire", self.timeout or 0))
 
     async def __aenter__(self) -> Self:
-        """Acquire the lock, and tie the acquisition to this `with`. Raises LockError if the wait is over first."""
+        """Acquire the lock, and tie the acquisition to this `with`. Raises LockError if the wait times out."""
         block = Block.of(self)
-        before = self.local.own()  # An acquisition other than this one will be the block's.
+        before = self.local.own()  # Used to detect the acquisition that this block adds.
         try:
             if not await self.acquire():
                 raise self._refusal()
@@ -137,7 +137,7 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         *,
         block: Block | None = None,
     ) -> None:
-        """Release what this `with` holds. A task that is cancelled or collected gives the lock up without waiting."""
+        """Release what this `with` holds. A task that is cancelled or collected releases without waiting."""
         held = self._held_by(block)
         is_interrupted = error is not None and not isinstance(error, Exception)
         if held is not None and (held.is_forked or is_interrupted):
@@ -149,5 +149,5 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
                 await self.release()  # A subclass may have overridden it.
                 self._empty_block(block, held)  # So the lock stays held if that subclass has kept it on purpose.
             else:
-                # release() would not find this acquisition, as when the block ends in another task than it began in.
+                # release() would not find this acquisition, as when the block was entered in a different task.
                 await run_in_greenlet(partial(self._release_for_block, held))
