@@ -1,10 +1,10 @@
-"""Real hosts that are deployed, told to end, killed and frozen, by a seed. A test judges them by their ledger.
+"""Real hosts that are deployed, terminated, killed and frozen according to a seed. Tests check their ledger.
 
     @rounds(short=4, long=100)
     def test_no_run_is_doubled(fleet, seed, fault_count):
         fleet.start("-m", "tests.jobs.shop.web", count=3)
         for fault in fleet.faults(fault_count):
-            with fleet.trouble(fault, fleet.chance.choice(fleet.hosts)):
+            with fleet.inject(fault, fleet.chance.choice(fleet.hosts)):
                 fleet.await_more("ran", 5)
         fleet.end()
         assert no_two_are_equal(fleet.ledger.entries("ran"))
@@ -57,7 +57,7 @@ class Host:
 
 
 class Fleet:
-    """The hosts of one test. `hosts` has those that are up: neither frozen nor told to end."""
+    """The hosts of one test. `hosts` has those that are up: neither frozen nor terminated."""
 
     def __init__(self, cluster, directory, seed):
         self.cluster = cluster
@@ -83,14 +83,14 @@ class Fleet:
         return hosts
 
     def faults(self, count):
-        """Return so many faults. Each four in a row have every kind."""
+        """Return `count` faults. Every group of four has one of each kind."""
         return [fault for _ in range(count) for fault in self.chance.sample(FAULTS, len(FAULTS))][:count]
 
     @contextmanager
     def trouble(self, fault, host, *, awaits_ready=True):
-        """Take a host away for the time of the block. A frozen one then goes on, and any other has a successor.
+        """Take a host down during the block. A frozen host then resumes, and any other is replaced.
 
-        In a deployment the successor is up before the host is told to end.
+        In a deployment the replacement is up before the host is terminated.
         """
         if fault == "deploy":
             self.start(*host.arguments, awaits_ready=awaits_ready)
@@ -116,7 +116,7 @@ class Fleet:
         eventually(lambda: bool(is_reached()), PATIENCE_SECONDS)
 
     def await_entries(self, kind, count=1, **facts):
-        """Return the entries of this kind with these facts, as soon as there are `count`."""
+        """Return the entries of this kind with these fields, as soon as there are `count`."""
         self.until(lambda: len(self.ledger.entries(kind, **facts)) >= count)
         return self.ledger.entries(kind, **facts)
 
@@ -126,7 +126,7 @@ class Fleet:
         return self.await_entries(kind, known + count, **facts)[known:]
 
     def end(self):
-        """Tell all hosts to end, and wait for them. The ledger is then complete."""
+        """Terminate all hosts, and wait for them. The ledger is then complete."""
         hosts, self.hosts = self.hosts, []
         for host in hosts:
             self.ledger.record("end", host=host.number)

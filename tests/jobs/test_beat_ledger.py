@@ -1,7 +1,7 @@
-"""Real beats are deployed, told to end, killed and frozen while they send, and while the schedule is edited.
+"""Real beats are deployed, terminated, killed and frozen while they send, and while the schedule is edited.
 
-No task reaches the broker twice. A beat that is killed or frozen loses at most the one task that it has noted, and any
-other loses none.
+No task reaches the broker twice. A beat that is killed or frozen loses at most the one task that it has recorded, and
+any other loses none.
 """
 
 import json
@@ -23,7 +23,7 @@ LOCK_LOST = 5
 
 
 class Beats:
-    """Two hosts that run beat under one lock. A host that ends by itself is started again, as by systemd."""
+    """Two hosts that run beat under one lock. A host that exits is restarted, as systemd would do."""
 
     def __init__(self, fleet, broker, directory, scheduler, seed):
         self.fleet, self.ledger, self.broker, self.directory, self.scheduler = (
@@ -73,7 +73,7 @@ class Beats:
         return [(host, entry) for host in hosts for entry in self.ledger.entries("sending", host=host.number)]
 
     def trouble(self, fault):
-        """Let the fault hit the beat that sends, and wait until the next one sends."""
+        """Inject the fault into the active beat, and wait until the next one sends."""
         self.until(self.untroubled)
         host, entry = self.untroubled()[-1]
         self.troubles[host.number] = fault, entry
@@ -94,7 +94,7 @@ class Beats:
         # A busy machine may freeze a host for longer than its lock lasts. Then the next host may not know of its batch.
         stalled = {entry.host for entry in self.ledger.entries("gone", exit_code=LOCK_LOST)}
         stalled -= {entry.host for entry in self.ledger.entries("freeze")}
-        # Release 3 also loses the task that it has noted when it is told to end.
+        # Release 3 also loses its recorded task when it is terminated.
         old = {entry.host for entry in self.ledger.entries("began", is_old=True)}
         hit = [entry for host, (fault, entry) in self.troubles.items() if fault in ("kill", "freeze") or host in old]
         due = {
@@ -125,7 +125,7 @@ def beats(fleet, tmp_path, scheduler, seed):
 
 @rounds(short=2, long=16)
 @pytest.mark.parametrize("scheduler", SCHEDULERS)
-def test_beats_send_nothing_twice_and_lose_only_what_a_killed_or_frozen_one_has_noted(beats, scheduler, fault_count):
+def test_beats_send_nothing_twice_and_lose_only_what_a_killed_or_frozen_one_recorded(beats, scheduler, fault_count):
     beats.start()
     beats.start()
     # In the short round the two schedulers share the four kinds of faults.
@@ -136,7 +136,7 @@ def test_beats_send_nothing_twice_and_lose_only_what_a_killed_or_frozen_one_has_
 
 @pytest.mark.prove
 @pytest.mark.parametrize(("scheduler", "seed"), [(scheduler, 1) for scheduler in SCHEDULERS])
-def test_beats_of_release_3_take_turns_with_new_ones(beats, releases):
+def test_beats_of_release_3_alternate_with_new_ones(beats, releases):
     name, old_path, *others = releases[3].prefix
     beats.start(name, f"{old_path}:{beats.fleet.environment['PYTHONPATH']}", *others)
     beats.start()

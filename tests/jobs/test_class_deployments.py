@@ -1,6 +1,6 @@
 """Three versions of a web application with embedded nodes are deployed forward and back, under load and kills.
 
-The ledger has each call with what its caller was told. At the end the replicated class has to agree with it.
+The ledger has each call with its outcome. At the end the replicated class has to agree with it.
 """
 
 import json
@@ -25,7 +25,7 @@ from tests.servers import RedisServer
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 
 LATER_VERSIONS = (2, 3, 2, 1)
-# How each host is ended for a deployment. It leads at that moment.
+# How each host is stopped for a deployment. It is the leader at that moment.
 ENDINGS = {"n1": SIGKILL, "n2": SIGTERM, "n3": SIGKILL}
 SELLER_COUNT = 3
 # How often a call with each outcome may be in the state.
@@ -97,7 +97,7 @@ class Site:
 
 
 def post(port, path, arguments):
-    """Return a host's answer, or None if the host is down and was asked nothing."""
+    """Return a host's response, or None if the host is down and the request was not sent."""
     with closing(HTTPConnection("127.0.0.1", port, timeout=PATIENCE_SECONDS)) as connection:
         try:
             connection.request("POST", f"/{path}", json.dumps(arguments), {"Content-Type": "application/json"})
@@ -171,7 +171,7 @@ def require_answers_still_true(ledger, tickets, tips):
         (told,) = call.result if call.kind == "tickets_of" else [call.result]
         assert (told["id"], told["serial"], told["cents"]) == (str(ticket.id), ticket.serial, ticket.cents), call
     for call in ledger.entries("sell", outcome="done"):
-        # The first version knows no seats, and has changed such tickets since.
+        # The first version has no seats, and has changed such tickets since.
         assert tickets[call.arguments["order"]][0].seat == call.arguments.get("seat", ""), call
     for call in ledger.entries("scan", outcome="done"):
         assert tickets[call.arguments["order"]][0].scans[call.result - 1] == call.arguments["scan"], call

@@ -20,7 +20,7 @@ from redpaxos.celery import DatabaseScheduler
 
 
 class Crash(BaseException):
-    """Ends a beat at the line where it is."""
+    """Simulates a crash of beat at the current line."""
 
 
 class Shop(Celery):
@@ -100,7 +100,7 @@ def beat(request, shop):
 
 @pytest.fixture
 def add(models):
-    """Return a function that adds a row, which runs every so many minutes, daily at an hour, or at one time."""
+    """Return a function that adds a row, which runs at an interval in minutes, daily at an hour, or at one time."""
 
     def add(name, *, minutes=None, hour=None, zone="UTC", at=None, **columns):
         if minutes:
@@ -227,7 +227,7 @@ def test_a_row_is_not_sent_for_the_time_that_it_was_disabled(shop, beat, add, mo
     assert beat("2026-06-02 12:00") == ["noon"]
 
 
-def test_a_deleted_or_spent_row_leaves_no_note(beat, add, client):
+def test_a_deleted_or_spent_row_leaves_no_record(beat, add, client):
     rows = [add(f"row {number}", hour=12) for number in range(2)]
     add("clocked", at="11:30")
     assert beat("11:30") == ["clocked"]
@@ -294,7 +294,7 @@ def test_a_row_that_the_broker_refused_is_sent_later(shop, add, timetable):
     assert shop.beat("12:02") == []
 
 
-def test_beat_goes_on_while_the_database_is_away(shop, add, monkeypatch, caplog):
+def test_beat_continues_while_the_database_is_down(shop, add, monkeypatch, caplog):
     def fail(*arguments, **options):
         raise OperationalError("the server is gone")
 
@@ -358,7 +358,7 @@ def test_the_text_of_a_row_neither_forges_a_line_of_the_log_nor_controls_the_ter
     assert not any("\x1b" in record.getMessage() for record in caplog.records)
 
 
-def test_a_row_that_is_over_holds_up_no_other(shop, add):
+def test_an_expired_row_blocks_no_other(shop, add):
     add("expires", minutes=10, expires=utc("11:15"))
     add("one-off", minutes=10, one_off=True)
     add("noon", hour=12)
@@ -369,7 +369,7 @@ def test_a_row_that_is_over_holds_up_no_other(shop, add):
 
 @pytest.mark.slow
 def test_edits_leave_beat_most_of_its_time_for_sending(shop, add, monkeypatch):
-    """To read the rows takes a second, and to send a task a tenth. Each task saves a row."""
+    """Reading the rows takes a second, and sending a task a tenth of a second. Each task saves a row."""
     rows = [add(f"row {number}", hour=12) for number in range(60)]
     running, readings = DatabaseScheduler(shop), []
     read = sys.modules["redpaxos.celery.tables"].read
@@ -422,7 +422,7 @@ def test_a_new_one_off_row_counts_from_the_last_run_that_it_was_given(beat, add)
     assert beat("11:02") == ["at once"]
 
 
-def test_a_one_off_row_is_sent_again_though_beat_died_before_it_deleted_the_note(shop, add, monkeypatch):
+def test_a_one_off_row_is_sent_again_though_beat_died_before_it_deleted_the_record(shop, add, monkeypatch):
     row = add("reminder", at="12:00")
     with monkeypatch.context() as dying:
         dying.setattr("redpaxos.celery.row_notes.RowNotes.forget", lambda *_: crash())
@@ -433,7 +433,7 @@ def test_a_one_off_row_is_sent_again_though_beat_died_before_it_deleted_the_note
     assert shop.beat("12:02") == []
 
 
-def test_beat_goes_on_where_the_scheduler_of_django_celery_beat_ended(shop, add):
+def test_beat_resumes_where_the_scheduler_of_django_celery_beat_stopped(shop, add):
     add("sent", hour=10, last_run_at=utc("10:00"))
     add("missed", hour=10, last_run_at=utc("10:00") - timedelta(days=1))
     add("spent", at="10:00", last_run_at=utc("10:00"), total_run_count=1)
@@ -459,7 +459,7 @@ def test_a_time_from_a_clock_that_was_ahead_counts_as_now(beat, add):
     assert beat("12:01:01") == ["pulse"]
 
 
-def test_a_project_may_do_without_time_zones(shop, add):
+def test_a_project_without_time_zone_support_works(shop, add):
     with override_settings(USE_TZ=False, DJANGO_CELERY_BEAT_TZ_AWARE=False, TIME_ZONE="Asia/Tokyo"):
         row = add("interval", minutes=30)
         assert shop.beat("11:29") == []

@@ -155,7 +155,7 @@ def before_next_reservation(monkeypatch, action):
     monkeypatch.setattr(Timetable, "reserve", act_first)
 
 
-def test_schedulers_that_look_at_the_same_time_get_different_jobs(start, now, clock, monkeypatch):
+def test_schedulers_that_poll_at_the_same_time_get_different_jobs(start, now, clock, monkeypatch):
     (scheduler, store), (_, other) = (start(executor=ThreadPoolExecutor(2)) for _ in range(2))
     for name in "abcde":
         scheduler.add_job(RUN, run_date=now, id=name)
@@ -188,7 +188,7 @@ def test_jobs_whose_ids_cannot_be_reserved_run(start, now):
 
 
 @pytest.mark.parametrize("is_submitted", [True, False])
-def test_a_scheduler_that_is_shut_down_in_a_look_raises_nothing_and_each_run_starts_once(
+def test_a_scheduler_that_is_shut_down_during_a_poll_raises_nothing_and_each_run_starts_once(
     start, client, now, monkeypatch, is_submitted
 ):
     web, other = start()
@@ -226,7 +226,7 @@ def test_a_slow_scheduler_undoes_no_change_of_others(start, now):
     "trigger", [{"trigger": "cron", "second": "*"}, {"trigger": "interval", "seconds": 1}], ids=str
 )
 @pytest.mark.parametrize("is_removed_first", [False, True])
-def test_a_host_that_adds_its_jobs_again_brings_no_run_back(start, now, trigger, is_removed_first):
+def test_a_host_that_adds_its_jobs_again_repeats_no_run(start, now, trigger, is_removed_first):
     scheduler, store = start()
     ahead = now + 30 * SECOND  # The clock of the host that runs the job.
     scheduler.add_job(RUN, **trigger, next_run_time=ahead, id="job")
@@ -245,7 +245,7 @@ def test_a_job_with_a_date_runs_again_only_for_another_date(start, now):
         assert scheduler.get_jobs() == []
 
 
-def test_a_job_that_a_wrong_clock_moved_far_ahead_can_be_put_right(start, now):
+def test_a_job_that_a_wrong_clock_moved_far_ahead_can_be_corrected(start, now):
     scheduler, store = start()
     scheduler.add_job(RUN, "interval", days=1, id="job")
     reserved(store, now + timedelta(days=365))
@@ -265,7 +265,7 @@ def test_a_job_that_one_host_cannot_import_is_left_to_the_others(start, now, mon
 
 
 @pytest.mark.parametrize("failure", [("ls", NotDoneError("no quorum")), ("txn", OutcomeUnknownError("no quorum", ""))])
-def test_no_job_starts_and_the_scheduler_lives_on_while_the_cluster_is_away(start, now, monkeypatch, caplog, failure):
+def test_no_job_starts_and_the_scheduler_survives_while_the_cluster_is_down(start, now, monkeypatch, caplog, failure):
     call, error = failure
 
     def fail(*arguments, **options):
@@ -316,14 +316,14 @@ def test_a_trigger_that_fails_stops_no_other_job(start, now, caplog):
 
 
 @pytest.mark.parametrize("trigger", [{"trigger": "date"}, {"trigger": "interval", "days": 1}], ids=str)
-def test_a_run_that_the_executor_refuses_is_given_back(start, now, clock, trigger):
+def test_a_run_that_the_executor_refuses_is_released(start, now, clock, trigger):
     (scheduler, store), (_, other) = start(executor=(executor := RefusingExecutor())), start()
     scheduler.add_job(RUN, **trigger, next_run_time=now, id="job")
     look(store, executor)
     assert [reserved(store, now), reserved(other, now)] == [{}, {"job": [now]}]
 
 
-def test_a_run_that_is_given_back_repeats_no_later_one(start, now):
+def test_a_released_run_repeats_no_later_one(start, now):
     (_, other), tomorrow, taken = start(), now + timedelta(days=1), []
     executor = RefusingExecutor(lambda: taken.append(reserved(other, tomorrow)))
     scheduler, store = start(executor=executor)
@@ -335,7 +335,7 @@ def test_a_run_that_is_given_back_repeats_no_later_one(start, now):
     ]
 
 
-def test_an_edit_keeps_a_run_that_was_given_back_meanwhile(start, now):
+def test_an_edit_keeps_a_run_that_was_released_meanwhile(start, now):
     (scheduler, store), (_, editor) = start(), start()
     scheduler.add_job(RUN, "interval", days=1, next_run_time=now, id="job")
     next(store.get_due_jobs(now))
@@ -348,7 +348,7 @@ def test_an_edit_keeps_a_run_that_was_given_back_meanwhile(start, now):
 
 @pytest.mark.parametrize("is_made", [False, True])
 @pytest.mark.parametrize("error", [OutcomeUnknownError("no quorum", ""), SystemExit()], ids=repr)
-def test_a_reservation_without_an_answer_costs_no_run(start, now, monkeypatch, error, is_made):
+def test_an_unanswered_reservation_loses_no_run(start, now, monkeypatch, error, is_made):
     (scheduler, store), (_, other) = start(), start()
     scheduler.add_job(RUN, run_date=now, id="job")
     reserve = Timetable.reserve
@@ -419,7 +419,7 @@ def test_jobs_that_are_too_large_for_one_batch_all_run(start, now):
     ("waited", "runs"),
     [("for the store", True), ("for another host", True), ("for a host", False), ("to be added", False)],
 )
-def test_only_the_time_of_the_store_is_added_to_the_grace_time(start, now, clock, waited, runs):
+def test_only_time_spent_waiting_for_the_store_is_added_to_the_grace_time(start, now, clock, waited, runs):
     (scheduler, store), (_, newcomer) = start(), start()
     due = now - 20 * SECOND
     clock.seconds = due.timestamp()
@@ -471,7 +471,7 @@ SAME = {
 
 @pytest.mark.parametrize("make", SAME.values(), ids=SAME)
 @pytest.mark.parametrize("seconds", [-5, 5])
-def test_a_host_that_adds_an_unchanged_job_again_keeps_the_run_that_waits(start, client, now, make, seconds):
+def test_adding_an_unchanged_job_again_keeps_its_pending_run(start, client, now, make, seconds):
     first, _ = start()
     first.add_job(RUN, make(), next_run_time=now + seconds * SECOND, id="job")
     second = BackgroundScheduler(jobstores={"default": JobStore(client)}, timezone=UTC)
@@ -494,14 +494,14 @@ def test_a_host_that_adds_an_unchanged_job_again_keeps_the_run_that_waits(start,
     ],
     ids=str,
 )
-def test_a_job_that_is_added_again_with_another_schedule_gets_that(start, now, before, after):
+def test_adding_a_job_again_with_another_schedule_replaces_the_schedule(start, now, before, after):
     scheduler, _ = start()
     scheduler.add_job(RUN, **before, next_run_time=now - SECOND, id="job")
     job = scheduler.add_job(RUN, **before | after, id="job", replace_existing=True)
     assert scheduler.get_job("job").next_run_time == job.next_run_time != now - SECOND
 
 
-def test_a_scheduler_for_asyncio_takes_the_client_for_asyncio(client):
+def test_an_asyncio_scheduler_accepts_an_asyncio_client(client):
     async def main():
         scheduler = AsyncIOScheduler(jobstores={"default": JobStore(redpaxos.asyncio.Client(client))}, timezone=UTC)
         scheduler.add_job(RUN, args=["task"], misfire_grace_time=None)
@@ -519,7 +519,7 @@ def test_a_wrong_argument_is_refused(options):
 
 
 @pytest.mark.parametrize("failing_call", [1, 2], ids=["get_due_jobs", "get_next_run_time"])
-def test_a_scheduler_goes_on_after_any_exception_of_connecting(client, monkeypatch, caplog, failing_call):
+def test_a_scheduler_continues_after_any_exception_while_connecting(client, monkeypatch, caplog, failing_call):
     calls = []
 
     def connect(cluster):
@@ -540,7 +540,7 @@ def test_a_scheduler_goes_on_after_any_exception_of_connecting(client, monkeypat
     assert ("no password yet" in caplog.text) == (failing_call == 1)
 
 
-def test_an_apscheduler_without_a_private_part_is_refused_at_once(monkeypatch):
+def test_an_apscheduler_without_a_required_private_attribute_is_rejected_immediately(monkeypatch):
     monkeypatch.delattr(Job, "_get_run_times")
     with pytest.raises(RejectedError, match=r"lacks job\._get_run_times, .* tested with: APScheduler 3\.10"):
         JobStore()

@@ -1,4 +1,4 @@
-"""Schedulers in processes of their own: one that forks, and one of release 3."""
+"""Schedulers in separate processes: one that forks, and one of release 3."""
 
 import os
 import subprocess
@@ -62,7 +62,7 @@ job = scheduler.add_job("os:getpid", "cron", year=2099, minute="*", id="old")
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory, releases):
-    """Return a cluster that has not turned to this release."""
+    """Return a cluster whose upgrade to this release is not finalized."""
     with RedisServer() as server, Cluster(server, tmp_path_factory.mktemp("nodes"), ["n1"]) as cluster:
         cluster.start(release=releases[3])
         with cluster.client() as client:
@@ -78,7 +78,7 @@ def test_a_forked_child_uses_the_scheduler_and_leaves_the_reservations_of_its_pa
 
 
 @pytest.mark.slow
-def test_schedulers_of_release_3_and_of_this_one_take_turns(cluster, releases):
+def test_schedulers_of_release_3_and_of_this_release_alternate(cluster, releases):
     with releases[3].client(cluster) as old, cluster.client() as client:
         old(OLD_HOST)
         store = JobStore(client)

@@ -1,4 +1,4 @@
-"""Real schedulers on real nodes are deployed, told to end, killed and frozen, while jobs are added and edited."""
+"""Real schedulers on real nodes are deployed, terminated, killed and frozen, while jobs are added and edited."""
 
 from collections import Counter
 from datetime import UTC, datetime
@@ -15,7 +15,7 @@ MOST_LOST_JOBS = WORKER_COUNT + 30
 
 
 @rounds(short=4, long=40)
-def test_no_run_is_doubled_and_only_a_killed_host_loses_some(fleet, seed, fault_count):
+def test_no_run_is_duplicated_and_only_a_killed_host_loses_some(fleet, seed, fault_count):
     ledger, due = fleet.ledger, set()
     with fleet.cluster.client() as client:
         planner = make_scheduler(client)

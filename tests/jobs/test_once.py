@@ -23,7 +23,7 @@ from tests.integration.cluster import DEADLINE_SECONDS, Cluster, eventually
 
 
 class Death(BaseException):
-    """Ends a job at any line, as a cancellation does."""
+    """Aborts a job at any line, as a cancellation does."""
 
 
 @dataclass
@@ -96,7 +96,7 @@ def test_callers_wait_for_the_one_that_works_and_get_its_result(job, client, if_
     assert client.lock("once/job").claims() == []
 
 
-def test_a_caller_waits_no_longer_than_it_says(job):
+def test_a_caller_waits_no_longer_than_its_limit(job):
     impatient = job(wait=0)(lambda: "second")
 
     @job()
@@ -134,7 +134,7 @@ def test_the_job_of_a_dead_worker_is_repeated_with_a_higher_token(job, caplog):
         current_token()
 
 
-def test_the_job_of_a_dead_worker_may_wait_until_its_note_is_deleted(job, client):
+def test_the_job_of_a_dead_worker_may_wait_until_its_record_is_deleted(job, client):
     work = job(if_died="raise", keep=0.001)(lambda act: act())
     with pytest.raises(Death):
         work(die)
@@ -174,7 +174,7 @@ def test_a_worker_that_lost_its_lock_but_was_not_replaced_stores_its_result(job,
 
 
 @pytest.mark.parametrize("is_done", [False, True])
-def test_writes_without_an_answer_are_no_death(job, monkeypatch, is_done):
+def test_unanswered_writes_are_not_mistaken_for_a_dead_worker(job, monkeypatch, is_done):
     txn, calls, runs = KeyValueStore.txn, [], []
 
     def lose_some_answers(*arguments, **options):
@@ -191,7 +191,7 @@ def test_writes_without_an_answer_are_no_death(job, monkeypatch, is_done):
     assert runs == [1]
 
 
-def test_a_worker_whose_client_is_closed_does_not_wait_for_ever(job, client):
+def test_a_worker_whose_client_is_closed_does_not_wait_forever(job, client):
     with pytest.raises(OutcomeUnknownError, match="the client was closed"):
         job()(client.close)()
 
@@ -199,7 +199,7 @@ def test_a_worker_whose_client_is_closed_does_not_wait_for_ever(job, client):
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.prove
-def test_a_worker_does_not_wait_for_ever_when_only_another_cluster_answers(redis_server, tmp_path):
+def test_a_worker_does_not_wait_forever_when_only_another_cluster_answers(redis_server, tmp_path):
     with Cluster(redis_server, tmp_path, ["n1"], "once-emptied") as cluster, cluster.client() as client:
         cluster.start_and_settle(client)
 
@@ -226,7 +226,7 @@ def test_every_caller_gets_the_result_as_its_annotation_says(job):
 
 
 @pytest.mark.parametrize("result", [object(), "x" * 2_000_000], ids=["object", "large"])
-def test_a_job_whose_result_cannot_be_stored_is_done_all_the_same(job, result, caplog):
+def test_a_job_whose_result_cannot_be_stored_still_counts_as_done(job, result, caplog):
     work = job()(lambda: result)
     assert work() is result
     assert "other callers will not get its result" in caplog.text
@@ -255,9 +255,7 @@ def test_a_job_runs_again_when_its_result_is_no_longer_kept(job, client):
 
 
 @pytest.mark.parametrize("if_died", ["repeat", "raise"])
-def test_without_keeping_callers_share_the_run_that_they_wait_for_and_a_later_one_runs_again(
-    job, client, if_died, caplog
-):
+def test_with_keep_0_waiting_callers_share_a_run_and_a_later_caller_runs_again(job, client, if_died, caplog):
     runs = []
 
     @job(keep=0, if_died=if_died)
@@ -271,7 +269,7 @@ def test_without_keeping_callers_share_the_run_that_they_wait_for_and_a_later_on
     assert "left no result" not in caplog.text
 
 
-def test_without_keeping_a_death_is_still_noted(job):
+def test_with_keep_0_a_dead_worker_is_still_detected(job):
     work = job(keep=0, if_died="raise")(lambda act: act())
     work(int)
     with pytest.raises(Death):
@@ -321,7 +319,7 @@ def test_a_wrong_argument_is_named_before_any_work(job, options, message):
         job(**options)(lambda number: pytest.fail("it ran"))(7)
 
 
-def test_a_generator_is_no_job(client):
+def test_a_generator_is_rejected_as_a_job(client):
     with pytest.raises(RejectedError, match="is a generator"):
         once(client, key="job")(lambda: (yield))
 
@@ -351,7 +349,7 @@ def test_tasks_wait_without_threads_and_a_cancelled_worker_counts_as_dead(client
     assert work.__doc__.startswith("Work until")
 
 
-def test_a_coroutine_that_a_plain_function_returns_is_refused_and_not_noted_as_done(client):
+def test_a_coroutine_that_a_plain_function_returns_is_refused_and_not_recorded_as_done(client):
     async def pay():
         pytest.fail("it runs outside the lock")
 
@@ -360,7 +358,7 @@ def test_a_coroutine_that_a_plain_function_returns_is_refused_and_not_noted_as_d
     assert once(client, key="hidden")(lambda: "paid")() == "paid"
 
 
-def test_a_collected_coroutine_gives_its_job_up_and_leaves_the_token_of_another_alone(client):
+def test_a_collected_coroutine_releases_its_job_and_leaves_the_token_of_another_alone(client):
     @once(client, key="abandoned", if_died="raise", wait=DEADLINE_SECONDS)
     async def abandoned():
         has_started.set()
@@ -403,7 +401,7 @@ def test_a_child_that_the_work_forks_has_no_token_and_stores_nothing(client):
     assert result == work() == 0
 
 
-def test_a_job_without_a_cluster_uses_the_connect_that_a_test_has_put_in(client, monkeypatch):
+def test_a_job_without_a_cluster_uses_a_patched_connect(client, monkeypatch):
     monkeypatch.setattr(redpaxos, "connect", lambda: client)
     assert once(key="patched")(lambda: 7)() == 7
     assert client.kv.get("once/patched") is not None

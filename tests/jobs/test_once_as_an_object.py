@@ -25,7 +25,7 @@ def connect(hub):
 
 @dataclass
 class Handler:
-    """Has no hash."""
+    """An unhashable class."""
 
     hub: object
 
@@ -34,7 +34,7 @@ class Handler:
 
 
 class Slotted:
-    """Allows no weak reference."""
+    """A class that does not support weak references."""
 
     __slots__ = ("hub",)
 

@@ -32,7 +32,7 @@ def test_each_job_has_one_result_and_is_repeated_only_after_its_worker_is_gone(f
     with Celery(broker=fleet.cluster.server.url, set_as_current=False) as app, fleet.cluster.client() as client:
         for number, fault in enumerate(fleet.faults(fault_count)):
             victim, other = fleet.chance.sample(fleet.hosts, 2)
-            # The fault meets the slow jobs in their work, and the quick ones at any line.
+            # The fault hits slow jobs during their work, and quick ones at any line.
             slow, quick = ([f"{task}/{number}-{pace}" for task in TASKS] for pace in ("slow", "quick"))
             record("due", slow + quick)
             record("may end", quick)

@@ -29,7 +29,7 @@ def task(client):
 
 @pytest.fixture(autouse=True)
 def pauses(monkeypatch):
-    """Return the pauses that deliveries make. Their clock stands still."""
+    """Return the pauses that deliveries make. Their clock is frozen."""
     pauses = []
     monkeypatch.setattr(once_task, "time", SimpleNamespace(monotonic=lambda: 0.0, sleep=pauses.append))
     return pauses
@@ -69,7 +69,7 @@ def returning(result, annotation=object):
     return work
 
 
-def test_a_message_that_is_delivered_twice_is_carried_out_once(task):
+def test_a_message_that_is_delivered_twice_is_executed_once(task):
     runs = []
 
     @task(bind=True)
@@ -129,7 +129,7 @@ def test_a_task_whose_worker_died_may_fail_instead_of_running_again(task):
     assert (state, type(error)) == ("FAILURE", WorkerDiedError)
 
 
-def test_a_delivery_that_cannot_begin_goes_back_into_the_queue_after_a_pause(task, client, pauses):
+def test_a_delivery_that_cannot_start_is_requeued_after_a_pause(task, client, pauses):
     @task(once_key="job", once_wait=0)
     def pay():
         raise NotDoneError("an error of the task itself")
@@ -229,7 +229,7 @@ def test_another_delivery_leaves_a_living_worker_the_time_to_give_celery_its_res
     assert (deliver(export, "lost")[0], export.AsyncResult("lost").result) == ("IGNORED", "the result")
 
 
-def test_another_delivery_goes_back_into_the_queue_while_celerys_backend_is_away(export, monkeypatch):
+def test_another_delivery_is_requeued_while_celerys_backend_is_down(export, monkeypatch):
     monkeypatch.setattr(export.backend, "get_state", lambda _: 1 / 0)
     assert deliver(export, "lost")[0] == "REJECTED"
 
@@ -306,13 +306,13 @@ def test_a_task_may_name_any_result_that_celery_ignores_or_can_write(task):
     assert deliver(dumped, "c") == ("SUCCESS", {"cents": 1})
 
 
-def test_a_note_that_release_3_spoiled_with_nan_is_read(task, client):
+def test_a_release_3_record_that_contains_nan_is_read(task, client):
     client.kv.put("once/job", '{"state":"done","token":7,"result":{"average": NaN}}')
     state, result = deliver(task(once_key="job")(never), "a")
     assert (state, repr(result)) == ("SUCCESS", "{'average': nan}")
 
 
-def test_without_keeping_a_task_runs_one_at_a_time_for_its_arguments_and_again_afterwards(task):
+def test_with_keep_0_a_task_runs_one_at_a_time_for_its_arguments_and_again_afterwards(task):
     meanwhile, runs = [], []
 
     @task(once_keep=0, once_wait=0)
@@ -326,7 +326,7 @@ def test_without_keeping_a_task_runs_one_at_a_time_for_its_arguments_and_again_a
     assert meanwhile == ["REJECTED", "SUCCESS"]
 
 
-def test_without_keeping_a_task_may_retry_and_takes_its_own_arguments(task):
+def test_with_keep_0_a_task_may_retry_and_takes_its_own_arguments(task):
     runs = []
 
     @task(bind=True, once_keep=0, autoretry_for=[ZeroDivisionError])

@@ -90,7 +90,7 @@ class State(Enum):
 
 
 def keys_of(client, key, *values):
-    """Return the keys of the notes that calls with these values leave."""
+    """Return the keys of the records that calls with these values leave."""
     for value in values:
         once(client, key=key)(lambda order: None)(value)
     return [item.key for item in client.kv.items("once/")]
@@ -186,7 +186,7 @@ def test_equal_arguments_are_one_job_however_they_print(client, key):
     assert [{pay(order) for order in equal} for equal in jobs] == [{number} for number in range(len(jobs))]
 
 
-def test_a_field_with_a_format_prints_as_that_says(client):
+def test_a_field_with_a_format_spec_is_formatted_by_it(client):
     assert keys_of(client, "pay/{order:.1f}", 7, 7.0, Decimal("7.00")) == ["once/pay/7.0"]
 
 
@@ -208,7 +208,7 @@ def test_release_3_finds_the_lock_of_its_key_held_during_the_work(client):
     assert once(client, key="pay/{order}")(lambda order: client.lock("once/pay/{8, 1}").acquire(0))({8, 1}) is False
 
 
-def test_long_and_odd_keys_are_told_apart(client):
+def test_long_and_unusual_keys_stay_distinct(client):
     runs = []
     work = once(client, key="{text}")(lambda text: runs.append(text))  # noqa: PLW0108 - the key needs the name.
     texts = ["x" * 996, "x" * 100_000 + "a", "x" * 100_000 + "b", "/#" * 400, "caf\udce9", "caf\udce8", "caf?"]
@@ -250,7 +250,7 @@ RESULTS = [
 
 
 @pytest.mark.parametrize("is_annotated", [True, False])
-def test_the_first_caller_gets_the_value_itself_and_the_others_get_it_as_it_went_in(client, is_annotated):
+def test_the_first_caller_gets_the_value_itself_and_the_others_get_an_equal_one(client, is_annotated):
     for result, annotation in RESULTS:
         work = returning(client, result, annotation if is_annotated else Any)
         assert work() is result
@@ -311,7 +311,7 @@ def test_an_annotation_that_cannot_be_stored_is_refused_before_any_work(client, 
 @pytest.mark.parametrize(
     "name", ["this:s", "builtins:eval", "subprocess:Popen", f"{__name__}:Order", f"{__name__}:Box"]
 )
-def test_a_note_makes_a_reader_build_nothing_but_data(client, name):
+def test_decoding_a_record_builds_only_data_classes(client, name):
     client.kv.put("once/job", msgspec.json.encode({"state": "done", "token": 1, "exact": f'["{name}", "1"]'}))
     with pytest.raises(ResultNotStoredError, match="stored as another type"):
         returning(client, None)()
@@ -320,7 +320,7 @@ def test_a_note_makes_a_reader_build_nothing_but_data(client, name):
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_hosts_of_release_3_and_of_this_one_take_turns(redis_server, tmp_path, releases):
+def test_hosts_of_release_3_and_of_this_release_alternate(redis_server, tmp_path, releases):
     def new(order, result="new"):
         return once(client, key="pay/{order}")(lambda order: result)(order)
 

@@ -55,7 +55,7 @@ class Hosts:
             process.wait()
 
     def hear(self, list_name):
-        """Return the next thing that a process has told."""
+        """Return the next message that a process has reported."""
         deadline = time.monotonic() + PATIENCE_SECONDS
         while (told := self.broker.cli("BLPOP", list_name, 1)) is None:
             assert time.monotonic() < deadline, f"nothing came in {list_name}"
@@ -124,7 +124,7 @@ def test_a_result_is_stored_though_all_nodes_were_killed_during_the_work(hosts, 
 def test_tasks_that_are_delivered_twice_run_once_though_workers_are_killed_and_frozen(
     hosts, cluster, client, round_count
 ):
-    """Four tasks at once: each kind of task with each fault."""
+    """Runs four tasks concurrently: each kind of task with each fault."""
     hosts.start(*WORKER, "8")
     for number in range(round_count):
         jobs = {
@@ -157,7 +157,7 @@ def test_tasks_that_are_delivered_twice_run_once_though_workers_are_killed_and_f
 
 @pytest.mark.prove
 @pytest.mark.parametrize("task", ["repeat", "raise"])
-def test_a_task_comes_again_when_its_whole_host_dies(hosts, task):
+def test_a_task_is_redelivered_when_its_whole_host_dies(hosts, task):
     hosts.environment["SHOP_VISIBILITY_SECONDS"] = "1"
     host = hosts.start(*WORKER, "1")
     hosts.deliver(task, "job", 1)

@@ -1,4 +1,4 @@
-"""The clusters of the table and the stresses."""
+"""The clusters for the test matrix and the stress tests."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""The columns of the table in which another library runs the program's code, or ends it."""
+"""The scenarios of the test matrix in which another library runs or aborts the program's code."""
 
 import asyncio
 import ctypes
@@ -23,7 +23,7 @@ _DEADLINE_SECONDS = 20
 
 
 def cancelled_by_anyio(cell):
-    """A cancel scope ends the holder, and then a waiter. It cancels again at each further `await`."""
+    """A cancel scope cancels the holder, and then a waiter. It cancels again at each further `await`."""
     thing, claim_counts = cell.thing, []
 
     async def clean_up():
@@ -51,7 +51,7 @@ def cancelled_by_anyio(cell):
 
     thing.clean_up = clean_up
     cell.run(hold_until_cancelled(cell.run(new_scope())))
-    assert claim_counts == [1, 1, 1]  # The work has ended before the `with`, and had the thing until then.
+    assert claim_counts == [1, 1, 1]  # The work finished before the `with` exited, and held the resource until then.
     del thing.clean_up
     cell.await_claims(0)
     if isinstance(thing, Party):
@@ -114,7 +114,7 @@ def on_uvloop(cell):
 
 
 def _cancel_in_both_ways(cell):
-    """Cancel the thing's holder and its waiter, as asyncio does and as anyio does."""
+    """Cancel the resource's holder and its waiter, as asyncio does and as anyio does."""
     for way in (ways.cancelled, cancelled_by_anyio):
         cell.await_claims(0)
         cell.thing.supply()
@@ -123,7 +123,7 @@ def _cancel_in_both_ways(cell):
 
 
 def through_sync_to_async(cell):
-    """A view of Django holds the thing, and takes many other locks meanwhile. Each call gets a copy of its context."""
+    """A Django view holds the resource, and takes many other locks meanwhile. Each call gets a copy of its context."""
     thing, helds = cell.thing, []
 
     def call(function, *arguments):
@@ -169,7 +169,7 @@ def through_sync_to_async(cell):
 
 
 class TimeLimit(BaseException):
-    """As that of dramatiq."""
+    """Like dramatiq's time limit exception."""
 
 
 def time_limit_while_holding(cell):
@@ -194,7 +194,7 @@ def time_limit_while_waiting(cell):
 
 
 def _end_from_outside(function, is_due):
-    """Call a function on a thread, raise TimeLimit there once that `is_due` and sleeps, and assert that it ends so."""
+    """Call a function on a thread, raise TimeLimit there once it sleeps and `is_due`, and assert that this ends it."""
     outcome = Future()
 
     def call():

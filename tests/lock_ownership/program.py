@@ -1,8 +1,8 @@
-"""`python -m tests.lock_ownership.program WAY URL`: the columns of the table that need a process.
+"""`python -m tests.lock_ownership.program WAY URL`: the scenarios of the test matrix that need a process.
 
-One process holds all things at once.
+One process holds all resources at the same time.
 
-It reports in lines of JSON: the tokens, and then for each thing what it has found.
+It reports in lines of JSON: the tokens, and then its findings for each resource.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ def rows_of(way):
 
 
 def is_released(way, row):
-    """Return whether the thing is free before its ttl.
+    """Return whether the resource is free before its ttl.
 
     A leader's work is on a daemon thread, which may run until the very end.
     """
@@ -47,7 +47,7 @@ class Program:
         self.held = {}
 
     def hold_all(self, act, errors=()):
-        """Call `act` inside the `with` of every thing. Those of asyncio are innermost."""
+        """Call `act` inside the `with` of every resource. The asyncio ones are innermost."""
 
         async def enter(rows, is_in_task=False):
             if not rows:
@@ -57,7 +57,7 @@ class Program:
             thing = self.things[rows[0]]
             if thing.is_async and not is_in_task:
                 task = self.loop.create_task(enter(rows, is_in_task=True))
-                # In a fork, asyncio of Python 3.14 swallows the SystemExit of a task, and would run the loop for ever.
+                # In a fork, asyncio of Python 3.14 swallows the SystemExit of a task, and would run the loop forever.
                 task.add_done_callback(lambda _: self.loop.stop())
                 self.loop.run_until_complete(task)
                 return
@@ -72,7 +72,7 @@ class Program:
         finish(enter(list(self.things)))
 
     def pause_all(self):
-        """Leave every thing in a paused generator, to which the module refers."""
+        """Leave every resource held by a suspended generator, which the module references."""
 
         async def body(row, held):
             self.held[row] = held._replace(token=partial(lambda token: token, held.token()))

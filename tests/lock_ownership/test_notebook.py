@@ -1,4 +1,4 @@
-"""A real kernel of Jupyter holds locks from cell to cell, is interrupted while it waits, and is restarted.
+"""A real Jupyter kernel holds locks from cell to cell, is interrupted while it waits, and is restarted.
 
 Each test takes seconds, because it starts a kernel.
 """
@@ -135,7 +135,7 @@ def test_an_interrupt_ends_a_wait_and_leaves_nothing_behind(notebook, observer, 
     eventually(lambda: observer.kv.get("begun") is not None)
     notebook.interrupt()
     observer.kv.put("stock/chair", "7")
-    # A watch goes on if it was cancelled, or if the interrupt came before its step. It never ends in silence.
+    # A watch continues if it was cancelled, or if the interrupt came before its step. It never ends silently.
     assert notebook.run(f"({step}).value") in (["b'7'"] if wait else ["b'7'", "RejectedError"])
 
 

@@ -1,4 +1,4 @@
-"""Hold all things again and again, while the collector or Ctrl-C comes at random.
+"""Acquire all resources repeatedly, with garbage collection or Ctrl-C at random points.
 
 `--hypothesis-seed=N` repeats the draws.
 """
@@ -84,7 +84,7 @@ def test_real_signals_come_at_random_moments(cells, random):
 def signalling(first_seconds, interval_seconds):
     """Let a timer's signal raise KeyboardInterrupt, the first time that it finds redpaxos running.
 
-    Yield a list that gets the place.
+    Yield a list that receives the location.
     """
     places = []
 

@@ -1,6 +1,6 @@
-"""Every thing that can be held (things.py) meets every way in which programs go (ways.py, frameworks.py, program.py).
+"""A test matrix of every resource (things.py) against every scenario (ways.py, frameworks.py, program.py).
 
-Each cell asserts the same: no two callers had one token, the thing is free again, and the client still works.
+Each cell asserts that no two callers had the same token, the resource is free again, and the client still works.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from tests.lock_ownership.things import ROWS, Party, Tokens
 from tests.lock_ownership.ways import Cell
 from tests.processes import states_of
 
-# For which rows each way has a meaning.
+# The rows to which each scenario applies.
 WAYS = {
     ways.collected: lambda row: row.can_pause,
     ways.collected_on_the_clients_thread: lambda row: row.can_pause,
@@ -53,7 +53,7 @@ MARKS = {ways.interrupted: pytest.mark.slow}
         if applies(row)
     ],
 )
-@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # Ctrl-C has come between.
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # Caused by Ctrl-C.
 def test_in_a_running_program(clients, loop, monkeypatch, way, row):
     monkeypatch.setattr("redpaxos.locks.holding._PROMPT_SECONDS", 0.05)
     monkeypatch.setattr("redpaxos.rpc.futures.SLICE_SECONDS", 0.05)
@@ -73,7 +73,7 @@ def observer(cluster):
 
 @pytest.fixture(scope="module")
 def outcome_of(cluster, observer):
-    """Return a function that runs the program once for each way, and returns its reports."""
+    """Return a function that runs the program once for each scenario, and returns its reports."""
 
     @cache
     def outcome_of(way):

@@ -1,7 +1,7 @@
-"""The rows of the table: all that can be held, each for threads and for asyncio.
+"""The rows of the test matrix: every resource that can be held, in its synchronous and its asyncio version.
 
-Every row is a coroutine, so that each way is written once. For threads it never waits for a loop, and finish() runs it
-as a plain call.
+Every row is a coroutine, so that each scenario is written once. A synchronous row never waits for a loop, and finish()
+runs it as a plain call.
 """
 
 import asyncio
@@ -22,17 +22,17 @@ from redpaxos.redis.lock import Lock as DropIn
 from redpaxos.rpc.futures import InterruptibleFuture
 
 LONG_SECONDS = 600
-"""A ttl that no test outlasts: what is free was released."""
+"""A TTL that outlasts every test, so anything that is free must have been released."""
 ERRORS = (RedpaxosError, redis.RedisError)
 _PAUSE = object()
 
 
 class Held(NamedTuple):
-    """What a holder can ask, at any time."""
+    """The queries that a holder can make at any time."""
 
     token: Callable[[], object]
     is_believed: Callable[[], bool] | None = (
-        None  # Whether it thinks that it holds the thing, without asking the cluster.
+        None  # Whether it believes that it holds the resource, without asking the cluster.
     )
 
 
@@ -42,7 +42,7 @@ class Thing:
     PREFIX = "lock/{}/#"
     WAITS = True  # Whether it has a limit for the wait.
     QUEUES = True  # Whether a caller that waits has a claim.
-    LINE_STEP = 1  # Ctrl-C comes at every so many lines.
+    LINE_STEP = 1  # Ctrl-C is injected at every Nth line.
     IS_MADE_HELD = False  # Whether it is held before its `with` begins, as a file is open.
 
     def __init__(self, client, name, *, is_async=False, ttl=LONG_SECONDS, wait=20):
@@ -63,7 +63,7 @@ class Thing:
         return Held(lambda: entered.guard.operand, lambda: not entered.lost.is_set())
 
     async def hold(self, body):
-        """Await `body(held)` inside a `with` of the thing."""
+        """Await `body(held)` inside a `with` of the resource."""
         opened = await self.open()
         try:
             if self.is_async:
@@ -82,7 +82,7 @@ class Thing:
         return [item.key for item in observer.kv.items(self.PREFIX.format(self.name))]
 
     def rival(self, client):
-        """Return the same thing as another client has it, which has to wait for this one."""
+        """Return another client's handle on the same resource, which has to wait for this one."""
         return type(self)(client, self.name)
 
 
@@ -141,7 +141,7 @@ class Leader(Thing):
     IS_MADE_HELD = True
 
     async def clean_up(self):
-        """Run when the work in a task is cancelled. A way may replace this."""
+        """Run when the work in a task is cancelled. A scenario may replace this."""
 
     async def open(self):
         began = asyncio.Future() if self.is_async else InterruptibleFuture()
@@ -249,7 +249,7 @@ ROWS = tuple(Row(kind, is_async) for is_async in (False, True) for kind in KINDS
 
 
 async def done(result):
-    """Await the result of a call, if it is one of asyncio."""
+    """Await the result of a call, if it is awaitable."""
     return await result if inspect.isawaitable(result) else result
 
 
@@ -275,7 +275,7 @@ def on_a_thread(function):
 
 @types.coroutine
 def pause():
-    """Be the `yield` of a generator inside its `with`."""
+    """Suspend like the `yield` of a generator inside its `with`."""
     yield _PAUSE
 
 
@@ -292,7 +292,7 @@ async def step(coroutine):
 
 
 class Tokens(list):
-    """The token of each caller that has held one thing."""
+    """The token of each caller that has held one resource."""
 
     async def note(self, held):
         self.append(held.token())

@@ -1,6 +1,6 @@
-"""The columns of the table that need no process of their own.
+"""The scenarios of the test matrix that need no separate process.
 
-Each holds a thing in its way, and notes the token of every caller.
+Each holds a resource in a different way, and records the token of every caller.
 """
 
 import asyncio
@@ -24,7 +24,7 @@ PRODUCT = str(Path(redpaxos.__file__).parent)
 
 
 class Cell(NamedTuple):
-    """One thing, and what a way needs to hold it."""
+    """One resource, and what a scenario needs to hold it."""
 
     thing: Thing
     tokens: Tokens
@@ -35,7 +35,7 @@ class Cell(NamedTuple):
         return run(self.thing, coroutine, self.loop)
 
     def await_claims(self, count):
-        """Wait until the thing has so many holders and waiters. The loop runs meanwhile, as a program's does."""
+        """Wait until the resource has `count` holders and waiters. The loop runs meanwhile, as a program's does."""
         for _ in range(10):  # Most often it takes only a moment.
             if self.has_claims(count):
                 return
@@ -47,9 +47,7 @@ class Cell(NamedTuple):
         return len(self.thing.claims(self.observer)) == count
 
     def check(self):
-        """Assert the three things of every cell: it is free again, the client still works, and no two callers had one
-        token.
-        """
+        """Assert that the resource is free again, the client still works, and no two callers had the same token."""
         self.await_claims(0)
         count = len(self.tokens)
         for thing in (self.thing, self.thing.rival(self.observer)):
@@ -66,7 +64,7 @@ class Cell(NamedTuple):
 
     @contextmanager
     def blocked(self):
-        """Let another client hold the thing."""
+        """Let another client hold the resource."""
         holder = self.thing.rival(self.observer).hold(self.tokens.note_and_pause)
         finish(step(holder))
         try:
@@ -108,7 +106,7 @@ def moved(cell):
 
 
 def shared(cell):
-    """One caller loses its claim, and another gets the thing through the same object.
+    """One caller loses its claim, and another gets the resource through the same object.
 
     The first must not see or end the second's.
     """
@@ -186,7 +184,7 @@ def cancelled_while_waiting(cell):
 
 
 def stopped_loop(cell):
-    """The waiter's turn comes while its loop stands still, and is taken back at its deadline."""
+    """The waiter is granted the claim while its loop is blocked, and the claim is revoked at its deadline."""
     with cell.blocked():
         for wait in (0.3, 2, 10):  # On a busy machine the short wait may be over before the waiter is seen.
             task = cell.loop.create_task(
@@ -230,7 +228,7 @@ def interrupted(cell):
 
 
 def attempt(cell, interrupting):
-    """Hold the thing inside `interrupting`, wait until it is free, and return where Ctrl-C came."""
+    """Hold the resource inside `interrupting`, wait until it is free, and return where Ctrl-C was raised."""
     with interruptible(cell), interrupting as places:
         cell.run(cell.thing.hold(cell.tokens.note))
     try:
@@ -261,7 +259,7 @@ def interruptible(cell):
 
 @contextmanager
 def tracing(is_due, only=None):
-    """Raise KeyboardInterrupt at the first line of redpaxos whose frame `is_due`. Yield a list that gets the place.
+    """Raise KeyboardInterrupt at the first line of redpaxos whose frame `is_due`. Yield a list that gets the location.
 
     `only` names the code object of that line, if it is known. All other functions then run untraced, and so faster.
     """
@@ -278,7 +276,7 @@ def tracing(is_due, only=None):
         is_traced = frame.f_code is only if only else frame.f_code.co_filename.startswith(PRODUCT)
         return trace_line if is_traced else None
 
-    # The collector would run the finalizers of earlier clients in this thread, and they are no part of the call.
+    # The collector would run the finalizers of earlier clients in this thread, and they are not part of the call.
     gc.disable()
     sys.settrace(trace_call)
     try:

@@ -1,4 +1,4 @@
-"""Which holding a caller gets, when several threads or tasks use one object."""
+"""Which acquisition a caller gets when several threads or tasks use one object."""
 
 import asyncio
 import inspect
@@ -48,7 +48,7 @@ def test_a_helper_sees_the_holder_that_is_left(cluster, threads):
         assert threads.submit(lambda: permits.token).result(60) == token
 
 
-def test_one_caller_takes_permits_and_others_give_them_back(cluster, threads):
+def test_one_caller_acquires_permits_and_others_release_them(cluster, threads):
     permits = cluster.semaphore("exports", 4)
     assert [permits.acquire(blocking=False) for _ in range(5)] == [True] * 4 + [False]
     for released in [threads.submit(permits.release) for _ in range(4)]:
@@ -277,7 +277,7 @@ def test_a_child_of_multiprocessing_keeps_a_lock_for_its_thread_that_still_works
     assert child.exitcode == 0
 
 
-def test_a_with_calls_the_acquire_and_release_that_a_test_has_put_in(hub):
+def test_a_with_calls_a_patched_acquire_and_release(hub):
     with (
         Client(MemoryTransport(hub), "test") as client,
         mock.patch.multiple(redpaxos.Lock, acquire=mock.DEFAULT, release=mock.DEFAULT) as put,
@@ -287,7 +287,7 @@ def test_a_with_calls_the_acquire_and_release_that_a_test_has_put_in(hub):
         put["release"].assert_called_once_with()
 
 
-def test_a_test_can_replace_the_end_of_a_with(run):
+def test_a_test_can_patch_the_exit_of_a_with(run):
     async def body(cluster):
         with mock.patch.object(redpaxos.asyncio.Lock, "__aexit__") as end:
             async with cluster.lock("patched"):

@@ -50,7 +50,7 @@ def test_close_repeats_a_request_that_was_lost(cluster, cable, connect, threads,
     assert UNCONFIRMED not in caplog.text
 
 
-def test_the_holder_is_told_and_calls_fail_while_close_waits(cluster, cable, threads):
+def test_the_holder_is_notified_and_calls_fail_while_close_waits(cluster, cable, threads):
     lock = cluster.lock("job", ttl=600)
     lock.acquire()
     cable.is_cut = True
@@ -67,7 +67,7 @@ def test_a_release_that_close_has_caused_is_confirmed_too(hub, cable, threads):
     client = Client(cable, "test")
     client.lock("given up", ttl=600).acquire()
     (holding,) = thread_of(client).locks.kept
-    holding.future.wakers[holding.give_up] = None  # As a holder that releases as soon as it is told of the loss.
+    holding.future.wakers[holding.give_up] = None  # Like a holder that releases as soon as it is notified of the loss.
     cable.is_cut = True
     closing = threads.submit(client.close)
     eventually(lambda: cable.lost_count >= 5)

@@ -1,4 +1,4 @@
-"""Reprs, timeouts and wrong keywords tell a developer what is going on, and show no secret."""
+"""Reprs, timeouts and wrong keywords help a developer to debug, and show no secret."""
 
 import re
 
@@ -51,7 +51,7 @@ def test_each_part_of_a_client_has_a_repr_without_secrets(client):
         assert "object at" in repr(object.__new__(type(part)))  # As after a failed constructor.
 
 
-def test_a_client_is_no_key_of_a_job(client):
+def test_a_client_is_rejected_as_the_key_of_a_job(client):
     with pytest.raises(redpaxos.RejectedError, match="address"):
         once(client, key="job/{owner}")(lambda owner: None)(client)
 

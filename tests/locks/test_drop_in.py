@@ -89,7 +89,7 @@ def test_one_object_has_the_lock_at_a_time(make):
     other.release()
 
 
-def test_a_with_raises_when_its_time_to_wait_is_over(make, name):
+def test_a_with_raises_when_its_wait_times_out(make, name):
     with make(blocking_timeout=1):
         for options in ({"blocking": False}, {"blocking_timeout": 0.05, "sleep": 0.01}):
             with pytest.raises(LockError) as raised, make(**options):
@@ -118,7 +118,7 @@ def test_any_object_that_knows_the_token_can_release_the_lock(make, timeout):
     assert lock.local.token is None
 
 
-def test_a_program_may_replace_what_keeps_the_token(make):
+def test_a_program_may_replace_the_local_token_store(make):
     lock, other = make(), make()
     assert lock.acquire()
     other.local = SimpleNamespace(token=lock.local.token)
@@ -179,7 +179,7 @@ def test_an_object_that_has_set_the_time_extends_it_with_one_write(make, monkeyp
         assert [branch.succeeded for branch in outcomes] == [True, True]
 
 
-def test_what_needs_a_held_lock_or_a_timeout_raises_without(make):
+def test_methods_raise_without_the_held_lock_or_timeout_that_they_need(make):
     lock = make(timeout=60)
     for use in (lock.release, lock.reacquire, partial(lock.extend, 9)):
         with pytest.raises(LockError, match="unlocked"):
@@ -198,7 +198,7 @@ def test_the_end_of_a_with_reports_a_lost_lock_unless_told_not_to(make):
 
 
 @pytest.mark.parametrize("key", [b"\xff", "a/#b", "n" * 2000, ""], ids=["bytes", "mark", "long", "empty"])
-def test_every_key_of_redis_is_a_name(make, key):
+def test_every_redis_key_is_a_valid_lock_name(make, key):
     with make(name=key):
         assert not make(name=key).acquire(blocking=False)
 
@@ -229,7 +229,7 @@ def test_holders_are_fenced_and_exclude_those_of_the_client(make, direct, name):
 
 
 @OURS
-def test_a_cluster_that_is_away_raises_the_errors_of_a_redis_that_is_away(make, cable):
+def test_an_unreachable_cluster_raises_the_errors_of_an_unreachable_redis(make, cable):
     with Client(cable, "test", timeout=0.3) as client:
         lock = make(cluster=client)
         eventually(lambda: client.kv.put("ready", ""))
@@ -250,7 +250,7 @@ def test_a_cluster_that_is_away_raises_the_errors_of_a_redis_that_is_away(make, 
 
 
 @OURS
-def test_without_the_name_of_a_cluster_the_error_is_no_lock_error(make, monkeypatch):
+def test_a_missing_cluster_name_does_not_raise_a_lock_error(make, monkeypatch):
     monkeypatch.delenv("REDPAXOS_CLUSTER")
     with pytest.raises(redpaxos.AddressError, match="set REDPAXOS_CLUSTER, or pass cluster="):
         make().acquire()
@@ -385,7 +385,7 @@ def test_tasks_that_never_release_leave_nothing_behind(direct, name):
     assert asyncio.run(main()) <= 3
 
 
-# ---- the ways in which programs go -----------------------------------------------------------------------------------
+# ---- scenarios of program behaviour ----------------------------------------------------------------------------------
 
 
 @OURS
@@ -426,7 +426,7 @@ def test_a_collected_task_releases_without_suspending(direct, name):
     assert not direct.lock(name).locked()
 
 
-def test_a_waiter_whose_loop_stands_keeps_no_other_caller_out(direct, name):
+def test_a_waiter_with_a_blocked_event_loop_keeps_no_other_caller_out(direct, name):
     loop, lock = asyncio.new_event_loop(), redpaxos.redis.asyncio.lock.Lock(None, name, timeout=0.1, cluster=direct)
     with direct.lock(name) as held:
         waiting = loop.create_task(lock.acquire())
@@ -450,7 +450,7 @@ def run(redis_server, program):
 
 @pytest.mark.slow
 @pytest.mark.processes
-def test_the_end_of_a_process_releases_and_that_of_its_fork_does_not(redis_server, direct):
+def test_process_exit_releases_the_lock_and_the_exit_of_a_fork_does_not(redis_server, direct):
     program = """
 handled = Lock(server, "in a handler", timeout=600)
 atexit.register(lambda: handled.owned() and handled.release())

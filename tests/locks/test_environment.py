@@ -36,7 +36,7 @@ def environment(monkeypatch, tmp_path):
     return set_variables
 
 
-def test_an_argument_goes_before_a_variable_and_that_before_the_file(environment):
+def test_an_argument_overrides_a_variable_and_a_variable_overrides_the_file(environment):
     def find(*arguments):
         return Target.find(read_options(), *arguments or [None] * 4)
 

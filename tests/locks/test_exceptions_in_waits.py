@@ -1,4 +1,4 @@
-"""An exception from outside ends a wait, and no iteration then ends in silence."""
+"""An external exception interrupts a wait, and an iteration then never ends silently."""
 
 import asyncio
 import ctypes
@@ -31,7 +31,7 @@ ITERATIONS = {
 
 
 class TimeLimit(BaseException):
-    """As that of dramatiq."""
+    """Like dramatiq's time limit exception."""
 
 
 @pytest.fixture
@@ -58,7 +58,7 @@ def test_an_iteration_raises_after_an_exception_has_ended_it(begin, monkeypatch)
     assert list(items) == []
 
 
-def test_an_iteration_that_has_come_to_its_end_stays_there(client):
+def test_an_exhausted_iteration_stays_exhausted(client):
     changes = client.kv.watch("stock/", timeout=0)
     assert list(changes) == list(changes) == []
 

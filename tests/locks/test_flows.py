@@ -93,7 +93,7 @@ def test_a_request_whose_acquire_has_failed_never_ends_the_with_of_another(clien
             request(lock.release)
 
 
-def test_a_chain_of_contexts_keeps_no_flow_that_no_lock_asks_for(client):
+def test_a_chain_of_contexts_keeps_only_the_flows_that_a_lock_needs(client):
     shared, busy, request = client.lock("shared"), client.lock("busy"), Request()
     Request()(busy.acquire)
     for number in range(20):

@@ -17,7 +17,7 @@ TTL = 0.9
 
 
 class Works:
-    """Makes the work of candidates, and notes in order when each begins and ends."""
+    """Creates the work functions of candidates, and records in order when each starts and ends."""
 
     def __init__(self, loop):
         self._loop = loop
@@ -132,7 +132,7 @@ def test_closing_the_client_stops_the_work_first(cluster, connect, works):
     assert leader.wait(60)
 
 
-def test_a_campaign_outlasts_a_cluster_that_is_away(connect, cable, works, caplog):
+def test_a_campaign_survives_a_cluster_outage(connect, cable, works, caplog):
     cable.is_cut = True
     with connect(cable, timeout=0.2).lead("job", works.until_stopped("a"), ttl=TTL):
         eventually(lambda: ", retrying: " in caplog.text)
@@ -153,7 +153,7 @@ def test_observe_yields_each_leader_and_no_candidate(cluster, works):
     assert next(seen) is None
 
 
-def test_the_client_for_threads_refuses_a_coroutine_function(hub):
+def test_the_synchronous_client_refuses_a_coroutine_function(hub):
     with Client(MemoryTransport(hub), "test") as client, pytest.raises(RejectedError, match=r"redpaxos\.asyncio"):
         client.lead("job", asyncio.sleep)
 
@@ -177,7 +177,7 @@ def test_a_program_that_ends_without_stopping_its_leader_cancels_the_work_and_re
 
 
 class Timeout(BaseException):
-    """As that of gevent."""
+    """Like gevent's timeout exception."""
 
 
 @pytest.mark.parametrize("error", [SystemExit("no database"), Timeout("no database")], ids=repr)
@@ -216,7 +216,7 @@ def test_a_campaign_that_is_cancelled_twice_resigns_only_when_its_work_has_ended
 
 
 class SlowToEnd:
-    """Work for asyncio that goes on after its cancellation until it `may_end`, and then writes under its term."""
+    """Async work that continues after its cancellation until `may_end` is set, and then writes under its term."""
 
     def __init__(self, cluster):
         self._cluster = cluster
@@ -240,7 +240,7 @@ def for_tasks(hub):
         yield redpaxos.asyncio.Client(client)
 
 
-def test_a_close_that_is_cancelled_goes_on_and_keeps_the_lock_until_the_work_has_ended(for_tasks):
+def test_a_cancelled_close_continues_and_keeps_the_lock_until_the_work_has_ended(for_tasks):
     async def main():
         work = SlowToEnd(for_tasks)
         leader = for_tasks.lead("cancelled close", work, ttl=600)
@@ -294,7 +294,7 @@ def test_work_that_does_not_end_delays_a_cancelled_with_and_a_close_only_for_a_w
     asyncio.run(main())
 
 
-def test_a_campaign_that_ends_before_its_task_has_begun_has_ended(for_tasks):
+def test_a_campaign_that_is_stopped_before_its_task_starts_counts_as_ended(for_tasks):
     async def main():
         async with for_tasks.lead("brief", SlowToEnd(for_tasks)) as leader:
             pass
@@ -309,7 +309,7 @@ def test_a_close_whose_caller_cannot_wait_keeps_the_locks_of_all_leaders_until_t
     with Client(MemoryTransport(hub), "test") as client:
         leaders = [client.lead(f"unwaited {name}", works.until_stopped(name), ttl=600) for name in "ab"]
         works.next(2)
-        thread_of(client).post(client.close)  # As a finalizer does that the collector runs on the client's thread.
+        thread_of(client).post(client.close)  # Like a finalizer that the collector runs on the client's thread.
         assert all(term.stop.wait(60) for term in works.terms)
         assert all(client.kv.txn([term.guard], []).succeeded for term in works.terms)
         works.may_end.set()

@@ -19,7 +19,7 @@ from tests.integration.cluster import eventually
 TTL = 0.9
 
 
-def test_a_holder_that_is_cut_off_is_told_before_the_next_one_has_the_lock(cluster, cable, connect):
+def test_a_holder_that_is_cut_off_is_notified_before_the_next_one_has_the_lock(cluster, cable, connect):
     told = threading.Event()
     lock = cluster.lock("job", ttl=TTL, on_lost=told.set)
     lock.acquire()
@@ -34,10 +34,10 @@ def test_a_holder_that_is_cut_off_is_told_before_the_next_one_has_the_lock(clust
 
 
 @pytest.mark.parametrize(("is_noticed", "error"), [(True, LockLostError), (False, OutcomeUnknownError)])
-def test_a_release_whose_session_ends_under_it_is_a_loss_if_the_holder_knew_of_one(
+def test_a_release_during_which_the_session_expires_is_a_loss_if_the_holder_had_detected_one(
     cluster, monkeypatch, is_noticed, error
 ):
-    """After a pause, the answer to a keep-alive may end the session while the release is under way."""
+    """After a pause, the response to a keep-alive may end the session while the release is in flight."""
 
     async def end_session(claim, command, deadline):
         monkeypatch.undo()
@@ -61,7 +61,7 @@ def test_a_lock_is_not_lost_while_the_cluster_answers(cluster):
     assert lost.empty()
 
 
-def test_a_removed_claim_is_noticed_and_the_next_acquisition_begins_afresh(cluster):
+def test_a_removed_claim_is_noticed_and_the_next_acquisition_starts_clean(cluster):
     lock = cluster.lock("job", ttl=TTL)
     first = lock.lost
     lock.acquire()
@@ -82,7 +82,7 @@ def test_closing_the_client_loses_its_locks(cluster, threads):
     assert waiting.result(60)
 
 
-def test_each_level_of_a_reentrant_lock_is_told_once(cluster):
+def test_each_level_of_a_reentrant_lock_is_notified_once(cluster):
     told = SimpleQueue()
     outer, inner = (
         cluster.lock("job", reentrant=True, on_lost=lambda name=name: told.put(name)) for name in ("outer", "inner")
@@ -124,7 +124,7 @@ def test_only_locks_that_are_asked_about_are_watched_and_by_no_further_thread(cl
     assert set(threading.enumerate()) <= before
 
 
-def test_a_callback_that_exits_is_logged_and_the_client_goes_on(hub, caplog):
+def test_a_callback_that_exits_is_logged_and_the_client_continues(hub, caplog):
     with Client(MemoryTransport(hub), "test") as client:
         lock = client.lock("exits", on_lost=lambda: sys.exit("it is lost"))
         lock.acquire()

@@ -1,4 +1,4 @@
-"""A client reads and keeps the time that a key has left."""
+"""A client reads and preserves the remaining TTL of a key."""
 
 import math
 
@@ -9,7 +9,7 @@ from redpaxos.kv import GetTtl, KeepTtl, Put
 from tests.integration.cluster import eventually
 
 
-def test_the_time_of_a_key_runs_on_through_writes_that_keep_it(cluster):
+def test_the_ttl_of_a_key_keeps_running_through_writes_that_preserve_it(cluster):
     store = cluster.kv
     assert store.ttl("offer") is None
     store.put("offer", "1", ttl=600)
@@ -25,7 +25,7 @@ def test_the_time_of_a_key_runs_on_through_writes_that_keep_it(cluster):
     assert store.ttl("offer") == math.inf
 
 
-def test_wrong_ways_to_keep_a_time_are_refused(cluster):
+def test_invalid_ways_to_preserve_a_ttl_are_refused(cluster):
     with pytest.raises(RejectedError, match="either ttl or keep_ttl"):
         cluster.kv.put("offer", "1", ttl=5, keep_ttl=True)
     with pytest.raises(RejectedError, match="has a value"):

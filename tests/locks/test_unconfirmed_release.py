@@ -16,7 +16,7 @@ from tests.integration.test_forked_client import REFUSED, in_a_fork
 from tests.locks.conftest import Cable
 
 
-def test_the_holder_goes_on_without_an_answer_and_the_lock_is_freed_later(cluster, cable, connect):
+def test_the_holder_continues_without_a_response_and_the_lock_is_freed_later(cluster, cable, connect):
     other = connect().lock("job")
     with cluster.lock("job", ttl=600, confirm_release=False) as lock:
         token, cable.is_cut = lock.token, True
@@ -27,7 +27,7 @@ def test_the_holder_goes_on_without_an_answer_and_the_lock_is_freed_later(cluste
     assert other.token > token
 
 
-def test_a_client_never_finds_its_own_released_claim_in_the_way(cluster):
+def test_a_client_is_never_blocked_by_its_own_released_claim(cluster):
     tokens = []
     for ttl in (10, 10, 20) * 20:
         with cluster.lock("job", ttl=ttl, blocking=False, confirm_release=False) as lock:

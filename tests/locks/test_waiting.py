@@ -1,4 +1,4 @@
-"""Locks with the habits of threading and redis-py."""
+"""Locks follow the conventions of threading and redis-py."""
 
 import threading
 import time
@@ -23,7 +23,7 @@ def test_a_with_holds_the_lock_or_raises(cluster, options):
         eventually(lambda: len(held.claims()) == 1)
 
 
-def test_a_caller_waits_as_long_as_it_said(cluster):
+def test_a_caller_waits_for_the_time_that_it_specified(cluster):
     with cluster.lock("job"):
         started = time.monotonic()
         assert not cluster.lock("job").acquire(blocking_timeout=0.1)
@@ -157,7 +157,7 @@ def test_acquire_takes_the_arguments_of_threading(cluster, threads):
 
 
 @pytest.mark.parametrize("recipe", ["barrier", "queue", "lock"])
-def test_a_wait_ends_a_round_trip_after_its_limit_if_the_cluster_goes_away(connect, cable, monkeypatch, recipe):
+def test_a_wait_ends_a_round_trip_after_its_limit_if_the_cluster_goes_down(connect, cable, monkeypatch, recipe):
     for module in ("locks.holding", "recipes.keys"):
         monkeypatch.setattr(f"redpaxos.{module}.ROUND_TRIP_SECONDS", 0.1)
     cluster = connect(cable, timeout=60)

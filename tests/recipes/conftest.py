@@ -1,6 +1,4 @@
-"""Each test runs twice on a node in this process: with the client for threads, and with the one for asyncio behind a
-thin cover.
-"""
+"""Each test runs twice on a node in this process: with the synchronous client, and with a wrapped asyncio client."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -19,7 +17,7 @@ from tests.integration.cluster import eventually
 
 @pytest.fixture(scope="module")
 def release():
-    """The release as which the node runs. A module may have several."""
+    """The release that the node runs as. A module may use several."""
     return RELEASE
 
 

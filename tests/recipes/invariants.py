@@ -25,18 +25,18 @@ _WORK_SECONDS = 0.03
 
 
 class Interrupt(BaseException):
-    """Stands for Ctrl-C, after which the process goes on."""
+    """Simulates Ctrl-C, after which the process continues."""
 
 
 @dataclass(eq=False)
 class Holder:
-    """A process that believes that it holds `name`, and allows so many holders at a time."""
+    """A process that believes that it holds `name`, and allows a given number of holders at a time."""
 
     user: object
     name: str
     guard: Condition
     allowed: float
-    # Whether it stops when it is told of the loss.
+    # Whether it stops when it is notified of the loss.
     listens: bool
 
 
@@ -56,7 +56,7 @@ class Recipe:
         self._tokens, self._lone_tokens, self._written = Counter(), Counter(), Counter()
         self._revision = 0
         self._is_true_at = cache(self._evaluate)
-        # Every run begins with these troubles of holders, and whether each listens.
+        # Every run begins with these holder faults, each with whether the holder reacts to the loss.
         self._first_troubles = [("cut off", True), ("stopped", False), ("killed", False)]
         # A leader whose clock is far too fast ends a session before its holder can know.
         self._has_clocks = shortest_second_of(simulation.plan) > 0.75
@@ -120,7 +120,7 @@ class Recipe:
             self.holders.remove(holder)
 
     def work(self, user, held, name="it", allowed=1):
-        """Work as a holder, perhaps for long and in trouble. Then write with the guard, which may be too late."""
+        """Work as a holder, possibly for long and under a fault. Then write with the guard, which may be too late."""
         guard, seconds = held.guard, self.chance.expovariate(1 / _WORK_SECONDS)
         trouble, listens = self._first_troubles.pop(0) if self._first_troubles else ("", self.chance.random() < 0.7)
         listens &= hasattr(held, "lost")
@@ -148,7 +148,7 @@ class Lock(Recipe):
 
 
 class Leader(Recipe):
-    """The work of a term is a holder, and `stop` tells it of the loss."""
+    """The work of a term is a holder, and `stop` notifies it of the loss."""
 
     def use(self, user):
         def work(term):

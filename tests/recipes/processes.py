@@ -1,10 +1,10 @@
 """Stop, kill and cut off real processes that use the recipes, and check that no late write gets through.
 
-    python -m tests.recipes.processes 200 [FILE]     # this many rounds of each trouble; stopped, it continues from FILE
+    python -m tests.recipes.processes 200 [FILE]     # this many rounds of each fault; stopped, it continues from FILE
 
 In a round one process, the victim, holds every recipe under a name of its own. It keeps writing with its guards,
-whatever it is told. The trouble lasts twice the time to live, and until successors hold everything and have written.
-Then the victim goes on.
+even after a loss. The fault lasts twice the time to live, and until successors hold everything and have written.
+Then the victim resumes.
 """
 
 import logging
@@ -166,7 +166,7 @@ class _Victim:
                 target=lambda: lost.wait() and self._report(("told", recipe), time.monotonic()), daemon=True
             ).start()
         self._report(("holds", recipe), guard)
-        # These writes do not wait for their answers, so that some are on their way when the trouble begins and ends.
+        # These writes do not wait for responses, so that some are in flight when the fault begins and ends.
         while not self._is_late.wait(_WRITE_SECONDS):
             self._client.kv.submit(Transaction((guard,), (Append(f"written/{name}/", b"%d" % guard.operand),), ()))
         self._report(("wrote", recipe), _write(self._client, name, guard))
@@ -186,7 +186,7 @@ class _Victim:
 
 
 class Round:
-    """One victim in one trouble. `play` raises AssertionError if a recipe has failed, and returns counts otherwise."""
+    """One victim under one fault. `play` raises AssertionError if a recipe has failed, and returns counts otherwise."""
 
     def __init__(self, cluster, client, name, trouble):
         self._cluster, self._client, self._name, self._trouble = cluster, client, name, trouble
@@ -253,9 +253,7 @@ class Round:
             raise AssertionError("the barrier has counted a caller that is gone")
 
     def _check_endings(self, times):
-        """Check that the victim has learned of each loss, and return how often it was told before its
-        successor began.
-        """
+        """Check that the victim detected each loss, and return how often it did so before its successor began."""
         for recipe in ("lock", "semaphore", "reader", "writer", "once", "queue"):
             assert self._fact("ended", recipe) in ("LockLostError", "OutcomeUnknownError"), (recipe, self._facts)
         assert self._fact("ended", "barrier") == OutcomeUnknownError.__name__
@@ -301,7 +299,7 @@ class Round:
 
 
 def play(directory, round_count, lane_count):
-    """Play so many rounds of each trouble on three new nodes, `lane_count` at a time, and return the counts."""
+    """Play `round_count` rounds of each fault on three new nodes, `lane_count` at a time, and return the counts."""
     with (
         RedisServer() as server,
         Cluster(server, directory) as cluster,

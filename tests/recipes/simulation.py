@@ -1,7 +1,7 @@
 """Run each recipe in simulated clusters: `python -m tests.recipes.simulation 2000 [FILE]` runs this many on all cores.
 
 Four processes use one recipe through real clients, under every fault of the cluster. They are also stopped, cut off and
-killed themselves, and their calls are interrupted or stand still. The recipe's invariants (tests/recipes/invariants.py)
+killed themselves, and their calls are interrupted or blocked. The recipe's invariants (tests/recipes/invariants.py)
 are checked after each step. In the end every process must be served.
 """
 
@@ -35,7 +35,7 @@ class RecipeSimulation(ClientSimulation):
     def __init__(self, plan: Plan, recipe: str) -> None:
         # A session must last longer than a keep-alive takes on slow links.
         self.ttl = 0.6 + 30 * plan.calm_delay_seconds
-        # The users have troubles beyond those of the cluster, since little may be decided before the calm.
+        # The users get faults beyond those of the cluster, since little may be decided before the cluster's faults end.
         self.troubled_until = plan.chaos_seconds + 4 * self.ttl
         super().__init__(replace(plan, calm_seconds=plan.calm_seconds + 30 * self.ttl))
         self.chance = self.world.stream("recipe")
@@ -126,7 +126,7 @@ class User:
         self.process.run(partial(deliver, *frame))
 
     def get_into_trouble(self, trouble: str = "") -> None:
-        """Have this trouble for twice the time to live, or any trouble for up to that time."""
+        """Suffer this fault for twice the time to live, or a random fault for up to that time."""
         troubles, chance = (
             {"stopped": self._stop, "cut off": self._cut_off, "killed": self._kill},
             self._simulation.chance,
@@ -140,7 +140,7 @@ class User:
             troubles[trouble](ttl_count * self._simulation.ttl)
 
     def disturb(self) -> None:
-        """Interrupt the caller, or have it stand still while its client runs on."""
+        """Interrupt the caller, or block it while its client keeps running."""
         seconds = self._simulation.chance.choice((0, 0, 0, 0.5, 3)) * self._simulation.ttl
 
         def handle() -> None:
@@ -172,7 +172,7 @@ class User:
 
 
 def plain_plan(seed: int, release: int = RELEASE) -> Plan:
-    """Return the plan of one node without faults, in which only the users have troubles. It runs fastest."""
+    """Return a plan with one fault-free node, in which only the users have faults. It runs fastest."""
     return Plan(seed, (NodePlan("n1", release=release),), ("n1",), chaos_seconds=0.2, core=("n1",), is_admitted=True)
 
 

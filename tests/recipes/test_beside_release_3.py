@@ -1,4 +1,4 @@
-"""A real client of release 3 shares a counter and a queue with a new one, before and after the cluster's turn."""
+"""A real client of release 3 shares a counter and a queue with a new one, before and after finalization."""
 
 import pytest
 
@@ -22,7 +22,7 @@ while mails.size():
 
 
 @pytest.mark.slow
-def test_old_and_new_clients_share_a_counter_and_a_queue_through_the_turn(redis_server, tmp_path, releases, threads):
+def test_old_and_new_clients_share_a_counter_and_a_queue_across_finalization(redis_server, tmp_path, releases, threads):
     """Starts a node and a client of release 3, which takes seconds."""
     with (
         Cluster(redis_server, tmp_path, ["n1"], "beside") as cluster,

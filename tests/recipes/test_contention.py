@@ -14,7 +14,7 @@ from tests.integration.cluster import eventually
 
 @pytest.fixture
 def commands(cluster, monkeypatch):
-    """Return how many commands of each kind the store has executed, but plain puts."""
+    """Return how many commands of each kind the store has executed, except plain puts."""
     counts, carry_out = Counter(), vars(KeyValue)["_carry_out"]
 
     def count(store, command):
@@ -56,7 +56,7 @@ def test_an_addition_is_one_command_from_a_clients_first_call_on(connect, comman
 
 
 @pytest.mark.parametrize("value", [" 41\n", "+41", "0" * 700 + "41"])
-def test_a_counter_goes_on_from_a_number_that_the_store_cannot_read(cluster, value):
+def test_a_counter_continues_from_a_number_that_the_store_cannot_read(cluster, value):
     cluster.kv.put("counter/c/#", value)
     assert [cluster.counter("c").add() for _ in range(2)] == [42, 43]
 

@@ -1,4 +1,4 @@
-"""The queue, before and after the turn to the release that claims in one command."""
+"""The queue, before and after the upgrade to the release that claims in one command."""
 
 import asyncio
 import queue
@@ -63,7 +63,7 @@ def test_get_raises_if_no_item_is_free(cluster, timeout):
     assert isinstance(raised.value, queue.Empty)
 
 
-def test_a_waiting_worker_gets_a_new_item_and_one_that_is_given_back(cluster, threads):
+def test_a_waiting_worker_gets_a_new_item_and_a_released_one(cluster, threads):
     mails = cluster.queue("q")
     waiting = threads.submit(mails.get)
     mails.put("a")
@@ -75,7 +75,7 @@ def test_a_waiting_worker_gets_a_new_item_and_one_that_is_given_back(cluster, th
     assert again.token > item.token
 
 
-def test_an_exception_gives_the_item_back_at_its_place(cluster):
+def test_an_exception_returns_the_item_to_its_position(cluster):
     mails = cluster.queue("q")
     mails.put("a")
     mails.put("b")
@@ -84,7 +84,7 @@ def test_an_exception_gives_the_item_back_at_its_place(cluster):
     assert [mails.get().value for _ in range(2)] == [b"a", b"b"]
 
 
-def test_an_item_that_is_given_back_with_a_delay_starves_no_other(cluster):
+def test_an_item_that_is_released_with_a_delay_starves_no_other(cluster):
     mails = cluster.queue("q")
     mails.put("fails")
     mails.put("b")
@@ -208,7 +208,10 @@ def test_workers_that_do_not_wait_all_get_one_of_many_free_items(cluster, thread
 
 
 def test_a_worker_that_is_always_late_to_pick_up_its_claim_gets_the_free_item(cluster, monkeypatch):
-    """Each claim that may be taken back is. The claim of a failed try is slow to go, and must not hide the item."""
+    """Every claim that can be revoked is revoked.
+
+    A failed attempt's claim is removed slowly, and must not hide the item.
+    """
     limit_pick_up, remove = Holding._limit_pick_up, ClaimRequests.remove  # noqa: SLF001
     removal_numbers = count(1)
 
@@ -230,13 +233,13 @@ def test_a_worker_that_is_always_late_to_pick_up_its_claim_gets_the_free_item(cl
     assert mails.get(timeout=0).id == item_id
 
 
-def test_a_worker_whose_loop_stands_keeps_no_item_beyond_its_timeout(hub, monkeypatch):
+def test_a_worker_with_a_blocked_event_loop_releases_its_item_at_the_timeout(hub, monkeypatch):
     monkeypatch.setattr("redpaxos.locks.holding._PROMPT_SECONDS", 0.01)
     items, take = [], Holding.take
 
     def stand_still(claim, turn):
-        """The loop does nothing between the answer and the task that waits for it, while another worker asks."""
-        # On a busy machine the client's thread comes first, to take the claim back. The other worker needs that thread.
+        """Block the loop between the response and the task that awaits it, while another worker asks for an item."""
+        # On a busy machine the client's thread comes first, to revoke the claim. The other worker needs that thread.
         if threading.current_thread() is not claim.acquired_on:
             return take(claim, turn)
         monkeypatch.setattr(Holding, "take", take)
@@ -263,7 +266,7 @@ class Unplugged(MemoryTransport):
         super().publish(channel, payload)
 
 
-def test_a_worker_without_a_limit_outlasts_a_server_that_is_away(hub, threads, caplog):
+def test_a_worker_without_a_limit_survives_a_server_outage(hub, threads, caplog):
     transport = Unplugged(hub)
     with Client(transport, "test", timeout=0.05) as client, Client(MemoryTransport(hub), "test") as producer:
         with pytest.raises(NotDoneError, match="the server is away"):

@@ -31,7 +31,7 @@ def test_a_semaphore_admits_as_many_as_it_has_permits(cluster):
 
 
 @pytest.mark.parametrize("leaving", range(3))
-def test_the_first_that_waits_gets_the_permit_of_any_holder_at_once(cluster, threads, leaving):
+def test_the_first_waiter_immediately_gets_the_permit_of_any_holder(cluster, threads, leaving):
     permits = [cluster.semaphore("s", 3, holder=str(number)) for number in range(5)]
     assert all(permit.acquire() for permit in permits[:3])
     first, second = queued(threads, permits[3]), queued(threads, permits[4])
@@ -110,6 +110,6 @@ def test_a_later_reader_does_not_pass_a_waiting_writer(cluster, threads):
     assert names(ann.holders()) == ["eve", "joe"]
 
 
-def test_a_reader_that_lost_the_lock_is_told(cluster):
+def test_a_reader_that_lost_the_lock_is_notified(cluster):
     with pytest.raises(LockLostError, match="read lock 'rw'"), cluster.read_write_lock("rw").read:
         cluster.kv.delete_prefix("rwlock/rw/")

@@ -1,6 +1,6 @@
 """Each recipe in the simulator; `python -m tests.recipes.simulation` runs more seeds.
 
-The planted mistakes name these tests.
+The mutants name these tests.
 """
 
 import pytest
@@ -12,7 +12,7 @@ from tests.recipes.simulation import RecipeSimulation, plain_plan, run
 
 @pytest.mark.parametrize("recipe", RECIPES)
 @pytest.mark.slow
-def test_a_recipe_keeps_its_invariants_while_its_users_are_in_trouble(recipe):
+def test_a_recipe_keeps_its_invariants_under_the_faults_of_its_users(recipe):
     # Only about one run in three shows a barrier's miscount.
     for seed in range(7 if recipe == "barrier" else 2):
         result = RecipeSimulation(plain_plan(seed), recipe).run()
@@ -21,7 +21,7 @@ def test_a_recipe_keeps_its_invariants_while_its_users_are_in_trouble(recipe):
 
 @pytest.mark.parametrize("recipe", ["queue", "counter"])
 @pytest.mark.slow
-def test_a_recipe_keeps_its_invariants_before_the_turn(recipe):
+def test_a_recipe_keeps_its_invariants_before_finalization(recipe):
     for seed in range(2):
         result = RecipeSimulation(plain_plan(seed, CLAIM_RELEASE - 1), recipe).run()
         assert result.violation is None, result.report()

@@ -32,7 +32,7 @@ def test_a_counter_leaves_a_value_of_another_program_alone(cluster):
     assert cluster.kv.get("counter/c/#").value == b"many"
 
 
-def test_an_addition_gives_its_later_answers_only_the_time_that_is_left(cluster, monkeypatch):
+def test_an_addition_gives_its_later_requests_only_the_remaining_time(cluster, monkeypatch):
     ends, started = [], time.monotonic()
 
     def lose(*arguments, timeout, **options):

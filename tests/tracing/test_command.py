@@ -94,7 +94,7 @@ def test_it_shows_a_put_and_the_election_after_a_kill(tmp_path, request, options
 @pytest.mark.parametrize(
     "options", [(), ("--rename-command", "PSUBSCRIBE", "")], ids=["with patterns", "without patterns"]
 )
-def test_it_shows_a_proposal_to_a_partner(tmp_path, options):
+def test_it_shows_a_proposal_to_the_thrifty_quorum(tmp_path, options):
     pattern = re.compile(r"n\d +-> n\d +accept .*put shop open")
 
     def is_shown():
@@ -109,7 +109,7 @@ def test_it_shows_a_proposal_to_a_partner(tmp_path, options):
     assert "skipping" not in errors.read_text()
 
 
-def test_it_writes_json_or_a_ladder_ends_after_a_count_and_publishes_nothing_to_the_cluster():
+def test_it_writes_json_or_a_diagram_ends_after_a_count_and_publishes_nothing_to_the_cluster():
     with RedisServer() as server:
         server.cli("ACL", "SETUSER", "default", "-publish", "(+publish &redpaxos:heartbeat:*)")
         with (
@@ -134,7 +134,7 @@ def test_it_writes_json_or_a_ladder_ends_after_a_count_and_publishes_nothing_to_
     }
 
 
-def test_it_says_once_that_the_secret_is_wrong_and_goes_on_after_a_restart_of_the_server(tmp_path):
+def test_it_says_once_that_the_secret_is_wrong_and_continues_after_a_restart_of_the_server(tmp_path):
     (secret := tmp_path / "secret").write_bytes(b"s" * 32)
     with RedisServer() as server, tracing(server, "--secret-file", str(secret)) as (_, output, errors):
         prepare(server, 1)

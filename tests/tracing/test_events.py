@@ -131,7 +131,7 @@ def test_a_leaders_own_promise_and_vote_are_inferred_once_from_its_next_step(wir
     ]
 
 
-def test_each_proposal_to_a_partner_is_shown_and_the_own_vote_is_inferred_once(wire):
+def test_each_thrifty_proposal_is_shown_and_the_local_vote_is_inferred_once(wire):
     wire.send("n1", "n2/others", Accept(FIRST, 0, RED, 0), release=5)
     wire.send("n1", "n4/others", Accept(FIRST, 0, RED, 0), release=5)
     wire.send("n1", "learners", Decided(FIRST, 0, RED), release=5)
@@ -232,7 +232,7 @@ def test_frames_that_nodes_would_refuse_are_named_and_not_shown():
     assert list(wire.listener.refusals) == ["signature", "other cluster", "forged", "not a frame"]
 
 
-def test_a_flood_is_dropped_and_counted_and_the_trace_goes_on(wire):
+def test_a_flood_is_dropped_and_counted_and_the_trace_continues(wire):
     large = value(b"x" * 2**20)
     for slot in range(40):
         wire.send("n1", "acceptors", Accept(FIRST, slot, large, 0))

@@ -31,7 +31,7 @@ def test_numbered_actors_decide_a_value_and_the_recording_shows_both_phases(make
     assert len(str(recording).splitlines()) == len(events) == len(recording.ladder().splitlines()) - 3
 
 
-def test_an_acceptor_that_is_not_heard_has_its_column_unless_it_has_stopped(monkeypatch):
+def test_a_silent_acceptor_has_its_column_unless_it_has_stopped(monkeypatch):
     monkeypatch.setattr("redpaxos.textbook._START_SECONDS", 0.05)  # These acceptors never meet.
 
     class MuteAcceptors(MemoryTransport):

@@ -1,4 +1,4 @@
-"""The third version mends the price, and adds a read of all tickets and tips."""
+"""The third version fixes the price, and adds a read of all tickets and tips."""
 
 from dataclasses import dataclass, field
 from uuid import UUID, uuid4

@@ -47,7 +47,7 @@ app = FastAPI(lifespan=lifespan)
 
 
 def answering_with(outcome):
-    """Return a handler that tells an error of redpaxos as this outcome."""
+    """Return a handler that reports a redpaxos error as this outcome."""
     return lambda request, error: JSONResponse({"outcome": outcome, "result": str(error)})
 
 

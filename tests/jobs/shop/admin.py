@@ -1,4 +1,4 @@
-"""Make the tables, add a batch of rows for each beat that starts, and edit a row twenty times a second."""
+"""Create the tables, add a batch of rows for each beat that starts, and edit a row twenty times a second."""
 
 import os
 import time

@@ -46,7 +46,7 @@ def tell_scheduler(sender, **_):
 
 @signals.before_task_publish.connect
 def ask_for_trouble(sender, **_):
-    """Ask for a fault at the worst moment, between a task's note and the broker.
+    """Request a fault at the worst moment: after a task is recorded, and before it reaches the broker.
 
     Most hosts wait there for the signal.
     """

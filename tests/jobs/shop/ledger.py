@@ -23,7 +23,7 @@ class Ledger:
             file.write(json.dumps({"kind": kind, "time": time.time(), "pid": os.getpid(), **facts}).encode() + b"\n")
 
     def entries(self, *kinds, **facts):
-        """Return the entries of these kinds, or of all, that have these facts.
+        """Return the entries of these kinds, or of all, that have these fields.
 
         Each has its position in the file as `number`.
         """

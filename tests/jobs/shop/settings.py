@@ -1,4 +1,4 @@
-"""A Django project on SQLite, whose processes tell the test what they do through lists in the broker."""
+"""A Django project on SQLite, whose processes report to the test through lists in the broker."""
 
 import os
 

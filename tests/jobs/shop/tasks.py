@@ -18,7 +18,7 @@ def tell(list_name, value):
 
 
 def work(key):
-    """Say that the work has started, and end it when the test says so."""
+    """Report that the work has started, and finish when the test allows it."""
     tell(f"started/{key}", os.getpid())
     broker.blpop(f"finish/{key}/{os.getpid()}")
     return os.getpid()

@@ -40,7 +40,7 @@ def add_regular_jobs(scheduler, **options):
 
 
 def export():
-    """Be a long job, for which Python waits when the host is told to end."""
+    """A long job, which Python waits for when the host is terminated."""
     record("ready")
     ledger = Ledger(os.environ["SHOP_LEDGER"])
     while not (ledger.entries("exported", host=int(os.environ["SHOP_HOST"])) or ledger.entries("closing")):
@@ -48,7 +48,7 @@ def export():
 
 
 def name_of(job_id):
-    """Return the job's name. After a stall of the machine a run may be given back, as a job `ID@TIME` of its own."""
+    """Return the job's name. After a stall of the machine a run may be released as a separate job `ID@TIME`."""
     return job_id.partition("@")[0]
 
 
@@ -70,7 +70,7 @@ def main():
     scheduler = make_scheduler()
     scheduler.add_listener(record_run, EVENT_JOB_EXECUTED)
     add_regular_jobs(scheduler)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # As a worker of gunicorn ends.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # A gunicorn worker exits in the same way.
     scheduler.start()
     atexit.register(scheduler.shutdown)
     scheduler.add_job(export, id="export", jobstore="own")

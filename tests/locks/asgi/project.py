@@ -31,7 +31,7 @@ faults = []
 
 @contextmanager
 def working(kind, token):
-    """Note a fault if a token is missing or given twice, or if there are too many holders."""
+    """Record a fault if a token is missing or given twice, or if there are too many holders."""
     if not token or token in inside[kind] or len(inside[kind]) >= PERMITS[kind]:
         faults.append(f"{kind}: token {token} beside {inside[kind]}")
     inside[kind].add(token)
@@ -75,7 +75,7 @@ async def in_async_view(request, kind):
 
 async def call_by_call(request, kind):
     held = SHARED[kind]
-    acquired = []  # A cancelled call may never begin, or go on in its thread. Only that thread knows which.
+    acquired = []  # A cancelled call may never begin, or may continue in its thread. Only that thread knows which.
     try:
         await sync_to_async(lambda: acquired.append(held.acquire()))()
         with working(kind, token := held.token):
@@ -130,7 +130,7 @@ disconnected = []
 
 
 async def application(scope, receive, send):
-    """Serve a request, and count it for report(), as well as the disconnection that Django hears of."""
+    """Serve a request, and count it for report(), as well as the disconnection that Django receives."""
 
     async def hear():
         message = await receive()
