@@ -26,7 +26,7 @@ class Backlog:
         self._timetable = timetable
         self.listed_at = datetime.now(UTC)
         # Whether another scheduler has picked a listed job. That job stays due if the other scheduler cannot start it.
-        self.has_met_another = False
+        self.has_contention = False
         self._untried: deque[Due] = deque()
         self._picked: dict[Due, str] = {}  # The batch, with the key of each pick, or "" if it has none.
         # Waits until the jobs of the batch are read, and returns them. `list` is a placeholder for no jobs, until
@@ -43,7 +43,7 @@ class Backlog:
         """List the jobs that are due, and forget the skips and refusals that no longer apply."""
         self._untried = deque(self._timetable().due(now))
         self.listed_at = now
-        self.has_met_another = False
+        self.has_contention = False
         # A modified job has a different Due, so it is no longer skipped.
         self._skipped = {due: self._skipped[due] for due in self._untried if due in self._skipped}
         self._refused_until = {
@@ -73,7 +73,7 @@ class Backlog:
             # `tried_count` counts the offered jobs that the cluster has picked or skipped.
             self._picked, tried_count = await_picks()
             if tried_count > len(self._picked):
-                self.has_met_another = True
+                self.has_contention = True
             # The backlog may be empty by now, because a signal handler may have called shutdown() during the wait.
             for _ in range(min(tried_count, len(self._untried))):
                 self._untried.popleft()

@@ -76,7 +76,7 @@ def has_same_schedule(job: Job, stored: Stored, made_after: float) -> bool:
         return False  # One of the two is paused, so there is no pending run to keep.
     if stored.last_run and stored.last_run > datetime.now(UTC) + _CLOCK_ERROR:
         return False  # A wrong clock has set the stored next run, so that run should be replaced.
-    return _are_alike(job.trigger, former["trigger"], made_after) and _follows_trigger(job)
+    return _are_equivalent(job.trigger, former["trigger"], made_after) and _follows_trigger(job)
 
 
 def _readable_state(value: Value) -> Any:
@@ -87,7 +87,7 @@ def _readable_state(value: Value) -> Any:
         return None
 
 
-def _are_alike(new: Any, old: Any, made_after: float) -> bool:
+def _are_equivalent(new: Any, old: Any, made_after: float) -> bool:
     """Return whether two triggers, or two parts of triggers, are equal, ignoring a default start date.
 
     `==` does not work: triggers do not define it, and the fields of a cron trigger ignore the step of a range.
@@ -96,14 +96,14 @@ def _are_alike(new: Any, old: Any, made_after: float) -> bool:
         case _ if type(new) is not type(old):
             return False
         case BaseTrigger():
-            return _are_alike(new.__getstate__(), old.__getstate__(), made_after)
+            return _are_equivalent(new.__getstate__(), old.__getstate__(), made_after)
         case dict():
             keys = new.keys() - {"start_date"} if _has_default_start(new, made_after) else new.keys()
-            return new.keys() == old.keys() and all(_are_alike(new[key], old[key], made_after) for key in keys)
+            return new.keys() == old.keys() and all(_are_equivalent(new[key], old[key], made_after) for key in keys)
         case list() | tuple():
             if len(new) != len(old):
                 return False
-            return all(_are_alike(one, other, made_after) for one, other in zip(new, old, strict=True))
+            return all(_are_equivalent(one, other, made_after) for one, other in zip(new, old, strict=True))
         # str() of a cron field includes the step, and str() of a time zone is its name in every library.
         case BaseField() | tzinfo():
             return str(new) == str(old)

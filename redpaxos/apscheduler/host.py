@@ -44,7 +44,7 @@ _hosts: "WeakSet[SchedulerHost]" = WeakSet()
 _forking = threading.local()  # Its `stack` has the locks that the thread holds during a fork.
 
 
-class Fate(Enum):
+class RunState(Enum):
     """The state of the runs that a scheduler has reserved."""
 
     RESERVED = auto()  # The scheduler has not submitted them yet.
@@ -57,7 +57,7 @@ class ReservedJob(Job):  # type: ignore[misc] # APScheduler has no types.
 
     run_times: list[datetime]
     set_at: float  # When a program set the first of these runs, or 0 if the job advanced to that run automatically.
-    fate = Fate.RESERVED
+    run_state = RunState.RESERVED
 
     def _get_run_times(self, now: datetime) -> list[datetime]:
         """Return the reserved runs. The scheduler calls this method to learn which runs to submit."""
@@ -77,7 +77,7 @@ class SchedulerHost:
         # The name under which the scheduler knows the job store.
         self._alias = ""
         self._is_ending = False  # Whether the process is exiting, in which case the pools refuse new runs.
-        # The keys of the jobs that log_left() has logged, each with the revision that created the key. So a job that
+        # The keys of the jobs that log_skipped() has logged, each with the revision that created the key. So a job that
         # is removed and added again is logged again.
         self._logged: dict[str, int] = {}
 
@@ -110,13 +110,13 @@ class SchedulerHost:
         try:
             job.__setstate__(value_of(item).state())
         except Exception as error:
-            self.log_left(item, f"cannot read it: {error!r}")
+            self.log_skipped(item, f"cannot read it: {error!r}")
             return None
         job._scheduler = self._scheduler
         job._jobstore_alias = self._alias
         return job
 
-    def log_left(self, item: Item, reason: str) -> None:
+    def log_skipped(self, item: Item, reason: str) -> None:
         """Log why this scheduler skips a job, once per job."""
         if self._logged.get(item.key) != item.created:
             _log.error("%.200r is left to other schedulers, because this one %s", item.key, reason)
@@ -231,9 +231,9 @@ def _submit(submit: Callable[[Job, list[datetime]], None], job: Job, run_times: 
     """Call the executor's original `submit`, and record in a reserved job whether its runs were accepted."""
     if not isinstance(job, ReservedJob):
         return submit(job, run_times)
-    if job.fate is Fate.REFUSED:  # A signal handler has called shutdown() on the scheduler's own thread.
+    if job.run_state is RunState.REFUSED:  # A signal handler has called shutdown() on the scheduler's own thread.
         raise RuntimeError("the scheduler was shut down, and returned this run to the job store")
-    job.fate = Fate.TAKEN  # Set before the call, so that a run that may have started is never released.
+    job.run_state = RunState.TAKEN  # Set before the call, so that a run that may have started is never released.
     try:
         return submit(job, run_times)
     except Exception as error:
@@ -241,7 +241,7 @@ def _submit(submit: Callable[[Job, list[datetime]], None], job: Job, run_times: 
         # pool that "can't start new thread" has already queued the run.
         is_refusal = not isinstance(error, MaxInstancesReachedError) and "new thread" not in str(error)
         if is_refusal:
-            job.fate = Fate.REFUSED
+            job.run_state = RunState.REFUSED
         raise
 
 

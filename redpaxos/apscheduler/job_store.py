@@ -27,7 +27,7 @@ from redpaxos.errors import RejectedError
 from redpaxos.once.decorator import client_for_jobs
 from redpaxos.recipes.exemption import QuotaExemption
 
-_BREAK_SECONDS = 0.1
+_GAP_SECONDS = 0.1
 """If a call follows the previous call within this time, the program was probably blocked on the store."""
 _TRIGGER_AGE_SECONDS = 2.0
 """The scheduler's add_job() creates a trigger at most this long before it calls the store."""
@@ -68,7 +68,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         self._made_at = time.time()
         # A program that adds many jobs for "now" waits for the store between them, which must not make the jobs late.
         # So all jobs of such a series of calls count as added when the series began.
-        self._busy = Streak(_BREAK_SECONDS)
+        self._busy = Streak(_GAP_SECONDS)
         # The job that lookup_job() returned last, with the trigger and the next run that the job had then.
         self._looked_up: tuple[Job, Any, datetime | None] | None = None
         # The job that add_job() refused last. With replace_existing, the scheduler passes it to update_job() next.
@@ -83,7 +83,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
 
     def shutdown(self) -> None:
         """Release the runs that were reserved and not started."""
-        self._reservations.give_up()
+        self._reservations.release_all()
 
     def lookup_job(self, job_id: str) -> Job | None:
         """Return the job, or None if there is none or this process cannot read it."""
@@ -106,12 +106,12 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         immediately.
         """
         with self._calling():
-            yield from self._reservations.look(now)
+            yield from self._reservations.poll(now)
 
     def get_next_run_time(self) -> datetime:
         """Return when the scheduler should ask again: at the next run, or soon, since other schedulers may add jobs."""
         with self._calling():
-            return self._reservations.next_look()
+            return self._reservations.next_poll_time()
 
     def add_job(self, job: Job) -> None:
         """Add a job. Raises ConflictingIdError if the store has one with this id."""

@@ -17,10 +17,10 @@ _LONGEST_CALL_SECONDS = 30.0
 
 
 class Streak:
-    """A series of calls with no gap longer than `break_seconds`."""
+    """A series of calls with no gap longer than `gap_seconds`."""
 
-    def __init__(self, break_seconds: float) -> None:
-        self._break_seconds = break_seconds
+    def __init__(self, gap_seconds: float) -> None:
+        self._gap_seconds = gap_seconds
         self.since = 0.0  # When the current series began.
         self._began = 0.0  # When the latest call began.
         self._ended = 0.0  # When a call last ended.
@@ -28,7 +28,7 @@ class Streak:
     def begin(self) -> None:
         """Record the start of a call. After a gap, this starts a new series."""
         self._began = time.time()
-        if self._began - self._ended > self._break_seconds:
+        if self._began - self._ended > self._gap_seconds:
             self.since = self._began
 
     def end(self) -> None:
@@ -38,24 +38,24 @@ class Streak:
             self.since = self._ended
 
 
-def is_missed(job: ReservedJob, looking_since: float) -> bool:
+def is_missed(job: ReservedJob, polling_since: float) -> bool:
     """Return whether the grace time of the job's first run expired before the run started waiting for the store."""
     grace = job.misfire_grace_time
-    return grace is not None and job.run_times[0].timestamp() + grace < _waiting_since(job, looking_since)
+    return grace is not None and job.run_times[0].timestamp() + grace < _waiting_since(job, polling_since)
 
 
-def extend_grace_time(job: ReservedJob, looking_since: float) -> None:
+def extend_grace_time(job: ReservedJob, polling_since: float) -> None:
     """Add the time that the job has waited for the store to the job's grace time.
 
     Only the copy of the job that the executor gets is changed, not the stored job.
     """
-    if is_coroutine(job) and not is_missed(job, looking_since):
+    if is_coroutine(job) and not is_missed(job, polling_since):
         # No grace time would be enough, because the store may block the event loop again before the task begins.
         job.misfire_grace_time = None
     elif job.misfire_grace_time is not None:
-        job.misfire_grace_time += max(0.0, time.time() - _waiting_since(job, looking_since))
+        job.misfire_grace_time += max(0.0, time.time() - _waiting_since(job, polling_since))
 
 
-def _waiting_since(job: ReservedJob, looking_since: float) -> float:
+def _waiting_since(job: ReservedJob, polling_since: float) -> float:
     """Return the time since which the job's first run has been stored and due while a scheduler was polling."""
-    return max(job.set_at, job.run_times[0].timestamp(), looking_since)
+    return max(job.set_at, job.run_times[0].timestamp(), polling_since)

@@ -39,7 +39,7 @@ class Pace:
         extra_count = _EXTRA_COUNT * self._last_batch.total() if self.is_last_batch_recent else 0
         return int(min(self._largest_count, free_count + extra_count))
 
-    def has_room(self, job: Job, ahead_count: int) -> bool:
+    def has_capacity(self, job: Job, ahead_count: int) -> bool:
         """Return whether the job's executor would start the job soon, after `ahead_count` jobs of the same batch."""
         if ahead_count == 0:
             return True  # The caller has found a free worker for the first job.
@@ -49,12 +49,12 @@ class Pace:
             quick_count = max(0, self._last_batch[job.executor] - self._host.unfinished_count(job))
         return ahead_count < self._host.free_workers(job) + _EXTRA_COUNT * quick_count
 
-    def note_success(self, jobs: Iterable[Job]) -> None:
+    def record_success(self, jobs: Iterable[Job]) -> None:
         """Record that the cluster confirmed a batch of these jobs, and raise the batch size limit."""
         self.reserved_at = time.time()
         self._largest_count = min(BATCH_COUNT, self._largest_count * 2)
         self._last_batch = Counter(job.executor for job in jobs)
 
-    def note_failure(self, job_count: int) -> None:
+    def record_failure(self, job_count: int) -> None:
         """Halve the next batch, because one frequently edited job fails every batch that contains it."""
         self._largest_count = max(1, job_count // 2)

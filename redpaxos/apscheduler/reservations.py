@@ -23,7 +23,7 @@ from typing import Any
 from apscheduler.triggers.date import DateTrigger
 
 from redpaxos.apscheduler.backlog import Backlog
-from redpaxos.apscheduler.host import Fate, ReservedJob, SchedulerHost
+from redpaxos.apscheduler.host import ReservedJob, RunState, SchedulerHost
 from redpaxos.apscheduler.lateness import Streak, extend_grace_time, is_missed
 from redpaxos.apscheduler.pace import Pace
 from redpaxos.apscheduler.timetable import BATCH_COUNT, Due, Move, Receipt, Stored, Timetable, Value, text_of
@@ -34,7 +34,7 @@ POLL_SECONDS = 0.5
 """How often a scheduler polls for jobs that other schedulers have added or changed."""
 _RECHECK_SECONDS = 0.05
 """The poll interval after finding a job picked by another scheduler, which may leave the job due."""
-_BREAK_SECONDS = 2.0
+_GAP_SECONDS = 2.0
 """A scheduler that has not polled for this long was paused, was frozen, or had no free worker."""
 _SHORTEST_WAIT_SECONDS = 0.001
 
@@ -61,9 +61,9 @@ class Reservations:
         self._backlog = Backlog(timetable)
         self._pace = Pace(host)
         # Since when the scheduler has been polling continuously. That time does not make a run late.
-        self._looking = Streak(_BREAK_SECONDS)
+        self._polling = Streak(_GAP_SECONDS)
         # The batch that the cluster has neither confirmed nor refused yet.
-        self._unanswered: tuple[list[_Reservation], Receipt] | None = None
+        self._unconfirmed: tuple[list[_Reservation], Receipt] | None = None
         # The confirmed batch, until each of its jobs has been submitted or released.
         self._confirmed: deque[_Reservation] = deque()
         self._has_failed = False  # Whether the cluster refused the last batch, whose jobs have to be listed again.
@@ -72,34 +72,34 @@ class Reservations:
         # The id of the job whose last run the scheduler is starting. The scheduler will ask to remove that job next.
         self.finished: str | None = None
 
-    def look(self, now: datetime) -> Iterator[ReservedJob]:
+    def poll(self, now: datetime) -> Iterator[ReservedJob]:
         """Reserve a batch of the jobs that are due, and yield each job for the scheduler to start."""
-        self._looking.begin()
+        self._polling.begin()
         self._retry_seconds = None
         self._lacks_worker = False
         try:
             # An exception may have aborted the previous poll, leaving unreleased runs or an unconfirmed batch.
-            self._give_back()
+            self._release_unstarted()
             self._send()
             if not self._confirmed:
                 self._reserve_batch(now)
             # Only end() extends the polling period. Waiting for a worker does make runs late, so it does not count.
             if not self._lacks_worker:
-                self._looking.end()
+                self._polling.end()
             yield from self._hand_over()
-            self._give_back()
+            self._release_unstarted()
         # APScheduler catches nothing while it iterates, so any exception from here would end the scheduler's thread.
         except RejectedError as error:
             _log.error("a scheduler request was rejected, and will be retried: %s", error)
-            self._break_off(POLL_SECONDS)
+            self._abort_poll(POLL_SECONDS)
         except RedpaxosError as error:
             _log.error("no job is started until the cluster answers: %s", error)
-            self._break_off(POLL_SECONDS)
+            self._abort_poll(POLL_SECONDS)
         except Exception:  # The user's connect function may raise any exception.
             _log.exception("the job store failed, retrying in %g s", self._host.retry_seconds)
-            self._break_off(self._host.retry_seconds)
+            self._abort_poll(self._host.retry_seconds)
 
-    def next_look(self) -> datetime:
+    def next_poll_time(self) -> datetime:
         """Return when to poll next: immediately if jobs remain, otherwise at the next poll interval or next run."""
         now = datetime.now(UTC)
         if self._retry_seconds is not None:
@@ -112,39 +112,39 @@ class Reservations:
         if has_jobs_left or are_all_workers_busy:
             return soon  # A further job could not start before that, so there is no need to read the next run.
         try:
-            self._looking.begin()  # This read counts as polling.
+            self._polling.begin()  # This read counts as polling.
             # The jobs that were due at the last listing have been tried, so only a later run is a reason to wake.
             next_run = self._timetable().next_run(self._backlog.listed_at)
         except Exception:  # It would kill the scheduler's thread. If the error persists, the next poll logs it.
             return soon
         if not self._lacks_worker:
-            self._looking.end()
+            self._polling.end()
         return min(next_run or soon, soon)
 
-    def give_up(self) -> None:
+    def release_all(self) -> None:
         """Release all runs that were not submitted to an executor, because the scheduler is shutting down.
 
         Such runs remain if an exception, for example from a signal handler, aborted a poll.
         """
         try:
             self._send()  # An unconfirmed batch may be reserved, and cannot be released until its outcome is known.
-            self._give_back()
+            self._release_unstarted()
             self._backlog.clear()
         except Exception as error:  # It would keep the scheduler from shutting its other stores down.
-            in_doubt = self._unanswered[0] if self._unanswered else self._confirmed
-            for reservation in in_doubt:
-                _log_doubt(reservation, error)
+            unresolved = self._unconfirmed[0] if self._unconfirmed else self._confirmed
+            for reservation in unresolved:
+                _log_possible_skip(reservation, error)
 
-    def _break_off(self, retry_seconds: float) -> None:
+    def _abort_poll(self, retry_seconds: float) -> None:
         """Clean up after a failed poll."""
-        self._looking = Streak(_BREAK_SECONDS)  # A cluster outage is a gap in polling, and makes runs late.
+        self._polling = Streak(_GAP_SECONDS)  # A cluster outage is a gap in polling, and makes runs late.
         self._retry_seconds = retry_seconds
         with suppress(Exception):  # Any scheduler removes leftover picks once they expire.
             self._backlog.clear()
 
     def _pause_seconds(self, now: datetime) -> float:
         """Return the maximum delay before the next poll."""
-        seconds = _RECHECK_SECONDS if self._backlog.has_met_another else POLL_SECONDS
+        seconds = _RECHECK_SECONDS if self._backlog.has_contention else POLL_SECONDS
         if not self._lacks_worker:
             return seconds
         # No event signals that a worker is free again, so poll less often the longer the jobs take.
@@ -167,13 +167,13 @@ class Reservations:
         if not reservations:
             return
         # A run appears to be too late, but it may only have waited while other schedulers were polling.
-        if any(is_missed(reservation.job, self._looking.since) for reservation in reservations):
-            self._count_others_looking()
+        if any(is_missed(reservation.job, self._polling.since) for reservation in reservations):
+            self._extend_polling_period()
         # A full batch means a burst. The next batch is then picked during this reservation, and read while these jobs
         # start. That saves two waits for the cluster.
         finish_picking = backlog.start_picking(BATCH_COUNT) if len(reservations) == BATCH_COUNT else None
-        receipt = Receipt(token_hex(8), self._looking.since, time.time())
-        self._unanswered = (reservations, receipt)
+        receipt = Receipt(token_hex(8), self._polling.since, time.time())
+        self._unconfirmed = (reservations, receipt)
         self._send()
         backlog.drop_picks()
         if finish_picking:
@@ -198,7 +198,7 @@ class Reservations:
         for due, stored in batch:
             if reservation := self._plan(due, stored, now):
                 job = reservation.job
-                if not self._pace.has_room(job, count_by_executor[job.executor]):
+                if not self._pace.has_capacity(job, count_by_executor[job.executor]):
                     break
                 planned[stored.id] = reservation
                 count_by_executor[job.executor] += 1
@@ -225,9 +225,9 @@ class Reservations:
             self._backlog.skip(due, lambda: self._can_start(job, item))
             return None
         try:
-            following = _move_on(job, now)
+            following = _advance(job, now)
         except Exception as error:
-            self._host.log_left(item, f"cannot compute its next run: {error!r}")
+            self._host.log_skipped(item, f"cannot compute its next run: {error!r}")
             self._backlog.refuse(job.id)
             return None
         job.set_at = value.set_at
@@ -244,19 +244,19 @@ class Reservations:
         if self._host.has_executor(job):
             self._lacks_worker = True
         else:
-            self._host.log_left(item, f"has no executor {job.executor!r}")
+            self._host.log_skipped(item, f"has no executor {job.executor!r}")
         return False
 
-    def _count_others_looking(self) -> None:
+    def _extend_polling_period(self) -> None:
         """Extend this scheduler's polling period with the periods during which other schedulers were polling.
 
         Time spent waiting for a polling scheduler does not make a run late. Without this extension, a scheduler that
         starts during a burst would drop the pending runs as late.
         """
-        since = self._looking.since
+        since = self._polling.since
         # The periods are contiguous only if the other scheduler was still polling when this one started.
-        others = [receipt.since for receipt in self._timetable().receipts() if receipt.until > since - _BREAK_SECONDS]
-        self._looking.since = min([since, *others])
+        others = [receipt.since for receipt in self._timetable().receipts() if receipt.until > since - _GAP_SECONDS]
+        self._polling.since = min([since, *others])
 
     def _send(self) -> None:
         """Ask the cluster to reserve the unconfirmed batch, if there is one.
@@ -264,36 +264,36 @@ class Reservations:
         If no response arrives, this raises an exception, and the next poll resends the batch. That is safe: if the
         first request succeeded, reserve() finds its receipt in the store and returns that request's revision.
         """
-        if self._unanswered is None:
+        if self._unconfirmed is None:
             return
-        reservations, receipt = self._unanswered
+        reservations, receipt = self._unconfirmed
         moves = [reservation.move for reservation in reservations]
         try:
             revision = self._timetable().reserve(moves, self._name, receipt)
         except RejectedError:
             if len(reservations) == 1:  # No smaller batch could succeed, so skip the job for a while.
-                self._unanswered = None
+                self._unconfirmed = None
                 self._backlog.refuse(reservations[0].job.id)
                 raise
             revision = 0  # The batch exceeds the command size limit, so the next batch must be smaller.
         for reservation in reservations:
             reservation.revision = revision
         self._confirmed = deque(reservations if revision else ())
-        self._unanswered = None
+        self._unconfirmed = None
         if revision:  # 0 means that the cluster has reserved nothing.
-            self._pace.note_success(reservation.job for reservation in reservations)
+            self._pace.record_success(reservation.job for reservation in reservations)
         else:
             self._has_failed = True
-            self._pace.note_failure(len(reservations))
+            self._pace.record_failure(len(reservations))
 
     def _hand_over(self) -> Iterator[ReservedJob]:
         """Yield the reserved jobs. The scheduler submits each job to its executor before it asks for the next."""
         for reservation in list(self._confirmed):
             job = reservation.job
             if self._host.is_stopped or not self._host.has_executor(job):
-                continue  # _give_back() releases the job's runs.
-            self._looking.end()  # Time spent submitting earlier jobs also counts as polling.
-            extend_grace_time(job, self._looking.since)
+                continue  # _release_unstarted() releases the job's runs.
+            self._polling.end()  # Time spent submitting earlier jobs also counts as polling.
+            extend_grace_time(job, self._polling.since)
             # The scheduler asks the trigger again, and removes the job if there is no next run. `finished` makes the
             # store ignore that removal. This includes a trigger with jitter, which may return no next run the second
             # time, although the reservation has stored one.
@@ -302,19 +302,21 @@ class Reservations:
             with self._host.removable(job):  # So that removal finds the job even during a shutdown.
                 yield job
             self.finished = None
-            if job.fate is Fate.REFUSED:
+            if job.run_state is RunState.REFUSED:
                 self._backlog.refuse(job.id)
             else:
-                job.fate = Fate.TAKEN  # The scheduler has handled the job, so _give_back() must not release it.
+                job.run_state = (
+                    RunState.TAKEN
+                )  # The scheduler has handled the job, so _release_unstarted() must not release it.
 
-    def _give_back(self) -> None:
+    def _release_unstarted(self) -> None:
         """Undo the reservations whose runs no executor accepted, and discard the others."""
         self.finished = None
         while self._confirmed:
             # Remove a reservation only after undoing it, so that the next poll retries after an exception.
             reservation = self._confirmed[0]
-            if reservation.job.fate is not Fate.TAKEN:
-                reservation.job.fate = Fate.REFUSED  # From now on no executor takes the job.
+            if reservation.job.run_state is not RunState.TAKEN:
+                reservation.job.run_state = RunState.REFUSED  # From now on no executor takes the job.
                 self._undo(reservation)
             self._confirmed.popleft()
 
@@ -331,7 +333,7 @@ class Reservations:
             return
         if was_asked_before:
             # The earlier request may itself have changed the job, in which case a separate job would run twice.
-            _log_doubt(reservation, "the cluster did not confirm that it was returned to the job store")
+            _log_possible_skip(reservation, "the cluster did not confirm that it was returned to the job store")
             return
         reservation.may_be_undone = False
         _store_runs_as_jobs(timetable, reservation)
@@ -351,11 +353,11 @@ def _store_runs_as_jobs(timetable: Timetable, reservation: _Reservation) -> None
             _log.error("the run of job %.100r at %s is skipped: %s", job.id, run, error)
 
 
-def _log_doubt(reservation: _Reservation, reason: object) -> None:
+def _log_possible_skip(reservation: _Reservation, reason: object) -> None:
     _log.error("the run of job %.100r at %s may be skipped: %s", reservation.job.id, reservation.move.last_run, reason)
 
 
-def _move_on(job: ReservedJob, now: datetime) -> Value | None:
+def _advance(job: ReservedJob, now: datetime) -> Value | None:
     """Set the job's `run_times` to its runs until `now`, and return the value to store in the job's place.
 
     That value has the first run after `now` as its next run. Returns None if the job has no further run.

@@ -251,8 +251,8 @@ def _lazily(begin: Callable[[], Iterator[T]]) -> Iterator[T]:
 class AsyncWrapper(Generic[S]):
     """Base class for async wrappers around objects with blocking methods."""
 
-    def __init__(self, behind: S) -> None:
-        self._wrapped = behind
+    def __init__(self, wrapped: S) -> None:
+        self._wrapped = wrapped
 
     def __repr__(self) -> str:
         return repr_of(self, vars(self).get("_wrapped"), "async ")

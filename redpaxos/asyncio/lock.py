@@ -55,7 +55,7 @@ async def _act_for(method: Callable[..., Awaitable[T]], task: Caller, /, *args: 
             _calling_task.reset(former)
 
 
-class _NotingCaller(partial[Any]):
+class _CallerCapture(partial[Any]):
     """Captures the calling task for _act_for() at call time, because the coroutine may later run in another task.
 
     It subclasses partial so that it is still recognised as a coroutine function.
@@ -82,7 +82,7 @@ class _CallersMethod(LikeFunction, AsyncMethod[locks.Lock, P, T]):
         self, wrapper: AsyncWrapper[locks.Lock] | None, kind: type[AsyncWrapper[locks.Lock]]
     ) -> Callable[P, Coroutine[Any, Any, T]]:
         method = super().__get__(wrapper, kind)
-        return method if wrapper is None else update_wrapper(_NotingCaller(_act_for, method), method)
+        return method if wrapper is None else update_wrapper(_CallerCapture(_act_for, method), method)
 
 
 class _Tasks(Callers):
@@ -168,9 +168,9 @@ class Lock(AsyncWrapper[locks.Lock]):
     claims = AsyncMethod(locks.Lock.claims)
     observe = AsyncIteration(locks.Lock.observe)
 
-    def __init__(self, behind: locks.Lock) -> None:
-        super().__init__(behind)
-        behind.callers = _Tasks()
+    def __init__(self, wrapped: locks.Lock) -> None:
+        super().__init__(wrapped)
+        wrapped.callers = _Tasks()
 
     @property
     def name(self) -> str:

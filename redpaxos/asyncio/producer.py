@@ -22,9 +22,9 @@ class Producer(AsyncWrapper[producer.Producer]):
         print(future.result().revision)
     """
 
-    def __init__(self, behind: producer.Producer) -> None:
-        super().__init__(behind)
-        self._turn = asyncio.Lock()  # Preserves the order of the tasks that wait for buffer space.
+    def __init__(self, wrapped: producer.Producer) -> None:
+        super().__init__(wrapped)
+        self._send_lock = asyncio.Lock()  # Preserves the order of the tasks that wait for buffer space.
         # The synchronous futures in completion order, each paired with the future returned to the caller.
         self._futures: deque[tuple[Future[Decision], asyncio.Future[Decision]]] = deque()
         self._is_waking = False  # Whether the loop was asked to call _copy_outcomes(), and has not done so yet.
@@ -40,7 +40,7 @@ class Producer(AsyncWrapper[producer.Producer]):
         If this call is cancelled, the value is not sent. Cancelling the future does not withdraw the value.
         """
         loop = asyncio.get_running_loop()
-        async with self._turn:
+        async with self._send_lock:
             if self._is_waking:
                 # A task that never has to wait would otherwise starve the loop, and finished futures would pile up.
                 await asyncio.sleep(0)

@@ -72,7 +72,7 @@ class DatabaseScheduler(Scheduler):
         """Send a due task, and record the run in its row."""
         self._is_sent = False
         super().apply_entry(entry, producer)
-        # The call above has set the flag, by _note_sent() and _note_refused().
+        # The call above has set the flag, by _record_sent() and _record_refused().
         if not self._is_sent:
             return
         if entry.row.is_one_off:
@@ -92,15 +92,15 @@ class DatabaseScheduler(Scheduler):
         # This is read before the tasks of the settings are written, because that writing counts as an edit.
         self._edited_at = tables.last_edit()
 
-    def _note_sent(self, entry: RowEntry) -> bool:
+    def _record_sent(self, entry: RowEntry) -> bool:
         """Record that the row is being sent. Returns False if the lock was lost."""
         self._is_sent = True
         return self._row_notes.write_sent(entry.row, self._now())
 
-    def _note_refused(self, entry: RowEntry) -> None:
+    def _record_refused(self, entry: RowEntry) -> None:
         """Revert the record that the row was sent, because the broker refused the task."""
         self._is_sent = False
-        self._row_notes.take_back()
+        self._row_notes.revert()
 
     def _follow_changes(self) -> None:
         """Reread the rows if they may have changed, or if the clock was set back."""

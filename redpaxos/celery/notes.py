@@ -96,13 +96,13 @@ class TaskNotes:
                 timetable = timetable_of(entry, zone)
                 current[key_of_timetables] = timetable
                 is_new = _is_new(timetable, former.get(key_of_timetables), now)
-                noted = _time_in(found.get(key, b""))
-                entry.last_run_at = (noted or aware(entry.last_run_at)).astimezone(zone_of(entry, zone))
+                recorded = _time_in(found.get(key, b""))
+                entry.last_run_at = (recorded or aware(entry.last_run_at)).astimezone(zone_of(entry, zone))
                 # A task counts as sent now if its record is in the future, or if only a new timetable makes it due.
                 if is_ahead(name, entry.last_run_at, now) or (is_new and is_due(entry)):
                     entry.last_run_at = now.astimezone(entry.last_run_at.tzinfo)
                 # A task without a record also gets one, so that its interval does not restart on each host.
-                if entry.last_run_at != noted:
+                if entry.last_run_at != recorded:
                     changes[key] = _text_of(entry.last_run_at)
                 schedule[name] = entry
         return self._notes.write(changes | _changed_timetables(former, current, now))

@@ -29,7 +29,7 @@ from redpaxos.once.decorator import client_for_jobs
 from redpaxos.once.exact import ExactJson, has_fields
 from redpaxos.once.job import IfDied, Job, ResultNotStoredError, Rules, WorkerDiedError
 from redpaxos.once.keys import Key, key_function, key_of_all_arguments
-from redpaxos.once.note import Note
+from redpaxos.once.note import JobRecord
 from redpaxos.once.results import ResultCodec, result_classes
 from redpaxos.rpc.futures import FOREVER_SECONDS
 from redpaxos.support.durations import to_seconds
@@ -118,11 +118,11 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
 
         Raises RejectedError if the return annotation shows that Celery would fail the task after its work.
         """
-        classes = result_classes(self.run, self._is_fine_for_celery)
+        classes = result_classes(self.run, self._celery_can_serialize)
         # `records` are dataclasses, Structs, named tuples and models. `once` can store them, but Celery may not.
         records = list(filter(has_fields, classes))
         # One class that Celery can serialize is enough, because it may contain the others and convert them itself.
-        is_unwritable = bool(records) and not any(map(self._is_fine_for_celery, records))
+        is_unwritable = bool(records) and not any(map(self._celery_can_serialize, records))
         if is_unwritable and not _dumps_models(self.run):
             advice = "return a dict, or a pydantic model with the option pydantic=True"
             raise RejectedError(
@@ -131,7 +131,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         # A result without an exact form may come back changed by JSON, as it would from Celery's own backend.
         return ResultCodec(_encode, json.loads, ExactJson(classes), may_change=True)
 
-    def _is_fine_for_celery(self, kind: type) -> bool:
+    def _celery_can_serialize(self, kind: type) -> bool:
         """Return whether Celery can serialize a result of this class, or does not store results as JSON at all."""
         stores_no_results = self.ignore_result or isinstance(self.backend, DisabledBackend)
         if stores_no_results or _serializer_of(self.backend) != "json":
@@ -149,8 +149,8 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         job = None
         began = time.monotonic()
         # Only an unacknowledged message can be requeued. An eager task runs in its caller, without a broker.
-        can_go_back = self.acks_late and not request.is_eager
-        rules = replace(self._rules, wait=self._within_time_limit(self._rules.wait)) if can_go_back else self._rules
+        can_requeue = self.acks_late and not request.is_eager
+        rules = replace(self._rules, wait=self._within_time_limit(self._rules.wait)) if can_requeue else self._rules
         try:
             # The record stores the message id. The sender chose that id, so ascii() makes it safe for JSON.
             job = Job(client_for_jobs(self._cluster), key, rules, self._codec, ascii(request.id))
@@ -163,7 +163,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
                 request.errbacks = None  # The work is done, so no error callback may undo it.
                 if self._was_done_for_this_message(done):
                     return self._answer_without_result(error)
-            elif can_go_back and _comes_again(job, error):
+            elif can_requeue and _should_requeue(job, error):
                 time.sleep(max(0.0, began + _PAUSE_SECONDS - time.monotonic()))
                 raise Reject(error, requeue=True) from error
             raise
@@ -184,7 +184,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
                 raise Reject(backend_error, requeue=True) from backend_error
             # If the backend has an outcome by now, this delivery must not replace it, and is ignored below.
             if is_pending:
-                return self._stand_in(str(error))
+                return self._placeholder_result(str(error))
         _log.warning("%s was redelivered and is ignored: %s", printable(f"{self.name}[{self.request.id}]"), error)
         raise Ignore from error
 
@@ -207,7 +207,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
                 if not following.get("immutable"):  # An immutable task does not get the result.
                     _try_to_write(result, self._serializer_for_sending(following))
         except EncodeError as error:
-            return self._stand_in(f"the task is done, but Celery cannot write its result: {error!a:.200}")
+            return self._placeholder_result(f"the task is done, but Celery cannot write its result: {error!a:.200}")
         return result
 
     def _serializer_for_sending(self, following: Any) -> Any:
@@ -216,7 +216,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         default = getattr(task, "serializer", self.app.conf.task_serializer)
         return following.get("options", {}).get("serializer") or default
 
-    def _stand_in(self, reason: str) -> dict[str, str]:
+    def _placeholder_result(self, reason: str) -> dict[str, str]:
         """Log why the task has no result, and return the dict with which the task succeeds instead."""
         _log.error("%s succeeds without its result: %s", printable(f"{self.name}[{self.request.id}]"), reason)
         return {ResultNotStoredError.__name__: reason}
@@ -233,7 +233,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         limits = (*(self.request.timelimit or ()), self.time_limit, self.soft_time_limit)
         return min([seconds, *(_WAITING_SHARE * float(limit) for limit in limits if limit)])
 
-    def _was_done_for_this_message(self, done: Note) -> bool:
+    def _was_done_for_this_message(self, done: JobRecord) -> bool:
         """Return whether the job was done by an earlier delivery of this message, rather than by another message."""
         if done.message:
             return done.message == ascii(self.request.id)
@@ -242,7 +242,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         return self._key_of is None or bool((self.request.delivery_info or {}).get("redelivered"))
 
 
-def _comes_again(job: Job | None, error: Exception) -> bool:
+def _should_requeue(job: Job | None, error: Exception) -> bool:
     """Return whether to requeue the message, because the error leaves the job's outcome unknown."""
     if job is None or not job.has_started:
         if isinstance(error, WorkerDiedError):

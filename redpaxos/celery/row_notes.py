@@ -62,7 +62,7 @@ class RowEntry(TaskEntry):
         return super().is_due()
 
 
-class _Note(msgspec.Struct, frozen=True):
+class _RowRecord(msgspec.Struct, frozen=True):
     """Beat's stored record of one row."""
 
     timetable: str  # A digest; empty while the row is disabled.
@@ -79,27 +79,29 @@ class RowNotes:
         self._failures = failures
         self._prefix = f"{notes.prefix}#row/"
         self._known = {
-            int(key.removeprefix(self._prefix)): msgspec.json.decode(value, type=_Note)
+            int(key.removeprefix(self._prefix)): msgspec.json.decode(value, type=_RowRecord)
             for key, value in notes.read(self._prefix).items()
         }
-        self._before_sending: dict[int, _Note | None] = {}  # The record replaced by the last write_sent().
+        self._before_sending: dict[int, _RowRecord | None] = {}  # The record replaced by the last write_sent().
         self._key_of_reading = f"{notes.prefix}#tables"
-        noted_reading = notes.read(self._key_of_reading).get(self._key_of_reading, b"null")  # Release 3 records none.
-        self._reading = msgspec.json.decode(noted_reading, type=Reading | None)
+        recorded_reading = notes.read(self._key_of_reading).get(
+            self._key_of_reading, b"null"
+        )  # Release 3 records none.
+        self._reading = msgspec.json.decode(recorded_reading, type=Reading | None)
 
     def resume(self, rows: list[Row], reading: Reading, app: Any, now: datetime) -> dict[str, RowEntry] | None:
         """Return the entries of the enabled rows, scheduled from their records, and record any changes.
 
         Returns None if the lock was lost.
         """
-        notes: dict[int, _Note | None] = dict.fromkeys(self._known)  # A record that stays None is deleted.
+        notes: dict[int, _RowRecord | None] = dict.fromkeys(self._known)  # A record that stays None is deleted.
         entries = {}
         for row in rows:
             known = self._known.get(row.id)
             # This record preserves the row's time if the row is disabled or cannot be scheduled. One-off rows need
             # none, because they are sent again once enabled, and there may be many of them.
             if not row.is_one_off:
-                notes[row.id] = _Note(timetable="", since=known.since if known else row.last_run_at)
+                notes[row.id] = _RowRecord(timetable="", since=known.since if known else row.last_run_at)
             if row.task:
                 with self._failures.contain(
                     row.task["name"], "is skipped, because its next run time cannot be computed"
@@ -119,9 +121,9 @@ class RowNotes:
         """Record that the row is sent. Returns False, and writes nothing, if the lock was lost."""
         known = self._known[row.id]
         self._before_sending = {row.id: known}
-        return self._write({row.id: _Note(known.timetable, since=now, is_spent=row.is_one_off)})
+        return self._write({row.id: _RowRecord(known.timetable, since=now, is_spent=row.is_one_off)})
 
-    def take_back(self) -> None:
+    def revert(self) -> None:
         """Restore the record replaced by the last write_sent(), because the broker refused the task."""
         self._write(self._before_sending)
 
@@ -157,7 +159,7 @@ class RowNotes:
         was_disabled_by_beat = not row.has_run and row.last_run_at == known.since
         return known.is_spent and was_disabled_by_beat
 
-    def _resume(self, entry: RowEntry, zone: tzinfo, now: datetime, edited_at: datetime) -> _Note:
+    def _resume(self, entry: RowEntry, zone: tzinfo, now: datetime, edited_at: datetime) -> _RowRecord:
         """Set the entry's last run time, and return the row's new record.
 
         If the row has changed since its last record, `edited_at` is the time of the edit.
@@ -177,10 +179,10 @@ class RowNotes:
         # Without a record, the row's run count shows whether it was sent. With a record, a new timetable allows a
         # one-off row to be sent again.
         if known is None:
-            return _Note(timetable, since, is_spent=row.is_one_off and row.has_run)
-        return _Note(timetable, since, is_spent=known.is_spent and not has_new_timetable)
+            return _RowRecord(timetable, since, is_spent=row.is_one_off and row.has_run)
+        return _RowRecord(timetable, since, is_spent=known.is_spent and not has_new_timetable)
 
-    def _write(self, notes: dict[int, _Note | None]) -> bool:
+    def _write(self, notes: dict[int, _RowRecord | None]) -> bool:
         """Store the changed records, and delete those that are None. Returns False if the lock was lost."""
         changes = {row_id: note for row_id, note in notes.items() if note != self._known.get(row_id)}
         encoded = {
@@ -196,7 +198,7 @@ class RowNotes:
         return True
 
 
-def _counts_since(entry: RowEntry, known: _Note | None, now: datetime) -> datetime | None:
+def _counts_since(entry: RowEntry, known: _RowRecord | None, now: datetime) -> datetime | None:
     """Return when the row was last sent, or else when it was saved; None for an interval that waits for its start."""
     row = entry.row
     times = []

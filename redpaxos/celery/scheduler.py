@@ -100,7 +100,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
             raise ImproperlyConfigured(f"{', '.join(missing)}: start beat with `redpaxos lock run NAME -- celery …`")
         lock, token, _, url = (os.environ[name] for name in _VARIABLES)
         self._cluster = redpaxos.connect(url)
-        after_task_publish.connect(self._note_published, dispatch_uid=id(self))
+        after_task_publish.connect(self._record_published, dispatch_uid=id(self))
         try:
             guard = self._cluster.guard(lock, int(token))  # Lets a write succeed only while the lock is held.
             self._open(Notes(self._cluster.kv, guard, lock))
@@ -146,7 +146,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         result = None
         with self._failures.contain(entry.name, "failed to be sent"):
             self._reach_broker(entry)
-            if not self._note_sent(entry):
+            if not self._record_sent(entry):
                 raise SystemExit(f"{entry.name} is not sent: the lock was lost")
             self._is_published = False
             try:
@@ -156,7 +156,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
                 # task.
                 if self._is_published or not self._was_refused(error):
                     raise
-                self._note_refused(entry)
+                self._record_refused(entry)
                 raise self._retry_later(entry, error) from error
         return result
 
@@ -167,7 +167,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
 
     def _send(self, entry: TaskEntry) -> None:
         """Send a due task, deferring termination signals until it is sent."""
-        with _ending_afterwards():
+        with _deferring_signals():
             self.reserve(entry)  # Celery replaces the entry by one for the next run.
             self.apply_entry(entry, producer=self.producer)
 
@@ -180,7 +180,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
             raise self._retry_later(entry, error) from error
         self._reaches_broker = True
 
-    def _note_published(self, **details: Any) -> None:
+    def _record_published(self, **details: Any) -> None:
         """Record that the broker accepted a task. This handles Celery's `after_task_publish` signal."""
         self._is_published = True
 
@@ -188,11 +188,11 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         """Set up this scheduler's records once beat is connected to the cluster."""
         self._task_notes = TaskNotes(notes, self._failures)
 
-    def _note_sent(self, entry: Any) -> bool:
+    def _record_sent(self, entry: Any) -> bool:
         """Record that the task is being sent. Returns False if the lock was lost."""
         return self._task_notes.write(entry.name, self.app.now())
 
-    def _note_refused(self, entry: Any) -> None:
+    def _record_refused(self, entry: Any) -> None:
         """Revert the record that the task was sent, because the broker refused the task."""
         self._task_notes.write(entry.name, entry.last_run_at)  # This entry still has the previous run time.
 
@@ -245,7 +245,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
 
 
 @contextmanager
-def _ending_afterwards() -> Iterator[None]:
+def _deferring_signals() -> Iterator[None]:
     """Defer SIGTERM and SIGINT until the block exits.
 
     Otherwise Celery's handler could stop beat after a task is recorded as sent but before the broker has it. A signal

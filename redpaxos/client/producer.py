@@ -90,7 +90,7 @@ class Producer(Described):
         thread.posted_bytes += len(text)
         thread.post(self._queue.add, text, future, reply=future)
         if thread.is_closed:  # The client may shut down without passing the value to the queue.
-            future.add_done_callback(self._note_refusal)
+            future.add_done_callback(self._record_refusal)
         return future
 
     def flush(self) -> None:
@@ -133,7 +133,7 @@ class Producer(Described):
         """The error of the first value that failed. Queued values precede a value that was rejected."""
         return self._queue.error or self._refusal
 
-    def _note_refusal(self, future: Future[Decision]) -> None:
+    def _record_refusal(self, future: Future[Decision]) -> None:
         self._refusal = self._refusal or future.exception()
 
     def _raise_failure(self) -> None:

@@ -124,7 +124,7 @@ class Block:
         self.held: Any = None  # What `__enter__` has acquired.
         self.end: Callable[[], object] | None = None  # Releases `held` without waiting; idempotent.
         self.subject_id = id(subject)
-        # The weak reference that calls note_end(). It must stay alive for its callback to run.
+        # The weak reference that calls finish(). It must stay alive for its callback to run.
         self.watch: object = None
 
     @staticmethod
@@ -141,7 +141,7 @@ class Block:
         block.subject_id = id(subject)
         return block
 
-    def note_end(self, _: object) -> None:
+    def finish(self, _: object) -> None:
         """Release whatever the statement still holds, because it has finished."""
         end = self.end
         self.end = None
@@ -151,7 +151,7 @@ class Block:
             end()
 
 
-class _Witness:
+class _Sentinel:
     """A sentinel with the same lifetime as one statement's `__exit__`. The block holds a weak reference to it.
 
     If the block is garbage too, as in an abandoned generator, Python does not call the weak reference's callback. It
@@ -202,9 +202,9 @@ class _BlockExit(LikeFunction, partial[Any]):
             bound = partial(self.func, subject, block=block)
             if self._is_async:
                 bound = partial(_begin_async_exit, block, bound)
-            witness = _Witness()
+            witness = _Sentinel()
             vars(bound)["witness"] = witness  # Ties the sentinel's lifetime to `bound`.
-            block.watch = ref(witness, block.note_end)
+            block.watch = ref(witness, block.finish)
             _next.block = ref(block)
             return bound
         except BaseException:
@@ -221,11 +221,11 @@ def _begin_async_exit(block: Block, method: Callable[..., Any], *error: object) 
     """
     try:
         coroutine = method(*error)
-        block.watch = ref(coroutine, block.note_end)
+        block.watch = ref(coroutine, block.finish)
         return coroutine
     except BaseException:
         # No coroutine will run, so release what the statement holds now.
-        block.note_end(None)
+        block.finish(None)
         raise
 
 

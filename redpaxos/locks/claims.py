@@ -213,10 +213,10 @@ async def await_change(
         position = Changes(prefix, page.next_revision, page.next_skip)  # Continue after the changes of this page.
 
 
-async def read(engine: Engine, question: Get | Range, deadline: float) -> Found:
+async def read(engine: Engine, query: Get | Range, deadline: float) -> Found:
     """Read keys on the client's thread. The read is linearizable, because it decides who holds a lock."""
     seconds = round(deadline - engine.loop.now, 3)  # Rounded, because it appears in error messages.
-    body = await engine.reads.ask(KEY_VALUE, encode_query(question), "linearizable", node="", timeout=seconds)
+    body = await engine.reads.ask(KEY_VALUE, encode_query(query), "linearizable", node="", timeout=seconds)
     return expect(decode_answer(body), Found)
 
 

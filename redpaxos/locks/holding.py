@@ -121,7 +121,9 @@ class Holding(Event):
             raise RejectedError(f"{self.what} is not held")
         return guard_for(self.claim)
 
-    def acquire(self, wait: float, timeout: float, *, life: float | None = None, patience: float = 0.0) -> bool:
+    def acquire(
+        self, wait: float, timeout: float, *, claim_ttl: float | None = None, pickup_timeout: float = 0.0
+    ) -> bool:
         """Create a claim, and return whether it became first within `wait` seconds. Otherwise the claim is removed.
 
         `timeout` applies to each request. With `claim_ttl`, the claim lasts that many seconds from when it is first,
@@ -133,7 +135,7 @@ class Holding(Event):
         """
         thread = self._thread
         deadline = time.monotonic() + wait
-        patience = max(wait, patience)
+        pickup_timeout = max(wait, pickup_timeout)
         thread.check_waiting()
         # This variable is set only in calls that an asyncio task awaits.
         if YIELD_TO_LOOP.get() is not None:
@@ -142,7 +144,7 @@ class Holding(Event):
         try:
             while True:
                 handover: Reply[Item | None] = Reply()
-                thread.post(self._try, handover, wait, timeout, life, patience, reply=handover)
+                thread.post(self._start_attempt, handover, wait, timeout, claim_ttl, pickup_timeout, reply=handover)
                 claim = thread.result_of(handover)
                 if claim is None:
                     return False
@@ -153,7 +155,7 @@ class Holding(Event):
                 self.was_late = True
                 wait = max(0.0, deadline - time.monotonic())
                 # The last attempt is never revoked, or a persistently slow event loop would retry forever.
-                patience = wait or FOREVER_SECONDS
+                pickup_timeout = wait or FOREVER_SECONDS
         except BaseException:  # Including Ctrl-C and cancellation: an orphaned claim would block all others.
             self.give_up()
             raise
@@ -275,8 +277,8 @@ class Holding(Event):
 
     # ---- on the client's thread: waiting until the claim is first ----------------------------------------------------
 
-    def _try(
-        self, handover: Reply[Item | None], wait: float, timeout: float, life: float | None, patience: float
+    def _start_attempt(
+        self, handover: Reply[Item | None], wait: float, timeout: float, claim_ttl: float | None, pickup_timeout: float
     ) -> None:
         """Start one attempt of acquire(), and deliver its outcome to `handover`."""
         if self._has_ended:  # The acquisition was released before this attempt.
@@ -287,9 +289,9 @@ class Holding(Event):
         self._session = self._engine.sessions.use(self._ttl)
         self._session.ephemerals.add(handover)  # Keeps the session alive until this attempt's claim is removed.
         self._thread.locks.kept[self] = None  # Lets client shutdown and process exit find this claim.
-        loop.start(self._obtain(loop.now + wait, timeout, life, loop.now + patience), handover)
+        loop.start(self._obtain(loop.now + wait, timeout, claim_ttl, loop.now + pickup_timeout), handover)
 
-    async def _obtain(self, deadline: float, timeout: float, life: float | None, pick_up_by: float) -> Item | None:
+    async def _obtain(self, deadline: float, timeout: float, claim_ttl: float | None, pick_up_by: float) -> Item | None:
         """Create a claim, and return it once it is first. At the deadline, start removing it and return None."""
         loop = self._engine.loop
         line = self._line
@@ -306,31 +308,31 @@ class Holding(Event):
             if looks_first and await line.is_blocked(self._thread, end):
                 return None
             # Raises RejectedError, before any claim is made, if the cluster is too old to give a key a time to live.
-            if life:
+            if claim_ttl:
                 await self._engine.leaders.require_release(TTL_RELEASE, "a TTL", min(timeout, end - loop.now))
             while True:
                 try:
                     if line.search is None:
-                        first = await self._requests.queue_up(deadline, timeout, end)
+                        first = await self._requests.enqueue(deadline, timeout, end)
                     else:
                         self.found = await self._requests.search(line.search, end)
                         first = None if self.found is None else self.found.claim
                     if first is not None:
-                        claim = await self._prepare(first, life, min(end, loop.now + timeout))
+                        claim = await self._prepare(first, claim_ttl, min(end, loop.now + timeout))
                     break
                 except OutcomeUnknownError:
                     # The claim expired with its session or was deleted by an operator, so queue again.
                     if line.is_placed_once:  # A barrier, for example, could count a requeued caller twice.
                         raise
             if claim is not None and line.lookahead:  # Without a lookahead, no other caller waits for this claim.
-                self._limit_pick_up(pick_up_by, life)
+                self._limit_pick_up(pick_up_by, claim_ttl)
             return claim
         finally:
             if claim is None and not self._has_ended:  # The attempt failed, and may have left a waiting claim.
                 self._has_ended = True
                 self._remove_soon(self._removed, ROUND_TRIP_SECONDS)
 
-    async def _prepare(self, claim: Item, life: float | None, deadline: float) -> Item | None:
+    async def _prepare(self, claim: Item, claim_ttl: float | None, deadline: float) -> Item | None:
         """Prepare a claim that is first for its holder, and return it. Returns None if the line's opening fails."""
         loop = self._engine.loop
         execute = self._requests.execute
@@ -341,9 +343,9 @@ class Holding(Event):
             self.opened = expect(outcome, Branch)
             if not self.opened.succeeded:
                 return None
-        if life:
+        if claim_ttl:
             # Rewriting the claim with a TTL detaches it from the session, so that it outlives this process.
-            expiring = Expiring(Put(claim.key, claim.value), float(life))
+            expiring = Expiring(Put(claim.key, claim.value), float(claim_ttl))
             limit = Transaction((guard_for(claim),), then=(expiring,), otherwise=())
             written = expect(await execute(operation(limit), deadline), Branch)
             if not written.succeeded:
@@ -351,7 +353,7 @@ class Holding(Event):
             self._session.ephemerals.discard(self._handover)
             # If the caller never releases the claim, the client stops tracking it when its TTL expires.
             forget = partial(self._thread.locks.kept.pop, self, None)
-            self._timers += (loop.at(loop.now + life, forget),)
+            self._timers += (loop.at(loop.now + claim_ttl, forget),)
             return replace(claim, revision=written.revision, session=0)  # 0 means no session.
         if loop.now > self._session.heard_at(claim.session) + _FRESH_PART * self._ttl:
             # The response was delayed. Without a keep-alive, the claim might count as lost from the start.
@@ -359,18 +361,18 @@ class Holding(Event):
                 await execute(PendingOperation(), deadline)
         return claim
 
-    def _limit_pick_up(self, pick_up_by: float, life: float | None) -> None:
+    def _limit_pick_up(self, pick_up_by: float, claim_ttl: float | None) -> None:
         """Schedule the claim's revocation, unless the caller picks it up by this time and within `claim_ttl`."""
         loop = self._engine.loop
-        if life:
-            pick_up_by = min(pick_up_by, loop.now + life)
+        if claim_ttl:
+            pick_up_by = min(pick_up_by, loop.now + claim_ttl)
         # FOREVER_SECONDS was added to an earlier time, so compare with half of it.
         elif pick_up_by >= loop.now + FOREVER_SECONDS / 2:
             return  # The caller has no limit.
         due = max(pick_up_by, loop.now + _PROMPT_SECONDS)
-        self._timers += (loop.at(due, self._take_back),)
+        self._timers += (loop.at(due, self._revoke),)
 
-    def _take_back(self) -> None:
+    def _revoke(self) -> None:
         """Remove a claim that its caller has not picked up in time. The caller then makes a new attempt."""
         if self.take(self._handover):
             # This removal gets its own reply, because `_removed` is reserved for the final removal.

@@ -121,7 +121,7 @@ class Leader(Described):
         timeout = to_seconds(timeout)
         if self._client.is_forked:
             return True
-        if not self._tell_to_stop():
+        if not self._request_stop():
             seconds = self._withdraw_seconds()
             self._ended.wait(seconds if timeout is None else min(timeout, seconds))
             return True
@@ -167,7 +167,7 @@ class Leader(Described):
         finally:
             self._end()
 
-    def _tell_to_stop(self) -> bool:
+    def _request_stop(self) -> bool:
         """Signal the work to stop, or leave the queue, without waiting. Return whether work may still be running."""
         self._stopped.set()
         # The campaign sets `_term` before it looks at `_stopped`. So without a term, no work will start.
@@ -240,7 +240,7 @@ class Leader(Described):
 
     async def _stop_in_time(self, closer: threading.Thread) -> None:
         """Stop the campaign, and allow the work the same grace period as after a loss. Runs on the client's thread."""
-        is_working = self._tell_to_stop()
+        is_working = self._request_stop()
         if closer is self._thread:
             return  # The work itself is closing the client, and cannot finish until that is done.
         seconds = self._grace_seconds if is_working else min(self._grace_seconds, self._withdraw_seconds())

@@ -219,10 +219,10 @@ class Lock(ClaimQueue, Described):
         # A `wait` overrides the lock's `blocking=False`. A `blocking_timeout` alone does not, as in redis-py.
         if blocking is None:
             blocking = self._is_blocking or has_wait
-        waits_for_ever_by_default = not has_wait and seconds == FOREVER_SECONDS
+        waits_forever_by_default = not has_wait and seconds == FOREVER_SECONDS
         if not blocking:
             seconds = 0.0
-        elif waits_for_ever_by_default and timeout is not CLIENT_TIMEOUT:
+        elif waits_forever_by_default and timeout is not CLIENT_TIMEOUT:
             self._advise(to_seconds(timeout))
         begin_flow()  # Gives the caller's context a flow, which identifies the caller in later calls.
         timeout = self._store.seconds(timeout)
@@ -244,7 +244,7 @@ class Lock(ClaimQueue, Described):
                 advice = "release it first, or pass reentrant=True"
                 raise RejectedError(f"{self._what} is already held by this caller: {advice}")
             self._drop(mine)  # The caller has lost the lock, and queues again.
-        return self._acquire_anew(caller, seconds, timeout)
+        return self._acquire_new(caller, seconds, timeout)
 
     def holds(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> bool:
         """Return whether the lock is still held.
@@ -460,7 +460,7 @@ class Lock(ClaimQueue, Described):
 
     # ---- acquiring and releasing -------------------------------------------------------------------------------------
 
-    def _acquire_anew(self, caller: Caller, wait: float, timeout: float) -> bool:
+    def _acquire_new(self, caller: Caller, wait: float, timeout: float) -> bool:
         """Queue for the lock with a new Holding, and return whether the caller acquired it."""
         holding = Holding(self._store.session, self.line, self._what)
         flow = caller.flows[0]
@@ -565,7 +565,7 @@ class Lock(ClaimQueue, Described):
         A signal handler may have raised just after acquire() has succeeded.
         """
         self._fill_block(block)
-        block.note_end(None)  # Releases what the block holds.
+        block.finish(None)  # Releases what the block holds.
 
     def _advise(self, timeout: float) -> None:
         """Warn once per client that `timeout`, unlike in `threading`, does not limit the wait for the lock.

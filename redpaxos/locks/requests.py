@@ -34,7 +34,7 @@ class ClaimRequests:
         self._thread = session.thread
         self._engine = session.thread.engine
 
-    async def queue_up(self, deadline: float, timeout: float, end: float) -> Item | None:
+    async def enqueue(self, deadline: float, timeout: float, end: float) -> Item | None:
         """Join the queue, and return the claim once it is first, or None if the `deadline` passes.
 
         Each request may take `timeout` seconds, but must finish by `end`. Raises OutcomeUnknownError if the claim
@@ -94,26 +94,28 @@ class ClaimRequests:
             session.withdraw(making)  # Fails the operation immediately if no node can execute it.
             await loop.wait(making.reply)
         made, _error = making.reply.outcomes[0]
-        # A Branch is the result of queue_up(), and a Claimed that of search().
+        # A Branch is the result of enqueue(), and a Claimed that of search().
         if type(made) is Branch:
             key = appended_key(self._line.prefix, made.revision)
         elif type(made) is Claimed and made.keys:
             key = made.keys[0].claim.key
         else:
             return False  # The claim was never created, or expired with its session.
-        doubt: OutcomeUnknownError | None = None
+        unknown_outcome: OutcomeUnknownError | None = None
         while True:
             try:
                 deleted = await self.execute(operation(Delete(key)), math.inf)
             except OutcomeUnknownError as error:
-                doubt = error  # The session has expired. Delete again, because a claim with a TTL outlives it.
+                unknown_outcome = (
+                    error  # The session has expired. Delete again, because a claim with a TTL outlives it.
+                )
             except NotDoneError:
                 if self._thread.is_closed:
                     raise
                 await loop.sleep(loop.now + PAUSE_SECONDS)
             else:
-                if doubt is not None and not deleted.count:
-                    raise doubt  # Either the earlier Delete has removed the claim, or the claim was lost before.
+                if unknown_outcome is not None and not deleted.count:
+                    raise unknown_outcome  # Either the earlier Delete removed the claim, or it was already lost.
                 return bool(deleted.count)
 
     async def execute(self, pending: PendingOperation, deadline: float) -> Any:

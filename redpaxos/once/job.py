@@ -27,7 +27,7 @@ from redpaxos.client import Client
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.once.exact import UnstorableError
 from redpaxos.once.keys import Key
-from redpaxos.once.note import LockedNote, Note, now_ms
+from redpaxos.once.note import JobRecord, LockedRecord, now_ms
 from redpaxos.once.results import WHY_AT_QUOTA, ResultCodec
 from redpaxos.paxos.machines.kv.messages import LONGEST_TTL_SECONDS
 from redpaxos.paxos.machines.kv.quota import NO_ROOM
@@ -117,21 +117,21 @@ class Job:
         # Hosts with release 3 of redpaxos know the job by the key as it is printed, so the note is under both keys.
         # That release has no jobs with `keep=0`.
         keys = [key.text] if rules.keep == 0 else [key.text, key.as_printed]
-        self._note = LockedNote(client, keys, rules.ttl)
-        self._key = self._note.key
+        self._record = LockedRecord(client, keys, rules.ttl)
+        self._key = self._record.key
         self._rules = rules
         self._codec = codec
         self._message = message
-        self._start: Note | None = None  # The start record that this caller last tried to write.
+        self._start: JobRecord | None = None  # The start record that this caller last tried to write.
         self._working: _Working | None = None  # The value that this caller set in the context for its work.
-        self.done: Note | None = None  # The record of another caller that has done the job.
+        self.done: JobRecord | None = None  # The record of another caller that has done the job.
         self.has_started = False  # Whether this caller has begun the work.
         self.has_finished = False  # Whether its work has returned.
         self.was_replaced = False  # Whether another caller took the job over during the work.
 
     def run(self, work: Callable[[], T]) -> T:
         """Return the stored result, or do the work."""
-        with self._note:  # _begin() acquires the job's lock, and leaving the `with` releases it.
+        with self._record:  # _begin() acquires the job's lock, and leaving the `with` releases it.
             if (done := self._begin()) is not None:
                 return cast(T, self._result_in(done))
             try:
@@ -153,8 +153,8 @@ class Job:
         """Return the stored result, or await the work."""
         from redpaxos.asyncio.bridge import run_in_greenlet
 
-        self._note.may_block = False  # The end of the `with` runs on the event loop, and must not wait there.
-        with self._note:
+        self._record.may_block = False  # The end of the `with` runs on the event loop, and must not wait there.
+        with self._record:
             if (done := await run_in_greenlet(self._begin)) is not None:
                 return cast(T, self._result_in(done))
             try:
@@ -170,7 +170,7 @@ class Job:
     def _enter_work(self) -> None:
         """Put the job's fencing token into the context, where current_token() finds it."""
         self.has_started = True
-        self._working = _Working(self._note.token, os.getpid(), _working.get())
+        self._working = _Working(self._record.token, os.getpid(), _working.get())
         _working.set(self._working)
 
     def _leave_work(self, error: BaseException | None = None) -> bool:
@@ -186,25 +186,25 @@ class Job:
         _working.set(self._working.outer)
         return isinstance(error, Exception)
 
-    def _begin(self) -> Note | None:
+    def _begin(self) -> JobRecord | None:
         """Return the record if the job is done. Otherwise acquire the lock, record the start, and return None."""
-        note = self._note
-        note.read()
-        outdated = note.known if self._is_outdated(note.known) else None
+        record = self._record
+        record.read()
+        outdated = record.known if self._is_outdated(record.known) else None
         # Keep trying to start until the job has a valid result. A failed start updates `known`, so each iteration sees
         # what the last lock holder left.
-        while not _is_done(note.known) or note.known == outdated:
-            if not note.acquire(self._rules.wait):
+        while not _is_done(record.known) or record.known == outdated:
+            if not record.acquire(self._rules.wait):
                 raise NotDoneError(
-                    f"another caller is still running {self._key!r} after {self._rules.wait} s ({note.where})"
+                    f"another caller is still running {self._key!r} after {self._rules.wait} s ({record.where})"
                 )
             if self._try_to_start():
                 return None
-        note.release()
-        self.done = note.known
+        record.release()
+        self.done = record.known
         return self.done
 
-    def _is_outdated(self, first: Note | None) -> bool:
+    def _is_outdated(self, first: JobRecord | None) -> bool:
         """Return whether the record found on arrival belongs to an earlier run, whose result must not be reused.
 
         This applies only with `keep=0`. A redelivered Celery message does get the result of its own first delivery.
@@ -216,27 +216,27 @@ class Job:
 
     def _try_to_start(self) -> bool:
         """Record the start and return True, unless the record has changed since it was read or the lock is lost."""
-        known = self._note.known
+        known = self._record.known
         was_started = known is not None and known.state == "started"
         # The record may be this caller's own, from an attempt that got no response.
         has_died = was_started and known != self._start
         if has_died and self._rules.if_died == "raise":
             # The record was read before this caller had the lock, and the worker may have finished since.
-            if self._note.is_unchanged():
-                self._note.release()
+            if self._record.is_unchanged():
+                self._record.release()
                 # A job may have a second key for hosts with release 3, and the user has to delete both.
-                keys = " and ".join(["that key", *map(repr, self._note.keys[1:])])
+                keys = " and ".join(["that key", *map(repr, self._record.keys[1:])])
                 raise WorkerDiedError(
                     f"a worker started {self._key!r} and left no result: delete {keys} to run the job again",
                     request_id="",
                 )
             return False  # is_unchanged() has read the current record, which _begin() checks next.
         # The start timestamp also reserves quota for the finish timestamp.
-        self._start = Note("started", self._note.token, at_ms=now_ms())
+        self._start = JobRecord("started", self._record.token, at_ms=now_ms())
         # The record must outlive any work. With `keep` it still gets the maximum TTL, so that a cluster without TTL
         # support rejects the job before the work, rather than when the result is stored.
         ttl = None if self._rules.keep is None else LONGEST_TTL_SECONDS
-        is_started = self._note.replace(self._start, ttl)
+        is_started = self._record.replace(self._start, ttl)
         if is_started and has_died:
             _log.warning("a worker started %.200r and left no result: the job runs again", self._key)
         return is_started
@@ -244,59 +244,59 @@ class Job:
     def _finish(self, result: T) -> T:
         """Store the result, or the reason why it cannot be stored, and return the result."""
         self.has_finished = True
-        if self._note.is_forked:
+        if self._record.is_forked:
             return result  # The work has forked this process, and the parent stores the result.
         is_at_quota = False
-        done = Note("done", self._note.token, message=self._message, at_ms=now_ms())
-        for note in self._codec.notes_with(result, done):
-            if not note.has_result:  # The last record has only the reason why the result is not stored.
-                self._end_without_result(note, WHY_AT_QUOTA if is_at_quota else note.why_not_stored)
+        done = JobRecord("done", self._record.token, message=self._message, at_ms=now_ms())
+        for record in self._codec.records_with(result, done):
+            if not record.has_result:  # The last record has only the reason why the result is not stored.
+                self._end_without_result(record, WHY_AT_QUOTA if is_at_quota else record.why_not_stored)
                 break
             try:
-                self._end(note)
+                self._end(record)
                 break
             except RejectedError as error:  # The record is too large for the cluster, so try the next, shorter one.
                 is_at_quota = str(error).startswith(NO_ROOM)
         return result
 
-    def _end_without_result(self, note: Note, why: str) -> None:
+    def _end_without_result(self, record: JobRecord, why: str) -> None:
         """Record that the job is done, even at the cluster's quota. Otherwise the next caller would repeat it."""
         _log.error("%.200r is done, but other callers will not get its result: %s", self._key, why)
         try:
-            self._end(replace(note, why_not_stored=why))
+            self._end(replace(record, why_not_stored=why))
         except RejectedError:
             # This record is shorter than the start record that it replaces.
-            self._end(Note("done", note.token, at_ms=note.at_ms))
+            self._end(JobRecord("done", record.token, at_ms=record.at_ms))
 
     def _fail(self) -> None:
         """Delete the record, so that the next caller retries. An error here must not mask the work's exception."""
         with suppress(RedpaxosError):
             self._end(None)
 
-    def _end(self, last: Note | None) -> None:
+    def _end(self, last: JobRecord | None) -> None:
         """Replace this caller's start record with `last`, or delete it if `last` is None, and release the lock.
 
         Raises LockLostError if another caller replaced the record first.
         """
         # replace() sets `known` to `last` on success, and to the stored record otherwise. So the loop repeats only if
         # the lock was lost and the record is still this caller's.
-        while self._note.known == self._start:
+        while self._record.known == self._start:
             # If the lock was lost, the work still counts unless another caller has started since.
-            self._note.acquire_again()
-            self._note.replace(last, _HANDOVER_SECONDS if self._rules.keep == 0 else self._rules.keep)
-        self._note.release()
-        if self._note.known != last:
+            self._record.acquire_again()
+            self._record.replace(last, _HANDOVER_SECONDS if self._rules.keep == 0 else self._rules.keep)
+        self._record.release()
+        if self._record.known != last:
             self.was_replaced = True
             raise LockLostError(
                 f"the lock of {self._key!r} was lost, and another caller took the job over: this result is dropped"
             )
 
-    def _result_in(self, note: Note) -> Any:
+    def _result_in(self, record: JobRecord) -> Any:
         try:
-            return self._codec.result_in(note)
+            return self._codec.result_in(record)
         except UnstorableError as error:
             raise ResultNotStoredError(f"{self._key!r} is done, but {error}") from None
 
 
-def _is_done(note: Note | None) -> bool:
-    return note is not None and note.state == "done"
+def _is_done(record: JobRecord | None) -> bool:
+    return record is not None and record.state == "done"

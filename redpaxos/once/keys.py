@@ -24,7 +24,7 @@ _NUMBER = re.compile(r"0x[0-9a-fA-F]{9,16}|[1-9][0-9]{10,19}")
 _MOST_DIGITS = 100
 """A decimal with a larger exponent is not normalized, because expanding it could exhaust memory."""
 _ADDRESS = "a memory address"
-_VAGUE = {
+_AMBIGUOUS = {
     _ADDRESS: re.compile(r" at 0x[0-9a-f]+>"),
     "a model that is not saved": re.compile(r" object \(None\)"),  # As Django prints it.
     # As NumPy, pandas and Django print a long collection.
@@ -199,7 +199,7 @@ def _flaw_in(text: str, parts: list[Any]) -> str:
     numbers = {int(number, 0) for number in _NUMBER.findall(text)}  # With base 0, the prefix 0x means hexadecimal.
     if not numbers.isdisjoint(map(id, parts)):  # An object's id() is its memory address.
         return _ADDRESS
-    for flaw, pattern in _VAGUE.items():
+    for flaw, pattern in _AMBIGUOUS.items():
         for found in set(pattern.findall(text)):
             if not _was_passed_as_text(found, parts):
                 return flaw

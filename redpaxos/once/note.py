@@ -27,7 +27,7 @@ from redpaxos.locks.claims import NAME_LENGTH, ClaimQueue
 from redpaxos.locks.holding import Holding
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, can_wait
 
-NOTE_PREFIX = "once/"
+RECORD_PREFIX = "once/"
 
 # Release 3 put NaN into the record of a Celery task, which is then not valid JSON.
 _WITH_ANY_RESULT = re.compile(rb'\{"state":"done","token":(\d+),"result":(.+)\}')
@@ -35,7 +35,7 @@ _LARGEST_COPY_BYTES = 500_000
 """Two larger records do not fit in one transaction, so the second key then says only that the job is done."""
 
 
-class Note(msgspec.Struct, frozen=True, omit_defaults=True):
+class JobRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """The stored record of a job."""
 
     state: Literal["started", "done"]
@@ -57,9 +57,9 @@ def now_ms() -> int:
     return int(time.time() * 1000)
 
 
-def key_of_note(key: str) -> str:
+def key_of_record(key: str) -> str:
     """Return the key in the cluster for a job's key, which may have any length and any characters."""
-    whole = f"{NOTE_PREFIX}{key}"
+    whole = f"{RECORD_PREFIX}{key}"
     printable = whole.encode(errors="replace").decode()
     if printable == whole and len(_name_of_lock(whole)) <= NAME_LENGTH:
         return whole
@@ -71,17 +71,17 @@ def _name_of_lock(key: str) -> str:
     return key.replace("/#", "/%23")  # Lock names cannot contain "/#". A collision only makes jobs wait for each other.
 
 
-class LockedNote:
+class LockedRecord:
     """One caller's handle on a job's record and lock. Leaving a `with` always releases the lock."""
 
     def __init__(self, client: Client, keys: Iterable[str], ttl: float) -> None:
         """`keys` contains the job's key, followed by its release 3 key if that differs."""
-        self.keys = list(dict.fromkeys(map(key_of_note, keys)))
+        self.keys = list(dict.fromkeys(map(key_of_record, keys)))
         self.key = self.keys[0]
         self._store = client._store(ttl)  # noqa: SLF001 - a part of the client.
         # The latest acquisition of each key's lock. It may be released, or not yet started.
         self._holdings = {key: self._new_holding(key) for key in self.keys}
-        self.known: Note | None = None  # The record as this caller last read or wrote it.
+        self.known: JobRecord | None = None  # The record as this caller last read or wrote it.
         self._values = dict.fromkeys(self.keys, b"")  # That record's bytes under each key; empty if absent.
         self._client = client
         self.may_block = True  # False in an asyncio task, whose thread must not block when the `with` exits.
@@ -119,19 +119,19 @@ class LockedNote:
         """Return whether the lock is held and the stored record equals `known`. Updates `known` if it differs."""
         return self._if_unchanged([])
 
-    def replace(self, note: Note | None, ttl: float | None = None) -> bool:
+    def replace(self, record: JobRecord | None, ttl: float | None = None) -> bool:
         """Write or delete the record, and return True, if the lock is held and the stored record equals `known`.
 
         Otherwise update `known`, or detect that the lock is lost. This blocks while the cluster is unreachable.
         """
-        values = dict.fromkeys(self.keys, msgspec.json.encode(note) if note else b"")
-        if note and len(values[self.key]) > _LARGEST_COPY_BYTES:
+        values = dict.fromkeys(self.keys, msgspec.json.encode(record) if record else b"")
+        if record and len(values[self.key]) > _LARGEST_COPY_BYTES:
             why = "only release 4 and later can read it"
-            short = msgspec.json.encode(Note("done", note.token, why_not_stored=why, at_ms=note.at_ms))
+            short = msgspec.json.encode(JobRecord("done", record.token, why_not_stored=why, at_ms=record.at_ms))
             values |= dict.fromkeys(self.keys[1:], short)
         if not self._if_unchanged([_write_of(key, value, ttl) for key, value in values.items()]):
             return False
-        self.known = note
+        self.known = record
         self._values = values
         return True
 
@@ -212,8 +212,10 @@ class LockedNote:
 
     def _learn_from(self, items: list[Item | None]) -> None:
         """Set `known` from the keys' values. If they differ, prefer a finished job, and then the later start."""
-        notes = [decode_note(item) for item in items if item]
-        self.known = max(notes, key=lambda note: (note.state == "done", note.has_result, note.token), default=None)
+        records = [decode_record(item) for item in items if item]
+        self.known = max(
+            records, key=lambda record: (record.state == "done", record.has_result, record.token), default=None
+        )
         self._values = {key: item.value if item else b"" for key, item in zip(self.keys, items, strict=True)}
 
 
@@ -225,11 +227,11 @@ def _write_of(key: str, value: bytes, ttl: float | None) -> Operation:
     return put if ttl is None else Expiring(put, ttl)
 
 
-def decode_note(item: Item) -> Note:
+def decode_record(item: Item) -> JobRecord:
     """Decode the record in a key. Raises RejectedError if another program wrote the value."""
     with suppress(msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return msgspec.json.decode(item.value, type=Note)
+        return msgspec.json.decode(item.value, type=JobRecord)
     if done := _WITH_ANY_RESULT.fullmatch(item.value):  # A release 3 record that is not valid JSON.
-        return Note("done", int(done[1]), msgspec.Raw(done[2]))
+        return JobRecord("done", int(done[1]), msgspec.Raw(done[2]))
     found = reprlib.repr(item.value)
     raise RejectedError(f"the key {item.key!r} has a value that `once` did not write, {found}: choose another key")

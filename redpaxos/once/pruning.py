@@ -14,7 +14,7 @@ from redpaxos.client.shared import Cluster, checked_cluster
 from redpaxos.errors import RejectedError
 from redpaxos.kv import Branch, Condition, Delete, Item, KeyValueStore, Subject, Transaction
 from redpaxos.once.decorator import client_for_jobs
-from redpaxos.once.note import NOTE_PREFIX, decode_note, now_ms
+from redpaxos.once.note import RECORD_PREFIX, decode_record, now_ms
 from redpaxos.paxos.machines.kv.items import counted_bytes
 from redpaxos.paxos.machines.kv.messages import OPERATION_COUNT
 from redpaxos.rpc.arguments import check_type
@@ -78,7 +78,7 @@ def prune(
     counts: Counter[_Kind] = Counter()
     pruned_count = 0
     pruned_bytes = 0
-    for page in _pages(store, NOTE_PREFIX + checked_key(prefix), timeout_seconds):
+    for page in _pages(store, RECORD_PREFIX + checked_key(prefix), timeout_seconds):
         kinds = [_kind_of(item, cutoff_ms, is_undated_old=undated) for item in page]
         counts.update(kinds)
         old = [item for item, kind in zip(page, kinds, strict=True) if kind == "old"]
@@ -98,14 +98,14 @@ def _pages(store: KeyValueStore, prefix: str, timeout: float) -> Iterator[tuple[
 
 def _kind_of(item: Item, cutoff_ms: float, *, is_undated_old: bool) -> _Kind:
     try:
-        note = decode_note(item)
+        record = decode_record(item)
     except RejectedError:
         return "other"  # A job's lock, or a key of another program.
-    if note.state != "done":
+    if record.state != "done":
         return "unfinished"
-    if not note.at_ms:
+    if not record.at_ms:
         return "old" if is_undated_old else "undated"
-    return "old" if note.at_ms <= cutoff_ms else "recent"
+    return "old" if record.at_ms <= cutoff_ms else "recent"
 
 
 def _delete_unchanged(store: KeyValueStore, items: list[Item], batch_count: int, timeout: float) -> list[Item]:

@@ -20,7 +20,7 @@ from msgspec.structs import astuple, replace
 
 from redpaxos.errors import RejectedError
 from redpaxos.once.exact import COLLECTIONS, ExactJson, UnstorableError, drop_cache, is_model
-from redpaxos.once.note import Note
+from redpaxos.once.note import JobRecord
 from redpaxos.support.signatures import annotations_of
 
 WHY_AT_QUOTA = "the cluster has reached its quota"
@@ -48,7 +48,7 @@ class ResultCodec:
         self._exact = exact
         self._may_change = may_change
 
-    def notes_with(self, result: object, done: Note) -> Iterator[Note]:
+    def records_with(self, result: object, done: JobRecord) -> Iterator[JobRecord]:
         """Yield the record `done` with the result, and then shorter fallbacks in case the cluster rejects its size.
 
         The last record has no result, only the reason why.
@@ -67,16 +67,16 @@ class ResultCodec:
         # Unless there is another reason, the cluster rejected all the records above as too large.
         yield replace(done, why_not_stored=why_not[:200] or "it is larger than 1 MiB")
 
-    def result_in(self, note: Note) -> Any:
+    def result_in(self, record: JobRecord) -> Any:
         """Return the result of a job that is done. Raises UnstorableError if it is missing or cannot be decoded."""
-        if not note.has_result:
-            why_not = note.why_not_stored or WHY_AT_QUOTA
+        if not record.has_result:
+            why_not = record.why_not_stored or WHY_AT_QUOTA
             if _PRINTED_EXCEPTION.match(why_not):
                 why_not = f"{_NO_JSON}, or it is too large"
             raise UnstorableError(f"its result could not be stored: {why_not}")
         with suppress(Exception):  # A user's validator may raise anything.
-            return self._exact.decode(note.exact) if note.exact else self._decode(bytes(note.result))
-        found = reprlib.repr(note.exact or bytes(note.result).decode(errors="replace"))
+            return self._exact.decode(record.exact) if record.exact else self._decode(bytes(record.result))
+        found = reprlib.repr(record.exact or bytes(record.result).decode(errors="replace"))
         raise UnstorableError(f"its result was stored as another type, found {found}")
 
     def _plain(self, result: object) -> tuple[bytes, bool]:

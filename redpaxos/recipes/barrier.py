@@ -59,9 +59,9 @@ class Barrier(Described):
         line = Line(self._places, b"%d" % self.parties, lookahead=0, is_placed_once=True)
         place = Holding(self._store.session, line, f"the place in {self.name!r}")
         try:
-            place.acquire(wait=0.0, timeout=deadline.answer_seconds())  # Writes the key without waiting for others.
+            place.acquire(wait=0.0, timeout=deadline.request_timeout())  # Writes the key without waiting for others.
             has_passed = self._has_passed(place, deadline)
-            self._tidy_up(place)
+            self._clean_up(place)
         except (NotDoneError, OutcomeUnknownError, RejectedError) as error:
             # The quota may reject the place, or later the gate. Others can count this caller only if it had a place.
             if isinstance(error, RejectedError) and not place.token:
@@ -96,8 +96,8 @@ class Barrier(Described):
         Returns True if the caller has passed, False if it has left, and None if the keys have to be read again.
         """
         # The gate is read first: a place that is still there afterwards was there when the gate was moved.
-        found = self._store.ls(self._gate, timeout=deadline.answer_seconds())
-        items = list(self._store.items(self._places, timeout=deadline.answer_seconds()))
+        found = self._store.ls(self._gate, timeout=deadline.request_timeout())
+        items = list(self._store.items(self._places, timeout=deadline.request_timeout()))
         # A missing gate means that no place has passed.
         gate = found.items[0] if found.items else Item(self._gate, b"0", revision=0, created=0, version=0)
         passed = int(gate.value)  # The revision of the last place that has passed. A place's token is its revision.
@@ -122,9 +122,9 @@ class Barrier(Described):
         """Set the gate to `passed`, execute `more`, and return True, unless the gate changed after it was read."""
         unchanged = Condition(gate.key, Subject.REVISION, "=", gate.revision)
         writes = [Put(gate.key, b"%d" % passed), *more]
-        return self._store.txn([unchanged], writes, timeout=deadline.answer_seconds()).succeeded
+        return self._store.txn([unchanged], writes, timeout=deadline.request_timeout()).succeeded
 
-    def _tidy_up(self, place: Holding) -> None:
+    def _clean_up(self, place: Holding) -> None:
         """Remove the place, and the gate too if no other place is left.
 
         If that fails, the barrier's next callers remove the gate.

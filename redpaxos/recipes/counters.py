@@ -57,7 +57,7 @@ class Counter(Described):
         # The store supports Add since CLAIM_RELEASE, and only for amounts of a limited size.
         can_store_add = self._store.release >= CLAIM_RELEASE and abs(amount) < AMOUNT_LIMIT
         if can_store_add:
-            added = self._store.call(Add(self._key, int(amount)), _answer_seconds(seconds, deadline))
+            added = self._store.call(Add(self._key, int(amount)), _request_timeout(seconds, deadline))
             if isinstance(added, Found):  # Otherwise the store cannot read the number in the key.
                 return _number(added.items[0])
         return self._add_by_comparing(amount, seconds, deadline)
@@ -71,10 +71,12 @@ class Counter(Described):
         pause_seconds = 0.0
         while True:
             began = time.monotonic()
-            before = self._store.get(self._key, timeout=_answer_seconds(seconds, deadline))
+            before = self._store.get(self._key, timeout=_request_timeout(seconds, deadline))
             value = _number(before) + amount
             revision = before.revision if before else 0  # 0 demands that the key is still missing.
-            swap = self._store.cas(self._key, str(value), revision=revision, timeout=_answer_seconds(seconds, deadline))
+            swap = self._store.cas(
+                self._key, str(value), revision=revision, timeout=_request_timeout(seconds, deadline)
+            )
             if swap.succeeded:
                 return value
             if time.monotonic() >= deadline:
@@ -116,7 +118,7 @@ class Ids(Described):
         return expect(counted.results[1], Found).items[0].version
 
 
-def _answer_seconds(seconds: float, deadline: float) -> float:
+def _request_timeout(seconds: float, deadline: float) -> float:
     """Return the timeout for one request: slightly past the deadline, but at most the call's own `seconds`.
 
     A write that timed out exactly at the deadline would often have an unknown outcome.

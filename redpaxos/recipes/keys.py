@@ -59,7 +59,7 @@ class Deadline:
         """Return how many seconds are left."""
         return max(0.0, self._end - time.monotonic())
 
-    def answer_seconds(self) -> float:
+    def request_timeout(self) -> float:
         """Return the timeout for the next request: the client's timeout, but at most a round trip past the deadline."""
         limit = self._store.seconds(CLIENT_TIMEOUT)
         if self._seconds == 0:
@@ -68,7 +68,7 @@ class Deadline:
 
     def is_overdue(self) -> bool:
         """Return whether the grace period for responses after the deadline has also expired."""
-        return time.monotonic() >= self._end + self.answer_seconds()
+        return time.monotonic() >= self._end + self.request_timeout()
 
     def await_change(self, prefix: str, revision: int) -> None:
         """Wait until a key with this prefix has changed after `revision`, or until the deadline.
@@ -86,7 +86,7 @@ class Deadline:
         """
         thread = self._store.session.thread
         engine = thread.engine
-        seconds = self.answer_seconds()
+        seconds = self.request_timeout()
 
         async def finish() -> None:
             if not await thread.locks.finish_removals(prefix, engine.loop.now + seconds):
@@ -100,7 +100,7 @@ class Deadline:
         query = encode_query(free)
         no_chosen_node = ""
         body = thread.run(
-            thread.engine.reads.ask, KEY_VALUE, query, "linearizable", no_chosen_node, self.answer_seconds()
+            thread.engine.reads.ask, KEY_VALUE, query, "linearizable", no_chosen_node, self.request_timeout()
         )
         return bool(expect(decode_answer(body), Found).items)
 

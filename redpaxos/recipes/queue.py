@@ -238,10 +238,10 @@ class Queue(Described):
             # The client revokes a claim that the worker does not pick up within `pickup_timeout`, as with a blocked
             # event loop. Such a worker's last attempt has no limit, or it would never get an item.
             is_last_try = was_late and not deadline.left()
-            patience = FOREVER_SECONDS if is_last_try else deadline.left()
+            pickup_timeout = FOREVER_SECONDS if is_last_try else deadline.left()
             holding = Holding(self._store.session, line, f"an item of queue {self.name!r}")
             try:
-                if holding.acquire(wait=0.0, timeout=deadline.answer_seconds(), patience=patience):
+                if holding.acquire(wait=0.0, timeout=deadline.request_timeout(), pickup_timeout=pickup_timeout):
                     return self._item_of(holding)
             except BaseException:  # Including Ctrl-C: an item that no worker received must become free again.
                 holding.give_up()
@@ -288,7 +288,7 @@ class Queue(Described):
     def _race_lines(self, deadline: Deadline) -> Iterator[Line]:
         """Until the deadline, repeatedly read the entries and yield a Line that claims the first free item."""
         while True:
-            page = self._store.ls(self._order, limit=_PAGE_COUNT, timeout=deadline.answer_seconds())
+            page = self._store.ls(self._order, limit=_PAGE_COUNT, timeout=deadline.request_timeout())
             # The upgrade to release 4 may have been finalized meanwhile, or the client has only now learned of it.
             if self._store.release >= CLAIM_RELEASE:
                 yield from self._search_lines(deadline)
@@ -326,7 +326,7 @@ class Queue(Described):
         """Yield the entries and claims of this page, and read further pages as they are needed."""
         yield from page.items
         while page.more:
-            page = self._store.ls(self._order, after=page.items[-1].key, timeout=deadline.answer_seconds())
+            page = self._store.ls(self._order, after=page.items[-1].key, timeout=deadline.request_timeout())
             yield from page.items
 
 

@@ -76,17 +76,17 @@ class Acquisition:
         self.client = client
         self.login = login
 
-    def acquire(self, wait: float, life: float | None) -> bool:
+    def acquire(self, wait: float, claim_ttl: float | None) -> bool:
         """Wait for the lock, and hold it for `claim_ttl` seconds, or as long as the session lasts if that is None."""
         line = Line(self.queue.line.prefix, self.token)
         holding = Holding(self._store.session, line, f"lock {self.queue.name!r}")
         self.holding = holding
-        if not holding.acquire(wait, self._store.seconds(CLIENT_TIMEOUT), life=life):
+        if not holding.acquire(wait, self._store.seconds(CLIENT_TIMEOUT), claim_ttl=claim_ttl):
             return False
         self.began_at = time.monotonic()
         self.claim = holding.claim
-        if life:
-            self._ends_at = self.began_at + life
+        if claim_ttl:
+            self._ends_at = self.began_at + claim_ttl
             self._timed_revision = self.claim.revision if self.claim else _NO_REVISION
         else:
             # Another process may release the lock by its token. This client must then stop keeping the claim alive.
@@ -156,7 +156,7 @@ class Acquisition:
         revision = self._timed_revision
         while seconds_left + seconds > 0:
             is_unchanged = Condition(claim.key, Subject.REVISION, "=", revision)
-            branch = self._write_life(claim, seconds_left + seconds, is_unchanged, GetTtl(claim.key))
+            branch = self._write_ttl(claim, seconds_left + seconds, is_unchanged, GetTtl(claim.key))
             if branch.succeeded:
                 return True
             # The lock has expired, or another object has changed its TTL.
@@ -167,21 +167,21 @@ class Acquisition:
             revision = found.items[0].revision
         return self.is_owned()
 
-    def renew(self, life: float) -> bool:
+    def renew(self, claim_ttl: float) -> bool:
         """Reset the lock's TTL to `claim_ttl` seconds. Returns False if this acquisition does not hold the lock.
 
         With a `claim_ttl` of 0 or less, the lock keeps its current TTL.
         """
-        if life <= 0:
+        if claim_ttl <= 0:
             return self.is_owned()
         claim = self.claim or self._find()
-        return claim is not None and self._write_life(claim, life, guard_for(claim)).succeeded
+        return claim is not None and self._write_ttl(claim, claim_ttl, guard_for(claim)).succeeded
 
-    def _write_life(self, claim: Item, life: float, condition: Condition, *otherwise: GetTtl) -> Branch:
+    def _write_ttl(self, claim: Item, claim_ttl: float, condition: Condition, *otherwise: GetTtl) -> Branch:
         """Set the claim's TTL if the condition holds, and record the expiry time."""
         # Counted from before the request, so that this process never expects more time than the cluster gives.
-        ends_at = time.monotonic() + life
-        branch = self._store.txn([condition], [Expiring(Put(claim.key, claim.value), float(life))], otherwise)
+        ends_at = time.monotonic() + claim_ttl
+        branch = self._store.txn([condition], [Expiring(Put(claim.key, claim.value), float(claim_ttl))], otherwise)
         if branch.succeeded:
             if self.claim is not None:
                 self.claim = replace(claim, session=0)  # The TTL has replaced the session.

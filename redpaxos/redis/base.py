@@ -253,7 +253,7 @@ class OnCluster(Described):
         The lock may be held anyway, because a signal handler may have raised just after acquire().
         """
         self._fill_block(block, before)
-        block.note_end(None)  # Releases what the block holds.
+        block.finish(None)  # Releases what the block holds.
 
     def _empty_block(self, block: Block | None, held: Acquisition | None) -> None:
         """Detach the acquisition from its `with` after release() has returned, so that the `with` does not release it.

@@ -88,7 +88,7 @@ class Local:
         if own is not None:
             return own
         # If several acquisitions are open, a caller without one may be acting for an earlier one, with a lower token.
-        return None if self._rivals() else self._latest
+        return None if self._earlier_open() else self._latest
 
     def to_act_on(self) -> Acquisition | None:
         """Return the open acquisition that the caller may extend or release: its own, or else perhaps the latest."""
@@ -104,11 +104,11 @@ class Local:
             was_done_before = own.forgotten_at < latest.began_at
             # An acquisition that a `with` will release is never handed over.
             return latest if was_done_before and not latest.is_in_block else None
-        rivals = self._rivals()
-        if not rivals:
+        earlier_open = self._earlier_open()
+        if not earlier_open:
             return latest
         # Several acquisitions are open, and this caller may be acting for the `with` of any of them.
-        return None if any(each.is_in_block for each in (latest, *rivals)) else latest
+        return None if any(each.is_in_block for each in (latest, *earlier_open)) else latest
 
     def with_token(self, token: Any) -> Acquisition:
         """Return the open acquisition that has this token, or a new one for a token that was acquired elsewhere."""
@@ -128,7 +128,7 @@ class Local:
         is_its_own = own is not None and own.runner == ref(runner)
         return own if is_its_own else None
 
-    def _rivals(self) -> list[Acquisition]:
+    def _earlier_open(self) -> list[Acquisition]:
         """Return the acquisitions before the latest that their callers have not released."""
         # Copy the references atomically, because other threads may acquire concurrently.
         known = [reference() for reference in self._known.keyrefs()]

@@ -55,7 +55,7 @@ class EventDecoder:
         self._operation = operation
         self._duplicates = DuplicateFilter()
         # Unpublished responses of a node's own acceptor, by group, ballot and slot. The slot of a promise is None.
-        self._unheard: dict[tuple[str, Ballot, int | None], ProtocolEvent] = {}
+        self._unpublished: dict[tuple[str, Ballot, int | None], ProtocolEvent] = {}
         # The highest promise seen, by group and acceptor.
         self._promised: dict[tuple[str, str], Ballot] = {}
 
@@ -64,7 +64,7 @@ class EventDecoder:
         self.missing = None
         envelope = self._reader.read(frame, channel)
         if isinstance(envelope, Repeat):
-            self._note_unread(channel, AskOriginal(envelope.digest))
+            self._record_unread(channel, AskOriginal(envelope.digest))
         if not isinstance(envelope, Envelope):
             return []
         target = _target(channel, envelope.source)
@@ -78,7 +78,7 @@ class EventDecoder:
         # A node has an acceptor if its acceptor sent the frame, or was given the same messages locally.
         has_acceptor = envelope.store == "acceptor" or _is_handed_over(target)
         # The sender of any other frame is a proposer or a learner, and both learn.
-        self._note_node(envelope.source, ACCEPTORS if has_acceptor else LEARNERS)
+        self._record_node(envelope.source, ACCEPTORS if has_acceptor else LEARNERS)
         events: list[ProtocolEvent] = []
         for group_message in envelope.messages:
             # What follows a slash in the target only picks one actor or channel of the receiver.
@@ -88,20 +88,20 @@ class EventDecoder:
                 events.append(event)
         return events
 
-    def _note_unread(self, channel: str, question: AskOriginal) -> None:
+    def _record_unread(self, channel: str, request: AskOriginal) -> None:
         """Record what the channel reveals about a repeat whose original was sent before the listener started."""
         source = Channels.sender(channel)
         target = _target(channel, source)
-        self.missing = (source, question)
+        self.missing = (source, request)
         if self._cluster_id:
             return  # Only the original shows whether the sender belongs to this cluster.
         # A leader sends heartbeats to everyone, and an acceptor echoes them to that leader's proposer.
         if target == EVERYONE:
-            self._note_node(source, LEARNERS)
+            self._record_node(source, LEARNERS)
         elif target.endswith(LEARNER_SUFFIX):
-            self._note_node(source, ACCEPTORS)
+            self._record_node(source, ACCEPTORS)
 
-    def _note_node(self, node: str, audience: str) -> None:
+    def _record_node(self, node: str, audience: str) -> None:
         """Count a node as part of this audience and of everyone, unless too many nodes are known."""
         if len(self.audiences[EVERYONE]) < _NODE_COUNT:
             self.audiences[audience].add(node)
@@ -138,23 +138,23 @@ class EventDecoder:
         """Yield the local acceptor's responses that this event implies, and remember those that it requests."""
         match event.kind:
             case "promise" | "accepted" | "refused":
-                yield from self._note_answer(event)
+                yield from self._record_response(event)
             case "prepare":
                 # Since this release, the promise of the node's own acceptor is not published.
                 if event.target == ACCEPTORS and envelope.release >= HAND_OVER_RELEASE:
-                    promise = _own_answer(event, "promise")
-                    _remember(self._unheard, (event.group, event.ballot, None), promise)
+                    promise = _local_response(event, "promise")
+                    _remember(self._unpublished, (event.group, event.ballot, None), promise)
             case "accept" | "heartbeat":
                 # The sender leads with this ballot, which implies a promise from its own acceptor.
-                yield from self._take_unheard(event, slot=None)
+                yield from self._take_unpublished(event, slot=None)
                 if _is_handed_over(target):
-                    vote = replace(_own_answer(event, "accepted"), last_slot=event.slot)
-                    _remember(self._unheard, (event.group, event.ballot, event.slot), vote)
+                    vote = replace(_local_response(event, "accepted"), last_slot=event.slot)
+                    _remember(self._unpublished, (event.group, event.ballot, event.slot), vote)
             case "chosen":
                 # If the other nodes were a quorum by themselves, the sender's own vote is likely, but not certain.
-                yield from self._take_unheard(event, event.slot)
+                yield from self._take_unpublished(event, event.slot)
 
-    def _note_answer(self, event: ProtocolEvent) -> Iterator[ProtocolEvent]:
+    def _record_response(self, event: ProtocolEvent) -> Iterator[ProtocolEvent]:
         """Record an acceptor's published response, and yield the unpublished votes for its own node that it reports."""
         node = event.source
         group = event.group
@@ -165,27 +165,27 @@ class EventDecoder:
             # A vote for another node's proposal went through the transport, and need not be inferred.
             if vote.ballot.node != node:
                 continue
-            own_vote = self._unheard.pop((group, vote.ballot, vote.slot), None)
+            own_vote = self._unpublished.pop((group, vote.ballot, vote.slot), None)
             if own_vote is not None:
                 yield replace(own_vote, time=event.time)
         if node == event.ballot.node:
             # The acceptor has answered its own node through the transport, so its promise need not be inferred.
-            self._unheard.pop((group, event.ballot, None), None)
+            self._unpublished.pop((group, event.ballot, None), None)
 
-    def _take_unheard(self, event: ProtocolEvent, slot: int | None) -> Iterator[ProtocolEvent]:
+    def _take_unpublished(self, event: ProtocolEvent, slot: int | None) -> Iterator[ProtocolEvent]:
         """Yield the unpublished vote of the sender's own acceptor in this slot, or its promise if `slot` is None.
 
         Yield nothing if the sender has no acceptor, or if its acceptor promised a higher ballot and so may have
         refused.
         """
-        answer = self._unheard.pop((event.group, event.ballot, slot), None)
+        answer = self._unpublished.pop((event.group, event.ballot, slot), None)
         if answer is None or event.source not in self.audiences[ACCEPTORS]:
             return
         if self._promised.get((event.group, event.source), ZERO) <= event.ballot:
             yield replace(answer, time=event.time)
 
 
-def _own_answer(event: ProtocolEvent, kind: EventKind) -> ProtocolEvent:
+def _local_response(event: ProtocolEvent, kind: EventKind) -> ProtocolEvent:
     """Return the response that the sender's own acceptor would give to this prepare or accept."""
     node = event.source
     return ProtocolEvent(event.time, kind, node, node, event.group, event.ballot, event.slot, inferred=True)

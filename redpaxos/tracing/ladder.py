@@ -93,12 +93,12 @@ def draw(actors: Sequence[str], rows: Sequence[Row], *, is_compact: bool = False
 
     The actors are evenly spaced. With `is_compact`, each gap is only as wide as its own labels need.
     """
-    ladder = _Ladder(actors, rows, is_compact=is_compact)
-    lines = [ladder.header(), ladder.rails(), *(ladder.line(row) for row in rows), ladder.rails()]
+    diagram = _Diagram(actors, rows, is_compact=is_compact)
+    lines = [diagram.header(), diagram.rails(), *(diagram.line(row) for row in rows), diagram.rails()]
     return "".join(f"{line.rstrip()}\n" for line in lines)
 
 
-class _Ladder:
+class _Diagram:
     """Lays out the vertical lines far enough apart for every label to fit."""
 
     def __init__(self, actors: Sequence[str], rows: Sequence[Row], *, is_compact: bool) -> None:

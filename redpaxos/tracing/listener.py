@@ -56,13 +56,13 @@ class Listener:
     def take(self, timeout: float) -> list[ProtocolEvent] | None:
         """Return the possibly empty list of events in the next frame, or None on timeout."""
         try:
-            heard_at, channel, frame = self._frames.get(timeout=timeout)
+            received_at, channel, frame = self._frames.get(timeout=timeout)
         except queue.Empty:
             return None
         with self._lock:
             self._waiting_bytes -= _size(channel, frame)
         try:
-            events = self.decoder.decode(heard_at, channel, frame)
+            events = self.decoder.decode(received_at, channel, frame)
         except MalformedError as error:
             self.refusals.setdefault(error.kind, str(error))
             return []
@@ -74,10 +74,10 @@ class Listener:
         """Request the original of the last frame, if that frame was a repeat that the decoder could not read."""
         if not self._asks or self.decoder.missing is None:
             return
-        node, question = self.decoder.missing
+        node, request = self.decoder.missing
         channel = self._channels.outgoing(node, _NAME)
         with suppress(TransportError):  # The next repeat makes the listener ask again.
-            self._transport.publish(channel, self.decoder.codec.encode_short(question, channel))
+            self._transport.publish(channel, self.decoder.codec.encode_short(request, channel))
 
     def _follow_new_nodes(self) -> None:
         """Subscribe to the channels of each newly seen node, unless a pattern covers them."""

@@ -28,7 +28,7 @@ from tests.integration.cluster import eventually
 from tests.jobs.shop.ledger import Ledger
 from tests.processes import family_of
 
-PATIENCE_SECONDS = 120
+TIMEOUT_SECONDS = 120
 FAULTS = ("deploy", "end", "kill", "freeze")
 
 
@@ -87,7 +87,7 @@ class Fleet:
         return [fault for _ in range(count) for fault in self.chance.sample(FAULTS, len(FAULTS))][:count]
 
     @contextmanager
-    def trouble(self, fault, host, *, awaits_ready=True):
+    def inject(self, fault, host, *, awaits_ready=True):
         """Take a host down during the block. A frozen host then resumes, and any other is replaced.
 
         In a deployment the replacement is up before the host is terminated.
@@ -113,7 +113,7 @@ class Fleet:
 
     def until(self, is_reached):
         """Wait until the function returns something true."""
-        eventually(lambda: bool(is_reached()), PATIENCE_SECONDS)
+        eventually(lambda: bool(is_reached()), TIMEOUT_SECONDS)
 
     def await_entries(self, kind, count=1, **facts):
         """Return the entries of this kind with these fields, as soon as there are `count`."""
@@ -141,4 +141,4 @@ class Fleet:
             host.process.wait()
 
     def _await_end(self, host):
-        self.ledger.record("gone", host=host.number, exit_code=host.process.wait(PATIENCE_SECONDS))
+        self.ledger.record("gone", host=host.number, exit_code=host.process.wait(TIMEOUT_SECONDS))

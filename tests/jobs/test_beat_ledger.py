@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from tests.jobs.fleet import PATIENCE_SECONDS, rounds
+from tests.jobs.fleet import TIMEOUT_SECONDS, rounds
 from tests.jobs.shop.batches import batch_of
 from tests.servers import RedisServer
 
@@ -34,7 +34,7 @@ class Beats:
             scheduler,
         )
         self.database = directory / "shop.sqlite3"
-        self.troubles = {}  # For each host that got a fault, the fault and the entry in which the host asked for it.
+        self.injected = {}  # For each host that got a fault, the fault and the entry in which the host asked for it.
         fleet.environment.pop("DJANGO_SETTINGS_MODULE", None)
         fleet.environment |= {
             "SHOP_BROKER": broker.url,
@@ -67,24 +67,24 @@ class Beats:
 
         self.fleet.until(supervise)
 
-    def untroubled(self):
+    def awaiting_fault(self):
         """Return the hosts that have asked for a fault and got none yet, each with its entry."""
-        hosts = [host for host in self.fleet.hosts if host.number not in self.troubles]
+        hosts = [host for host in self.fleet.hosts if host.number not in self.injected]
         return [(host, entry) for host in hosts for entry in self.ledger.entries("sending", host=host.number)]
 
-    def trouble(self, fault):
+    def inject(self, fault):
         """Inject the fault into the active beat, and wait until the next one sends."""
-        self.until(self.untroubled)
-        host, entry = self.untroubled()[-1]
-        self.troubles[host.number] = fault, entry
+        self.until(self.awaiting_fault)
+        host, entry = self.awaiting_fault()[-1]
+        self.injected[host.number] = fault, entry
         with ExitStack() as stack:
-            with closing(sqlite3.connect(self.database, timeout=PATIENCE_SECONDS)) as database:
+            with closing(sqlite3.connect(self.database, timeout=TIMEOUT_SECONDS)) as database:
                 if fault == "freeze":
                     database.execute(
                         "BEGIN IMMEDIATE"
                     )  # A beat that is frozen inside a write would keep SQLite locked.
-                stack.enter_context(self.fleet.trouble(fault, host, awaits_ready=False))
-            self.until(self.untroubled)
+                stack.enter_context(self.fleet.inject(fault, host, awaits_ready=False))
+            self.until(self.awaiting_fault)
 
     def received(self):
         return Counter(json.loads(message)["headers"]["task"] for message in self.broker.cli("LRANGE", "celery", 0, -1))
@@ -96,7 +96,7 @@ class Beats:
         stalled -= {entry.host for entry in self.ledger.entries("freeze")}
         # Release 3 also loses its recorded task when it is terminated.
         old = {entry.host for entry in self.ledger.entries("began", is_old=True)}
-        hit = [entry for host, (fault, entry) in self.troubles.items() if fault in ("kill", "freeze") or host in old]
+        hit = [entry for host, (fault, entry) in self.injected.items() if fault in ("kill", "freeze") or host in old]
         due = {
             name for entry in self.ledger.entries("ready") if entry.host not in stalled for name in batch_of(entry.host)
         }
@@ -113,7 +113,7 @@ class Beats:
         assert not received.keys() & {"never", "disabled"}
         print(  # noqa: T201
             f"{len(due)} due, {len(due - received.keys())} lost, "
-            f"{Counter(fault for fault, _ in self.troubles.values())}"
+            f"{Counter(fault for fault, _ in self.injected.values())}"
         )
 
 
@@ -130,7 +130,7 @@ def test_beats_send_nothing_twice_and_lose_only_what_a_killed_or_frozen_one_reco
     beats.start()
     # In the short round the two schedulers share the four kinds of faults.
     for fault in beats.fleet.faults(2 * fault_count)[SCHEDULERS.index(scheduler) * fault_count :][:fault_count]:
-        beats.trouble(fault)
+        beats.inject(fault)
     beats.judge()
 
 
@@ -141,6 +141,6 @@ def test_beats_of_release_3_alternate_with_new_ones(beats, releases):
     beats.start(name, f"{old_path}:{beats.fleet.environment['PYTHONPATH']}", *others)
     beats.start()
     for fault in beats.fleet.faults(8):
-        beats.trouble(fault)
+        beats.inject(fault)
     beats.judge()
     assert {entry.is_old for entry in beats.ledger.entries("began")} == {True, False}

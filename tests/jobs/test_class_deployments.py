@@ -18,7 +18,7 @@ from redpaxos.admin.health import Health
 from redpaxos.paxos.machines.classes.replicated import NO_SUCH_METHOD
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.integration.load import working
-from tests.jobs.fleet import PATIENCE_SECONDS, Fleet
+from tests.jobs.fleet import TIMEOUT_SECONDS, Fleet
 from tests.jobs.office.v3 import Office
 from tests.servers import RedisServer
 
@@ -62,7 +62,7 @@ class Site:
         host = self._hosts[node]
         assert host.process.poll() is None
         host.signal_all(signal)
-        host.process.wait(PATIENCE_SECONDS)
+        host.process.wait(TIMEOUT_SECONDS)
 
     def sell(self, seller):
         """Sell tickets, scan earlier ones and read them, each time through any host and with all that it offers."""
@@ -98,7 +98,7 @@ class Site:
 
 def post(port, path, arguments):
     """Return a host's response, or None if the host is down and the request was not sent."""
-    with closing(HTTPConnection("127.0.0.1", port, timeout=PATIENCE_SECONDS)) as connection:
+    with closing(HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_SECONDS)) as connection:
         try:
             connection.request("POST", f"/{path}", json.dumps(arguments), {"Content-Type": "application/json"})
             return json.load(connection.getresponse())
@@ -120,13 +120,13 @@ def test_each_call_counts_once_while_three_versions_are_deployed_forward_and_bac
     ledger = site.fleet.ledger
 
     def lead_and_work(node):
-        eventually(lambda: client.transfer_lead(node), PATIENCE_SECONDS)
+        eventually(lambda: client.transfer_lead(node), TIMEOUT_SECONDS)
         await_more(3)
 
     for node, host in site.start(1).items():
         site.use(node, host)
     with site.fleet.cluster.client() as client:
-        client.kv.put("visits", "0", timeout=PATIENCE_SECONDS)
+        client.kv.put("visits", "0", timeout=TIMEOUT_SECONDS)
         with working(site.visit, *(partial(site.sell, seller) for seller in range(SELLER_COUNT))) as await_more:
             for version in LATER_VERSIONS:
                 successors = site.start(version)
@@ -139,7 +139,7 @@ def test_each_call_counts_once_while_three_versions_are_deployed_forward_and_bac
         for node in MEMBERS:
             site.end(node, SIGKILL)
         site.start(3)
-        tickets, tips = client.machine("office").proxy(Office, timeout=PATIENCE_SECONDS).books()
+        tickets, tips = client.machine("office").proxy(Office, timeout=TIMEOUT_SECONDS).books()
         visit_count = int(client.kv.get("visits").value)
         eventually(lambda: len(Health(client.status()).reports) == len(MEMBERS))
 
@@ -168,8 +168,12 @@ def require_each_call_counted_once(ledger, tickets, tips):
 def require_answers_still_true(ledger, tickets, tips):
     for call in ledger.entries("sell", "tickets_of", outcome="done"):
         (ticket,) = tickets[call.arguments["order"]]
-        (told,) = call.result if call.kind == "tickets_of" else [call.result]
-        assert (told["id"], told["serial"], told["cents"]) == (str(ticket.id), ticket.serial, ticket.cents), call
+        (reported,) = call.result if call.kind == "tickets_of" else [call.result]
+        assert (reported["id"], reported["serial"], reported["cents"]) == (
+            str(ticket.id),
+            ticket.serial,
+            ticket.cents,
+        ), call
     for call in ledger.entries("sell", outcome="done"):
         # The first version has no seats, and has changed such tickets since.
         assert tickets[call.arguments["order"]][0].seat == call.arguments.get("seat", ""), call

@@ -99,7 +99,7 @@ def clock(monkeypatch):
     return clock
 
 
-def look(store, executor):
+def poll(store, executor):
     """Do what a scheduler does when it wakes up, on this thread."""
     for job in store.get_due_jobs(datetime.now(UTC)):
         with suppress(RuntimeError):
@@ -319,7 +319,7 @@ def test_a_trigger_that_fails_stops_no_other_job(start, now, caplog):
 def test_a_run_that_the_executor_refuses_is_released(start, now, clock, trigger):
     (scheduler, store), (_, other) = start(executor=(executor := RefusingExecutor())), start()
     scheduler.add_job(RUN, **trigger, next_run_time=now, id="job")
-    look(store, executor)
+    poll(store, executor)
     assert [reserved(store, now), reserved(other, now)] == [{}, {"job": [now]}]
 
 
@@ -328,7 +328,7 @@ def test_a_released_run_repeats_no_later_one(start, now):
     executor = RefusingExecutor(lambda: taken.append(reserved(other, tomorrow)))
     scheduler, store = start(executor=executor)
     scheduler.add_job(RUN, "interval", days=1, next_run_time=now, id="job")
-    look(store, executor)
+    poll(store, executor)
     assert [*taken, reserved(other, tomorrow)] == [
         {"job": [tomorrow]},
         {f"job@{now.isoformat(timespec='microseconds')}": [now]},
@@ -375,7 +375,7 @@ def test_a_host_reserves_slow_jobs_only_for_its_free_workers(start, now, monkeyp
     for name in "abcde":
         scheduler.add_job(RUN, run_date=now, id=name)
     for _ in range(3):
-        look(store, executor)
+        poll(store, executor)
     left = list(reserved(idle, now))
     may_end.set()
     assert left == ["c", "d", "e"]

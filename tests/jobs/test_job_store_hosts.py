@@ -10,7 +10,7 @@ from apscheduler.schedulers.background import BackgroundScheduler
 
 from redpaxos.apscheduler import JobStore
 from tests.integration.cluster import Cluster
-from tests.jobs.fleet import PATIENCE_SECONDS
+from tests.jobs.fleet import TIMEOUT_SECONDS
 from tests.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
@@ -73,7 +73,7 @@ def cluster(tmp_path_factory, releases):
 @pytest.mark.slow
 def test_a_forked_child_uses_the_scheduler_and_leaves_the_reservations_of_its_parent_alone(cluster):
     environment = {**os.environ, "REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": cluster.server.url}
-    said = subprocess.check_output([sys.executable, "-c", FORKS], env=environment, text=True, timeout=PATIENCE_SECONDS)
+    said = subprocess.check_output([sys.executable, "-c", FORKS], env=environment, text=True, timeout=TIMEOUT_SECONDS)
     assert said == """["the child's"]\n"""
 
 

@@ -30,7 +30,7 @@ def test_no_run_is_duplicated_and_only_a_killed_host_loses_some(fleet, seed, fau
             for mail in mails[:8]:
                 planner.add_job("time:sleep", args=[0.05], run_date=now, id=mail)
             host = fleet.chance.choice(fleet.hosts)
-            with fleet.trouble(fault, host):
+            with fleet.inject(fault, host):
                 for mail in mails[8:]:
                     planner.add_job("time:sleep", args=[0.05], run_date=now, id=mail)
                 planner.modify_job(fleet.chance.choice(REGULAR), name=f"edit {number}")

@@ -42,7 +42,7 @@ def test_each_job_has_one_result_and_is_repeated_only_after_its_worker_is_gone(f
             if number % 10 == 9:
                 fleet.cluster.kill_leader(client)
             deliver(quick, [victim, other])
-            with fleet.trouble(fault, victim, awaits_ready=False):
+            with fleet.inject(fault, victim, awaits_ready=False):
                 record("may end", slow)
                 await_all("got", slow + quick, other)
             if fault == "freeze":

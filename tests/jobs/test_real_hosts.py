@@ -17,7 +17,7 @@ from tests.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
-PATIENCE_SECONDS = 120
+TIMEOUT_SECONDS = 120
 CELERY = ("-m", "celery", "-A", "tests.jobs.shop.tasks")
 WORKER = (*CELERY, "worker", "--without-mingle", "--without-gossip", "--without-heartbeat", "--concurrency")
 
@@ -54,12 +54,12 @@ class Hosts:
             send(SIGKILL, -process.pid)
             process.wait()
 
-    def hear(self, list_name):
+    def receive(self, list_name):
         """Return the next message that a process has reported."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while (told := self.broker.cli("BLPOP", list_name, 1)) is None:
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while (message := self.broker.cli("BLPOP", list_name, 1)) is None:
             assert time.monotonic() < deadline, f"nothing came in {list_name}"
-        return json.loads(told[1])
+        return json.loads(message[1])
 
     def deliver(self, task, key, count):
         """Put the same message into the queue several times."""
@@ -103,8 +103,8 @@ def hosts(cluster, client, tmp_path):
 
 @pytest.mark.slow
 def test_forked_workers_connect_themselves_and_share_one_run(hosts):
-    assert hosts.start("-m", "tests.jobs.shop.forks").wait(PATIENCE_SECONDS) == 0
-    results = [hosts.hear("results") for _ in range(4)]
+    assert hosts.start("-m", "tests.jobs.shop.forks").wait(TIMEOUT_SECONDS) == 0
+    results = [hosts.receive("results") for _ in range(4)]
     assert results == [results[0]] * 4
 
 
@@ -112,12 +112,12 @@ def test_forked_workers_connect_themselves_and_share_one_run(hosts):
 def test_a_result_is_stored_though_all_nodes_were_killed_during_the_work(hosts, cluster):
     hosts.start(*WORKER, "1")
     hosts.deliver("raise", "job", 2)
-    worker = hosts.hear("started/job")
+    worker = hosts.receive("started/job")
     cluster.kill(*cluster.members)
     hosts.finish("job", worker)
     assert hosts.broker.cli("BLPOP", "ended/job", 3) is None
     cluster.start()
-    assert hosts.hear("ended/job") == hosts.hear("ended/job") == worker
+    assert hosts.receive("ended/job") == hosts.receive("ended/job") == worker
 
 
 @rounds(1, 10)
@@ -134,7 +134,7 @@ def test_tasks_that_are_delivered_twice_run_once_though_workers_are_killed_and_f
         }
         for key, (task, _) in jobs.items():
             hosts.deliver(task, key, 2)
-        first = {key: hosts.hear(f"started/{key}") for key in jobs}
+        first = {key: hosts.receive(f"started/{key}") for key in jobs}
         assert not any(hosts.broker.cli("LLEN", f"started/{key}") for key in jobs), "one at a time"
         for key, (_, fault) in jobs.items():
             os.kill(first[key], fault)
@@ -142,16 +142,16 @@ def test_tasks_that_are_delivered_twice_run_once_though_workers_are_killed_and_f
             cluster.kill_leader(client)
         for key, (task, fault) in jobs.items():
             if task == "repeat":
-                second = hosts.hear(f"started/{key}")
+                second = hosts.receive(f"started/{key}")
                 hosts.finish(key, second)
                 expected = [second, second]
             else:
                 # The frozen worker was not replaced, so its late result counts.
                 expected = ["WorkerDiedError", "WorkerDiedError" if fault == SIGKILL else first[key]]
-            ended = [hosts.hear(f"ended/{key}")]
+            ended = [hosts.receive(f"ended/{key}")]
             hosts.finish(key, first[key])
             send(SIGCONT, first[key])
-            assert [*ended, hosts.hear(f"ended/{key}")] == expected
+            assert [*ended, hosts.receive(f"ended/{key}")] == expected
             assert hosts.broker.cli("LLEN", f"started/{key}") == 0
 
 
@@ -161,10 +161,10 @@ def test_a_task_is_redelivered_when_its_whole_host_dies(hosts, task):
     hosts.environment["SHOP_VISIBILITY_SECONDS"] = "1"
     host = hosts.start(*WORKER, "1")
     hosts.deliver(task, "job", 1)
-    hosts.hear("started/job")
+    hosts.receive("started/job")
     send(SIGKILL, -host.pid)
     hosts.start(*WORKER, "1")
     expected = "WorkerDiedError"
     if task == "repeat":
-        hosts.finish("job", expected := hosts.hear("started/job"))
-    assert hosts.hear("ended/job") == expected
+        hosts.finish("job", expected := hosts.receive("started/job"))
+    assert hosts.receive("ended/job") == expected

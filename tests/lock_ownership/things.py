@@ -81,7 +81,7 @@ class Thing:
         """Return the keys of all holders and waiters."""
         return [item.key for item in observer.kv.items(self.PREFIX.format(self.name))]
 
-    def rival(self, client):
+    def contender(self, client):
         """Return another client's handle on the same resource, which has to wait for this one."""
         return type(self)(client, self.name)
 
@@ -132,7 +132,7 @@ class ReadLock(WriteLock):
     def make(self):
         return self.cluster.read_write_lock(self.name, ttl=self.ttl, wait=self.wait).read
 
-    def rival(self, client):
+    def contender(self, client):
         return WriteLock(client, self.name)
 
 
@@ -220,7 +220,7 @@ class Once(Thing):
     async def hold(self, body):
         await done(self.shared(body))
 
-    def rival(self, client):
+    def contender(self, client):
         return Lock(client, f"once/{self.name}")
 
 

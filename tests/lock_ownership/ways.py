@@ -50,7 +50,7 @@ class Cell(NamedTuple):
         """Assert that the resource is free again, the client still works, and no two callers had the same token."""
         self.await_claims(0)
         count = len(self.tokens)
-        for thing in (self.thing, self.thing.rival(self.observer)):
+        for thing in (self.thing, self.thing.contender(self.observer)):
             thing.supply()
             run(thing, thing.hold(self.tokens.note), self.loop)
         assert len(self.tokens) == count + 2
@@ -65,7 +65,7 @@ class Cell(NamedTuple):
     @contextmanager
     def blocked(self):
         """Let another client hold the resource."""
-        holder = self.thing.rival(self.observer).hold(self.tokens.note_and_pause)
+        holder = self.thing.contender(self.observer).hold(self.tokens.note_and_pause)
         finish(step(holder))
         try:
             yield

@@ -265,11 +265,11 @@ def test_a_child_of_multiprocessing_keeps_a_lock_for_its_thread_that_still_works
         lock = Client(MemoryTransport(hub), "test").lock("job")
         lock.acquire()
 
-        def go_on():
+        def resume():
             threading.main_thread().join()
             os._exit(0 if lock.holds() else 1)
 
-        threading.Thread(target=go_on).start()
+        threading.Thread(target=resume).start()
 
     child = multiprocessing.get_context("fork").Process(target=work)
     child.start()

@@ -44,7 +44,7 @@ class Works:
 
         return work if self._loop is None else work_until_cancelled
 
-    def at_once(self, name, *errors):
+    def immediate(self, name, *errors):
         """Return work that raises these errors, one in each term, and then returns."""
         errors = list(errors)
 
@@ -106,7 +106,7 @@ def test_a_leader_that_is_cut_off_stops_before_the_next_begins_and_campaigns_aga
 
 
 def test_work_that_fails_is_logged_and_run_again_and_work_that_returns_ends_the_campaign(cluster, works, caplog):
-    leader = cluster.lead("job", works.at_once("a", ZeroDivisionError()), ttl=TTL)
+    leader = cluster.lead("job", works.immediate("a", ZeroDivisionError()), ttl=TTL)
     assert leader.wait(60)
     assert works.next(2) == ["a begins", "a begins"]
     assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [ZeroDivisionError]
@@ -115,7 +115,7 @@ def test_work_that_fails_is_logged_and_run_again_and_work_that_returns_ends_the_
 
 def test_a_candidate_that_is_stopped_leaves_the_queue_and_never_works(cluster, works):
     with cluster.lock("job"):
-        with cluster.lead("job", works.at_once("a")) as leader:
+        with cluster.lead("job", works.immediate("a")) as leader:
             queued(cluster, 2)
         assert leader.wait(60)
         queued(cluster, 1)
@@ -182,7 +182,7 @@ class Timeout(BaseException):
 
 @pytest.mark.parametrize("error", [SystemExit("no database"), Timeout("no database")], ids=repr)
 def test_work_that_exits_is_logged_and_run_again(cluster, works, caplog, error):
-    assert cluster.lead("job", works.at_once("a", error), ttl=0.6).wait(60)
+    assert cluster.lead("job", works.immediate("a", error), ttl=0.6).wait(60)
     assert works.next(2) == ["a begins", "a begins"]
     assert "no database" in caplog.text
 

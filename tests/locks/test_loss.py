@@ -20,12 +20,12 @@ TTL = 0.9
 
 
 def test_a_holder_that_is_cut_off_is_notified_before_the_next_one_has_the_lock(cluster, cable, connect):
-    told = threading.Event()
-    lock = cluster.lock("job", ttl=TTL, on_lost=told.set)
+    notified = threading.Event()
+    lock = cluster.lock("job", ttl=TTL, on_lost=notified.set)
     lock.acquire()
     cable.is_cut = True
     assert connect().lock("job").acquire(60)
-    assert told.is_set()
+    assert notified.is_set()
     assert lock.lost.is_set()
     cable.is_cut = False
     with pytest.raises(LockLostError):
@@ -72,43 +72,43 @@ def test_a_removed_claim_is_noticed_and_the_next_acquisition_starts_clean(cluste
 
 
 def test_closing_the_client_loses_its_locks(cluster, threads):
-    told = threading.Event()
-    lock = cluster.lock("job", ttl=600, on_lost=told.set)
+    notified = threading.Event()
+    lock = cluster.lock("job", ttl=600, on_lost=notified.set)
     lock.acquire()
     waiting = threads.submit(lock.lost.wait, 60)
     cluster.close()
     assert lock.lost.is_set()
-    assert told.wait(60)
+    assert notified.wait(60)
     assert waiting.result(60)
 
 
 def test_each_level_of_a_reentrant_lock_is_notified_once(cluster):
-    told = SimpleQueue()
+    notified = SimpleQueue()
     outer, inner = (
-        cluster.lock("job", reentrant=True, on_lost=lambda name=name: told.put(name)) for name in ("outer", "inner")
+        cluster.lock("job", reentrant=True, on_lost=lambda name=name: notified.put(name)) for name in ("outer", "inner")
     )
     with suppress(LockLostError), outer, inner:
         cluster.kv.delete_prefix("lock/job/")
         assert not inner.holds()
-    assert {told.get(timeout=60), told.get(timeout=60)} == {"outer", "inner"}
-    assert told.empty()
+    assert {notified.get(timeout=60), notified.get(timeout=60)} == {"outer", "inner"}
+    assert notified.empty()
 
 
 def test_a_callback_may_be_a_coroutine_function_in_asyncio_and_may_release_the_lock(cluster, loop):
-    told = threading.Event()
+    notified = threading.Event()
 
     def react():
         lock.release_nowait()
-        told.set()
+        notified.set()
 
     async def react_later():
-        told.set()
+        notified.set()
 
     lock = cluster.lock("job", on_lost=react if loop is None else react_later)
     lock.acquire()
     cluster.kv.delete_prefix("lock/job/")
     assert not lock.holds()
-    assert told.wait(60)
+    assert notified.wait(60)
 
 
 def test_only_locks_that_are_asked_about_are_watched_and_by_no_further_thread(cluster, monkeypatch):

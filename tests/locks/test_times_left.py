@@ -18,9 +18,9 @@ def test_the_ttl_of_a_key_keeps_running_through_writes_that_preserve_it(cluster)
     written = store.put("offer", "2", keep_ttl=True)
     assert store.cas("offer", "3", revision=written.revision, keep_ttl=True).succeeded
     assert not store.cas("offer", "4", revision=written.revision, keep_ttl=True).succeeded
-    told = store.txn([], [KeepTtl(Put("offer", "5")), GetTtl("offer")]).results[1]
-    assert told.items[0].value == b"5"
-    assert 0 < told.ttl <= before
+    reported = store.txn([], [KeepTtl(Put("offer", "5")), GetTtl("offer")]).results[1]
+    assert reported.items[0].value == b"5"
+    assert 0 < reported.ttl <= before
     store.put("offer", "6")
     assert store.ttl("offer") == math.inf
 

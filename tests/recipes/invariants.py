@@ -53,11 +53,11 @@ class Recipe:
         self.store = simulation.invariants.groups[LOG].reference.machines[KEY_VALUE]
         self.holders = []
         # By name: the highest token of any holder, of one that was alone, and in the store.
-        self._tokens, self._lone_tokens, self._written = Counter(), Counter(), Counter()
+        self._tokens, self._exclusive_tokens, self._written = Counter(), Counter(), Counter()
         self._revision = 0
         self._is_true_at = cache(self._evaluate)
         # Every run begins with these holder faults, each with whether the holder reacts to the loss.
-        self._first_troubles = [("cut off", True), ("stopped", False), ("killed", False)]
+        self._first_faults = [("cut off", True), ("stopped", False), ("killed", False)]
         # A leader whose clock is far too fast ends a session before its holder can know.
         self._has_clocks = shortest_second_of(simulation.plan) > 0.75
 
@@ -106,13 +106,13 @@ class Recipe:
     def holding(self, holder):
         name, token = holder.name, holder.guard.operand
         if self.is_true(holder.guard):
-            before = (self._tokens if holder.allowed == 1 else self._lone_tokens)[name]
+            before = (self._tokens if holder.allowed == 1 else self._exclusive_tokens)[name]
             self.require(
                 token > before, "tokens grow", f"{holder.user.name} holds {name} with token {token}, after {before}"
             )
             self._tokens[name] = max(token, self._tokens[name])
             if holder.allowed == 1:
-                self._lone_tokens[name] = token
+                self._exclusive_tokens[name] = token
         self.holders.append(holder)
         try:
             yield
@@ -122,11 +122,11 @@ class Recipe:
     def work(self, user, held, name="it", allowed=1):
         """Work as a holder, possibly for long and under a fault. Then write with the guard, which may be too late."""
         guard, seconds = held.guard, self.chance.expovariate(1 / _WORK_SECONDS)
-        trouble, listens = self._first_troubles.pop(0) if self._first_troubles else ("", self.chance.random() < 0.7)
+        fault, listens = self._first_faults.pop(0) if self._first_faults else ("", self.chance.random() < 0.7)
         listens &= hasattr(held, "lost")
         with self.holding(Holder(user, name, guard, allowed, listens)):
-            if self.simulation.is_troubled and (trouble or self.chance.random() < 0.25):
-                user.get_into_trouble(trouble)
+            if self.simulation.has_faults and (fault or self.chance.random() < 0.25):
+                user.inject_fault(fault)
                 seconds = 2.5 * self.ttl
             (held.lost.wait if listens else self.simulation.threads.sleep)(seconds)
         if allowed == 1 and not user.client.kv.txn([guard], [Put(f"written/{name}", b"%d" % guard.operand)]).succeeded:
@@ -134,11 +134,11 @@ class Recipe:
         self.world.fired["client held"] += 1
         return True
 
-    def patience(self):
+    def wait_seconds(self):
         return self.ttl * self.chance.choice((0, 0.1, 1, 5, 5))
 
     def options(self):
-        return {"ttl": self.ttl, "wait": self.patience(), "confirm_release": self.chance.random() < 0.5}
+        return {"ttl": self.ttl, "wait": self.wait_seconds(), "confirm_release": self.chance.random() < 0.5}
 
 
 class Lock(Recipe):
@@ -156,7 +156,7 @@ class Leader(Recipe):
                 self.work(user, SimpleNamespace(guard=term.guard, lost=term.stop))
 
         with user.client.lead("it", work, ttl=self.ttl) as leader:
-            leader.wait(self.ttl / 10 + self.patience())
+            leader.wait(self.ttl / 10 + self.wait_seconds())
             return leader.wait(5 * self.ttl if leader.is_leading else 0)
 
 
@@ -223,7 +223,7 @@ class Queue(Recipe):
 
     def use(self, user):
         queue = user.client.queue("it", ttl=self.ttl)
-        if self.simulation.is_troubled and self.chance.random() < 0.6:
+        if self.simulation.has_faults and self.chance.random() < 0.6:
             self._count += 1
             queue.put(value := b"%d" % self._count, priority=self.chance.randrange(2))
             self._put.add(value)
@@ -295,7 +295,7 @@ class Barrier(Recipe):
     def use(self, user):
         self._possible_count += 1
         try:
-            user.client.barrier("it", 3, ttl=self.ttl).wait(self.patience())
+            user.client.barrier("it", 3, ttl=self.ttl).wait(self.wait_seconds())
         except NotDoneError:
             self._possible_count -= 1
             raise

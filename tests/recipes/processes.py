@@ -32,12 +32,12 @@ from tests.parts import Ended, work_off
 from tests.proxy import Proxy
 from tests.servers import RedisServer, freeze
 
-TROUBLES = ("stopped", "killed", "cut off")
+FAULTS = ("stopped", "killed", "cut off")
 TTL_SECONDS = 0.5
-_PATIENCE_SECONDS = 60.0
+_TIMEOUT_SECONDS = 60.0
 _WRITE_SECONDS = 0.1
 _PART_COUNT = 20
-_LANE_COUNT = 2
+_THREAD_COUNT = 2
 _FORKS = multiprocessing.get_context("forkserver")
 
 
@@ -132,7 +132,7 @@ class _Victim:
         logging.disable(logging.WARNING)
         self._round_name, self._pipe = round_name, pipe
         self._sending, self._is_late = threading.Lock(), threading.Event()
-        with redpaxos.connect(url, cluster="test", timeout=_PATIENCE_SECONDS) as self._client:
+        with redpaxos.connect(url, cluster="test", timeout=_TIMEOUT_SECONDS) as self._client:
             for act in (*(partial(self._hold, recipe) for recipe in HELD), self._wait_at_barrier, self._count):
                 threading.Thread(target=act, daemon=True).start()
             with suppress(EOFError):
@@ -188,8 +188,8 @@ class _Victim:
 class Round:
     """One victim under one fault. `play` raises AssertionError if a recipe has failed, and returns counts otherwise."""
 
-    def __init__(self, cluster, client, name, trouble):
-        self._cluster, self._client, self._name, self._trouble = cluster, client, name, trouble
+    def __init__(self, cluster, client, name, fault):
+        self._cluster, self._client, self._name, self._fault = cluster, client, name, fault
         self._pipe, self._their_pipe = _FORKS.Pipe()
         self._facts, self._drawn = {}, []
         self._is_over = threading.Event()
@@ -209,15 +209,15 @@ class Round:
     def _play(self, victim, proxy, threads):
         guards = {recipe: self._fact("holds", recipe) for recipe in HELD}
         # On a busy machine the victim may have lost its place already.
-        eventually(lambda: self._has_place() or self._has_reported("ended", "barrier"), _PATIENCE_SECONDS)
+        eventually(lambda: self._has_place() or self._has_reported("ended", "barrier"), _TIMEOUT_SECONDS)
         took_over = {recipe: Future() for recipe in HELD}
         successors = [threads.submit(self._succeed, recipe, took_over[recipe]) for recipe in HELD]
-        {"stopped": partial(freeze, victim.pid), "killed": victim.kill, "cut off": proxy.cut}[self._trouble]()
+        {"stopped": partial(freeze, victim.pid), "killed": victim.kill, "cut off": proxy.cut}[self._fault]()
         self._is_over.wait(2 * TTL_SECONDS)
-        times = {recipe: future.result(_PATIENCE_SECONDS) for recipe, future in took_over.items()}
+        times = {recipe: future.result(_TIMEOUT_SECONDS) for recipe, future in took_over.items()}
         self._drawn.append(_draw(self._client, self._name))
         self._check_barrier()
-        if self._trouble == "killed":
+        if self._fault == "killed":
             # A child of the victim may still have its guards.
             late = {recipe: _write(self._client, f"{self._name}-{recipe}", guard) for recipe, guard in guards.items()}
         else:
@@ -228,9 +228,9 @@ class Round:
         assert not any(late.values()), f"a late write got through: {late}"
         self._is_over.set()
         for successor in successors:
-            successor.result(_PATIENCE_SECONDS)
-        counts = Counter() if self._trouble == "killed" else self._check_endings(times)
-        return counts + self._check_store() + Counter({self._trouble: 1, "late writes refused": len(late)})
+            successor.result(_TIMEOUT_SECONDS)
+        counts = Counter() if self._fault == "killed" else self._check_endings(times)
+        return counts + self._check_store() + Counter({self._fault: 1, "late writes refused": len(late)})
 
     def _succeed(self, recipe, took_over):
         name = f"{self._name}-{recipe}"
@@ -241,13 +241,13 @@ class Round:
             took_over.set_result(began)
             self._is_over.wait()
 
-        HELD[recipe](self._client, name, _PATIENCE_SECONDS, work, is_victim=False)
+        HELD[recipe](self._client, name, _TIMEOUT_SECONDS, work, is_victim=False)
 
     def _has_place(self):
         return bool(self._client.kv.ls(f"barrier/{self._name}/#place/").items)
 
     def _check_barrier(self):
-        eventually(lambda: not self._has_place(), _PATIENCE_SECONDS)
+        eventually(lambda: not self._has_place(), _TIMEOUT_SECONDS)
         with suppress(NotDoneError):
             self._client.barrier(self._name, 2).wait(0)
             raise AssertionError("the barrier has counted a caller that is gone")
@@ -259,7 +259,7 @@ class Round:
         assert self._fact("ended", "barrier") == OutcomeUnknownError.__name__
         assert self._fact("ended", "leader") == self._fact("ended", "counting") == "returned"
         is_first = [self._fact("told", recipe) < times[recipe] for recipe in HELD if recipe != "once"]
-        return Counter({f"{self._trouble} and told": len(is_first), f"{self._trouble} and told first": sum(is_first)})
+        return Counter({f"{self._fault} and told": len(is_first), f"{self._fault} and told first": sum(is_first)})
 
     def _check_store(self):
         write_count = 0
@@ -277,7 +277,7 @@ class Round:
 
     def _fact(self, *subject):
         """Wait until the victim has reported this, and return it."""
-        deadline = time.monotonic() + _PATIENCE_SECONDS
+        deadline = time.monotonic() + _TIMEOUT_SECONDS
         while subject not in self._facts:
             left = deadline - time.monotonic()
             assert left > 0 and self._pipe.poll(left), f"the victim says nothing of {subject}: {self._facts}"  # noqa: PT018
@@ -298,24 +298,24 @@ class Round:
             self._facts[subject] = fact
 
 
-def play(directory, round_count, lane_count):
-    """Play `round_count` rounds of each fault on three new nodes, `lane_count` at a time, and return the counts."""
+def play(directory, round_count, thread_count):
+    """Play `round_count` rounds of each fault on three new nodes, `thread_count` at a time, and return the counts."""
     with (
         RedisServer() as server,
         Cluster(server, directory) as cluster,
-        ThreadPoolExecutor(lane_count) as lanes,
-        redpaxos.connect(server.unix_url, cluster=cluster.name, timeout=_PATIENCE_SECONDS) as client,
+        ThreadPoolExecutor(thread_count) as threads,
+        redpaxos.connect(server.unix_url, cluster=cluster.name, timeout=_TIMEOUT_SECONDS) as client,
     ):
         cluster.start_and_settle(client)
-        rounds = enumerate(TROUBLES * round_count)
-        return sum(lanes.map(lambda one: Round(cluster, client, f"round-{one[0]}", one[1]).play(), rounds), Counter())
+        rounds = enumerate(FAULTS * round_count)
+        return sum(threads.map(lambda one: Round(cluster, client, f"round-{one[0]}", one[1]).play(), rounds), Counter())
 
 
 def _play_part(round_count):
     logging.disable(logging.WARNING)
     with tempfile.TemporaryDirectory() as directory:
         try:
-            return Ended(str(dict(sorted(play(Path(directory), round_count, _LANE_COUNT).items()))))
+            return Ended(str(dict(sorted(play(Path(directory), round_count, _THREAD_COUNT).items()))))
         except (AssertionError, RedpaxosError, TimeoutError):
             return Ended(traceback.format_exc(), is_wrong=True)
 

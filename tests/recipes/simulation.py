@@ -36,7 +36,7 @@ class RecipeSimulation(ClientSimulation):
         # A session must last longer than a keep-alive takes on slow links.
         self.ttl = 0.6 + 30 * plan.calm_delay_seconds
         # The users get faults beyond those of the cluster, since little may be decided before the cluster's faults end.
-        self.troubled_until = plan.chaos_seconds + 4 * self.ttl
+        self.faults_until = plan.chaos_seconds + 4 * self.ttl
         super().__init__(replace(plan, calm_seconds=plan.calm_seconds + 30 * self.ttl))
         self.chance = self.world.stream("recipe")
         self.recipe = RECIPES[recipe](self)
@@ -44,8 +44,8 @@ class RecipeSimulation(ClientSimulation):
         self.world.step = partial(self._step_and_check, self.world.step)
 
     @property
-    def is_troubled(self) -> bool:
-        return self.world.now < self.troubled_until
+    def has_faults(self) -> bool:
+        return self.world.now < self.faults_until
 
     def add_user(self) -> None:
         self.users.append(User(self, f"{USER}{len(self.users)}"))
@@ -59,13 +59,11 @@ class RecipeSimulation(ClientSimulation):
         for _ in range(_USER_COUNT):
             self.add_user()
             self.world.at(
-                self.chance.uniform(1.5 * self.ttl, self.troubled_until),
-                lambda: self.chance.choice(self.users).get_into_trouble(),
+                self.chance.uniform(1.5 * self.ttl, self.faults_until),
+                lambda: self.chance.choice(self.users).inject_fault(),
             )
         for _ in range(_DISTURBANCE_COUNTS[self.plan.seed % len(_DISTURBANCE_COUNTS)]):
-            self.world.at(
-                self.chance.uniform(0.0, self.troubled_until), lambda: self.chance.choice(self.users).disturb()
-            )
+            self.world.at(self.chance.uniform(0.0, self.faults_until), lambda: self.chance.choice(self.users).disturb())
 
     def judge(self) -> None:
         """Leave linearizability to tests/simulation/library.py, whose clients record their answers."""
@@ -107,7 +105,7 @@ class User:
         simulation = self._simulation
         with Client(self._endpoint, CLUSTER, secret=simulation.plan.secret, timeout=3 * simulation.ttl) as self.client:
             while True:
-                is_calm = not simulation.is_troubled
+                is_calm = not simulation.has_faults
                 try:
                     self._is_using = True
                     self.is_served |= bool(simulation.recipe.use(self)) and is_calm
@@ -125,19 +123,17 @@ class User:
     def _deliver(self, deliver, *frame) -> None:
         self.process.run(partial(deliver, *frame))
 
-    def get_into_trouble(self, trouble: str = "") -> None:
+    def inject_fault(self, fault: str = "") -> None:
         """Suffer this fault for twice the time to live, or a random fault for up to that time."""
-        troubles, chance = (
+        faults, chance = (
             {"stopped": self._stop, "cut off": self._cut_off, "killed": self._kill},
             self._simulation.chance,
         )
-        trouble, ttl_count = (
-            (trouble, 2.0) if trouble else (chance.choice(list(troubles)), chance.choice((0.5, 1.0, 2.0)))
-        )
+        fault, ttl_count = (fault, 2.0) if fault else (chance.choice(list(faults)), chance.choice((0.5, 1.0, 2.0)))
         if not self.process.is_stopped:
-            self._world.fired[f"client {trouble}"] += 1
-            self._world.note(self.name, trouble)
-            troubles[trouble](ttl_count * self._simulation.ttl)
+            self._world.fired[f"client {fault}"] += 1
+            self._world.note(self.name, fault)
+            faults[fault](ttl_count * self._simulation.ttl)
 
     def disturb(self) -> None:
         """Interrupt the caller, or block it while its client keeps running."""

@@ -215,10 +215,10 @@ def test_a_worker_that_is_always_late_to_pick_up_its_claim_gets_the_free_item(cl
     limit_pick_up, remove = Holding._limit_pick_up, ClaimRequests.remove  # noqa: SLF001
     removal_numbers = count(1)
 
-    def take_back_at_once(holding, *limits):
+    def revoke_immediately(holding, *limits):
         limit_pick_up(holding, *limits)
         if holding._timers:  # noqa: SLF001
-            holding._take_back()  # noqa: SLF001
+            holding._revoke()  # noqa: SLF001
 
     async def remove_second_slowly(requests, making, session):
         if next(removal_numbers) == 2:
@@ -228,7 +228,7 @@ def test_a_worker_that_is_always_late_to_pick_up_its_claim_gets_the_free_item(cl
 
     mails = cluster.queue("late")
     item_id = mails.put("a")
-    monkeypatch.setattr(Holding, "_limit_pick_up", take_back_at_once)
+    monkeypatch.setattr(Holding, "_limit_pick_up", revoke_immediately)
     monkeypatch.setattr(ClaimRequests, "remove", remove_second_slowly)
     assert mails.get(timeout=0).id == item_id
 
@@ -237,7 +237,7 @@ def test_a_worker_with_a_blocked_event_loop_releases_its_item_at_the_timeout(hub
     monkeypatch.setattr("redpaxos.locks.holding._PROMPT_SECONDS", 0.01)
     items, take = [], Holding.take
 
-    def stand_still(claim, turn):
+    def block_loop(claim, turn):
         """Block the loop between the response and the task that awaits it, while another worker asks for an item."""
         # On a busy machine the client's thread comes first, to revoke the claim. The other worker needs that thread.
         if threading.current_thread() is not claim.acquired_on:
@@ -249,7 +249,7 @@ def test_a_worker_with_a_blocked_event_loop_releases_its_item_at_the_timeout(hub
 
     with Client(MemoryTransport(hub), "test") as client:
         client.queue("stands").put("a")
-        monkeypatch.setattr(Holding, "take", stand_still)
+        monkeypatch.setattr(Holding, "take", block_loop)
         with pytest.raises(EmptyError):
             asyncio.run(redpaxos.asyncio.Client(client).queue("stands").get(timeout=0.1))
         items[0].done()

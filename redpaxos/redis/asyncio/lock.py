@@ -36,10 +36,10 @@ class _ForItsCaller(LikeFunction, partial[Any]):
 
     def __get__(self, lock: object, kind: type | None = None) -> "_ForItsCaller":
         """Bind the method to a lock, as Python does for a plain function but not for a partial."""
-        return self if lock is None else _for_its_caller(self.func.__get__(lock))
+        return self if lock is None else _caller_bound(self.func.__get__(lock))
 
 
-def _for_its_caller(method: F) -> F:
+def _caller_bound(method: F) -> F:
     """Decorate a coroutine method so that it acts on behalf of the calling task."""
     return cast(F, update_wrapper(_ForItsCaller(method), method))
 
@@ -54,7 +54,7 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
             await send_invoices(lock.fencing_token)
     """
 
-    @_for_its_caller
+    @_caller_bound
     async def acquire(
         self,
         blocking: bool | None = None,
@@ -97,7 +97,7 @@ class Lock(OnCluster, redis.asyncio.lock.Lock):  # type: ignore[misc] # Its `loc
         self._acquired("reacquire")
         return self.do_reacquire()
 
-    @_for_its_caller
+    @_caller_bound
     async def do_acquire(self, token: str | bytes) -> bool:
         """Acquire the lock for this token if it is free."""
         return await run_in_greenlet(partial(self._acquire, token, blocking=False, blocking_timeout=None, sleep=None))

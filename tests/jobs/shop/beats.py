@@ -24,7 +24,7 @@ class Broken(schedule):
 
 ledger = Ledger(os.environ["SHOP_LEDGER"])
 chance = Random(f"{os.environ['SHOP_SEED']}/{os.environ['SHOP_HOST']}")
-troubled_number, numbers = chance.randrange(6), count()
+faulty_number, numbers = chance.randrange(6), count()
 record("ready")
 
 app = Celery("shop", broker=os.environ["SHOP_BROKER"])
@@ -40,17 +40,17 @@ if "DJANGO_SETTINGS_MODULE" not in os.environ:
 
 
 @signals.beat_init.connect
-def tell_scheduler(sender, **_):
+def report_scheduler(sender, **_):
     record("began", is_old=not hasattr(sender.scheduler, "_agenda"))
 
 
 @signals.before_task_publish.connect
-def ask_for_trouble(sender, **_):
+def request_fault(sender, **_):
     """Request a fault at the worst moment: after a task is recorded, and before it reaches the broker.
 
     Most hosts wait there for the signal.
     """
-    if next(numbers) != troubled_number:
+    if next(numbers) != faulty_number:
         return
     woken, waking = os.pipe()
     os.set_blocking(waking, False)

@@ -13,13 +13,13 @@ app.config_from_object("django.conf:settings", namespace="CELERY")
 broker = redis.Redis.from_url(os.environ["SHOP_BROKER"], socket_timeout=None)
 
 
-def tell(list_name, value):
+def report(list_name, value):
     broker.rpush(list_name, json.dumps(value))
 
 
 def work(key):
     """Report that the work has started, and finish when the test allows it."""
-    tell(f"started/{key}", os.getpid())
+    report(f"started/{key}", os.getpid())
     broker.blpop(f"finish/{key}/{os.getpid()}")
     return os.getpid()
 
@@ -35,6 +35,6 @@ def do_not_repeat(key):
 
 
 @signals.task_postrun.connect
-def tell_outcome(task, args, retval, state, **_):
+def report_outcome(task, args, retval, state, **_):
     if isinstance(task, OnceTask) and state in ("SUCCESS", "FAILURE"):
-        tell(f"ended/{args[0]}", retval if state == "SUCCESS" else type(retval).__name__)
+        report(f"ended/{args[0]}", retval if state == "SUCCESS" else type(retval).__name__)

@@ -132,7 +132,7 @@ disconnected = []
 async def application(scope, receive, send):
     """Serve a request, and count it for report(), as well as the disconnection that Django receives."""
 
-    async def hear():
+    async def counting_receive():
         message = await receive()
         if message["type"] == "http.disconnect" and "leaves" in scope["query_string"].decode():
             disconnected.append(scope["path"])
@@ -140,6 +140,6 @@ async def application(scope, receive, send):
 
     open_requests.append(None)
     try:
-        await django(scope, hear, send)
+        await django(scope, counting_receive, send)
     finally:
         open_requests.pop()
