@@ -1,7 +1,7 @@
-"""How fast redpaxos is, and what limits it: `python -m benchmarks` (or `make bench`), and `python -m benchmarks peers`.
+"""Benchmarks for redpaxos: `python -m benchmarks` (or `make bench`), and `python -m benchmarks peers`.
 
-Every system is driven by load processes of their own, in a closed loop: each command is followed by the next as soon as
-it is answered. All cases take turns in several rounds, so that a disturbance of the machine hits all of them; the
-tables show medians over the rounds and how far the rounds lie apart. What the disk and the sockets cost by themselves
-is measured in the same run.
+Each system is driven by separate load generator processes in a closed loop: the next command is sent as soon as a
+response arrives. The cases are interleaved over several rounds, so that noise on the machine affects all of them. The
+tables show the median and the spread over the rounds. The raw cost of the disk and the sockets is measured in the same
+run.
 """

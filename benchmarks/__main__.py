@@ -47,7 +47,7 @@ _RESULTS = Path(__file__).parent / "results"
 )
 @click.pass_context
 def main(context: click.Context, *, quick: bool, json_path: Path | None, data_dir: Path | None) -> None:
-    """Measure redpaxos on this machine: latency and throughput, and the conditions."""
+    """Measure the latency and throughput of redpaxos on this machine, and print the test conditions."""
     # The nodes would take these variables as options.
     for name in [name for name in os.environ if name.startswith("REDPAXOS_")]:
         del os.environ[name]
@@ -102,8 +102,9 @@ def peers(
     json_path: Path | None,
     data_dir: Path | None,
 ) -> None:
-    """Compare with etcd and others, and print these tables of docs/performance.md, or all; benchmarks/peers/install.sh
-    installs the peers.
+    """Compare with etcd and others, and print the named tables of docs/performance.md, or all of them.
+
+    Install the peers with benchmarks/peers/install.sh.
 
     \b
     main    one caller, 1,000 outstanding, the counter and the queue
@@ -156,7 +157,7 @@ def _older_checkout(before: Path) -> Checkout:
 
 
 def _choose_plans(names: tuple[str, ...], load: str | None, delay_milliseconds: float | None) -> dict[str, Plan]:
-    """Return the tables with these names, or all, cut down to the rows of this load and this delay."""
+    """Return the named plans, or all of them, filtered by load and delay."""
     plans = {name: PLANS[name].only(load) for name in names or PLANS}
     if delay_milliseconds is not None:
         plans = {name: plan.delayed_by(delay_milliseconds / 1000) for name, plan in plans.items()}
@@ -184,7 +185,7 @@ def _choose_plans(names: tuple[str, ...], load: str | None, delay_milliseconds: 
     help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 def classes(*, before: Path | None, json_path: Path | None, data_dir: Path | None) -> None:
-    """Change and read one row of a replicated class: does the cost depend on the number of rows?"""
+    """Measure how the cost of changing or reading one row of a replicated class depends on the row count."""
     checkouts = {"this": THIS_CHECKOUT}
     if before:
         checkouts["before"] = _older_checkout(before)
@@ -209,7 +210,7 @@ def classes(*, before: Path | None, json_path: Path | None, data_dir: Path | Non
     help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 def gateway(*, quick: bool, json_path: Path | None, data_dir: Path | None) -> None:
-    """Take redis-py's lock through the gateway, beside cluster.lock(); then among 100 waiters. It takes a minute."""
+    """Compare redis-py's lock through the gateway with cluster.lock(), then add 100 waiters. It takes a minute."""
     from benchmarks.gateway import Plan as Gateway
     from benchmarks.gateway import gateway_tables, run_gateway
 
@@ -238,7 +239,7 @@ def gateway(*, quick: bool, json_path: Path | None, data_dir: Path | None) -> No
     help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 def connections(*, rounds: int, seconds: float, json_path: Path | None, data_dir: Path | None) -> None:
-    """Compare one shared gateway connection with 100, and a lone lock with 0.5.0. It takes a minute."""
+    """Compare one shared gateway connection with 100, and a single lock with 0.5.0. It takes a minute."""
     from benchmarks.connections import connections_table, run_connections
 
     console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
@@ -285,9 +286,9 @@ def published(
     """Compare published proposals, puts and locks with 0.5.0, and published proposals with etcd's puts.
 
     \b
-    published-1, published-1000  proposals on the JSON channel, with so many in flight
-    put-1, put-1000              puts, with so many in flight
-    watch                        lone puts beside an idle watch at the leader
+    published-1, published-1000  proposals on the JSON channel, with this many in flight
+    put-1, put-1000              puts, with this many in flight
+    watch                        single puts with an idle watch at the leader
     lock                         a free lock
     growth                       the rate and the leader's writes, as a log with random ids grows
     growth-before                the same for the baseline; only if named, since it takes minutes
@@ -350,7 +351,7 @@ def log(
     help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 def endurance(*, minutes: int, outstanding: int, data_dir: Path | None) -> None:
-    """Put without a pause, and print the rate of each ten seconds. Exit with 1 if one fell to half the median."""
+    """Run continuous puts, and print the rate of each ten seconds. Exit with 1 if it drops to half the median."""
     rates = run_endurance(minutes, outstanding, data_dir)
     click.echo(describe_endurance(rates))
     sys.exit(has_collapsed(rates))
@@ -380,7 +381,7 @@ def endurance(*, minutes: int, outstanding: int, data_dir: Path | None) -> None:
     help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 def failover(*, how: str, rounds: int, outstanding: int, json_path: Path | None, data_dir: Path | None) -> None:
-    """Let leaders go under load: for how long is no write answered?"""
+    """Remove the leader repeatedly under load, and measure how long writes are unavailable."""
     console = make_console()
     with console.status("starting") as status:
         outcome = run_failover(Failover(how, rounds, outstanding), status.update, data_dir)
@@ -406,7 +407,7 @@ def failover(*, how: str, rounds: int, outstanding: int, json_path: Path | None,
     help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 def catch_up(*, commands: int, outstanding: int, json_path: Path | None, data_dir: Path | None) -> None:
-    """Let a node come back that was away for very many commands, under load."""
+    """Measure how a node catches up under load after missing a large number of commands."""
     from benchmarks.catch_up import Plan as CatchUp
     from benchmarks.catch_up import print_catch_up, run_catch_up
 
@@ -431,7 +432,7 @@ def catch_up(*, commands: int, outstanding: int, json_path: Path | None, data_di
     "--outstanding", default=16, show_default=True, type=click.IntRange(1), help="Writes that wait at any time."
 )
 def servers(*, faults: tuple[str, ...], rounds: int, outstanding: int) -> None:
-    """Break one of two Redis servers under load: for how long is no write answered?"""
+    """Break one of two Redis servers under load, and measure how long writes are unavailable."""
     outcome = run_server_faults(faults, rounds, outstanding, click.echo)
     write_json(outcome, _RESULTS / "servers.json")
     click.echo(f"{outcome.lost_count} keys lack an acknowledged write; round by round in {_RESULTS / 'servers.json'}")
@@ -441,7 +442,7 @@ def servers(*, faults: tuple[str, ...], rounds: int, outstanding: int) -> None:
 @main.command()
 @click.option("--rounds", default=15, show_default=True, type=click.IntRange(1), help="How many pairs.")
 def second_server(*, rounds: int) -> None:
-    """What a second Redis server costs the nodes: that part of `make bench` alone, with more rounds."""
+    """Measure the cost of a second Redis server. This runs only that part of `make bench`, with more rounds."""
     console = make_console()
     with console.status("starting") as status:
         run = run_bench(structs.replace(DEFAULT, round_count=rounds, systems=()), status.update)
@@ -462,7 +463,7 @@ def second_server(*, rounds: int) -> None:
     help="Where the nodes' disks are.  [default: a temporary directory]",
 )
 def retention(*, entries: int, json_path: Path | None, data_dir: Path | None) -> None:
-    """Publish values without ids under retention, in each layout: does a node's disk grow in the second half?"""
+    """Publish values without ids under retention, and check in each layout that disk usage stops growing."""
     from benchmarks.retention import GOAL_RATIO, retention_table, run_retention
 
     console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
@@ -475,7 +476,7 @@ def retention(*, entries: int, json_path: Path | None, data_dir: Path | None) ->
 
 
 def make_console() -> Console:
-    """Wide enough for the tables also where it is no terminal."""
+    """Return a console that is wide enough for the tables even if stdout is not a terminal."""
     return Console(width=None if sys.stdout.isatty() else 140)
 
 

@@ -1,4 +1,4 @@
-"""`make bench`: redpaxos by itself, from the bare protocol to durable nodes behind a real server."""
+"""`make bench`: measures redpaxos alone, from the bare protocol to durable nodes behind a real server."""
 
 import shutil
 import tempfile
@@ -17,12 +17,12 @@ from benchmarks.systems.redpaxos_cluster import InProcessCluster, RedpaxosCluste
 
 
 class Plan(Struct, frozen=True):
-    """How much to measure."""
+    """The size and duration of a run."""
 
     round_count: int
     seconds: float
     floor_seconds: float
-    # Outstanding commands a client, for the log with one client.
+    # The numbers of outstanding commands per client.
     outstanding: tuple[int, ...]
     systems: tuple[str, ...] = ("memory", "fakeredis", "tcp", "unix")
     # Outstanding puts, each measured over one server and then over two.
@@ -41,7 +41,7 @@ QUICK = Plan(
 
 
 def run_bench(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Run:
-    """Start everything, measure, and end everything."""
+    """Start the systems, run the benchmark, and shut them down."""
     directory = Path(tempfile.mkdtemp(prefix="redpaxos-bench-", dir=data_directory))
     conditions = gather(directory) | {"rounds": f"{plan.round_count} of {plan.seconds} s a case, interleaved; medians"}
     try:
@@ -70,7 +70,7 @@ def run_bench(plan: Plan, note: Callable[[str], None], data_directory: Path | No
 
 
 def cases_of(system: str, plan: Plan) -> Sequence[Case]:
-    """The rows of one system's table."""
+    """Return the cases for one system's table."""
     most = max(plan.outstanding)
     log = [Case(system, Job("log", count, plan.seconds)) for count in plan.outstanding]
     user = [Case(system, Job("log", count, plan.seconds, style="client")) for count in plan.outstanding if count <= 10]
@@ -94,7 +94,7 @@ def _make_pair(directory: Path) -> list[System]:
 
 
 def _floors(systems: Sequence[System], directory: Path, plan: Plan) -> dict[str, Floor]:
-    """Where there are hops and syncs."""
+    """Measure the latency floor of each system that uses a real server and disk."""
     clusters = [system for system in systems if isinstance(system, RedpaxosCluster)]
     return {
         cluster.name: measure_floor(cluster.url, directory, plan.floor_seconds / len(clusters)) for cluster in clusters

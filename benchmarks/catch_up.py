@@ -1,9 +1,9 @@
-"""`python -m benchmarks catch-up`: a node comes back that was away for very many commands, under load.
+"""`python -m benchmarks catch-up`: a node rejoins under load after missing a large number of commands.
 
-Real nodes on disks of their own, and one client that keeps so many puts outstanding. A follower is killed, the others
-go on, and it is started again: how long until it has everything, how much memory did that take, and how much slower
-were the others meanwhile? The last is a matter of cores too: where all nodes share two, whatever the one that comes
-back does is taken from the others.
+It uses real nodes with their own data directories, and one client with a fixed number of outstanding puts. A follower
+is killed, the others continue, and the follower is restarted. The benchmark reports how long it takes to catch up, how
+much memory it uses, and how much the others slow down meanwhile. The slowdown also depends on the core count: if all
+nodes share two cores, the restarted node takes CPU time from the others.
 """
 
 import shutil
@@ -28,14 +28,12 @@ from tests.integration.cluster import MEMBERS, Cluster
 _KEY_COUNT = 100_000
 _DEADLINE_SECONDS = 600.0
 _POLL_SECONDS = 0.25
-# A node that is so few slots behind has caught up.
+# A node that is at most this many slots behind has caught up.
 _FOLLOWS_SLOTS = 64
 
 
 class Plan(Struct, frozen=True):
-    """For how many commands the node is away, how many are outstanding, and for how long the load is measured without
-    it and after it.
-    """
+    """The number of missed and of outstanding commands, and the duration of each steady-state measurement."""
 
     command_count: int = 1_000_000
     outstanding: int = 100
@@ -44,10 +42,10 @@ class Plan(Struct, frozen=True):
 
 
 class Outcome(Struct, frozen=True):
-    """Seconds, commands a second, and megabytes of resident memory, and under what conditions."""
+    """The test conditions and results, in seconds, commands per second and megabytes of resident memory."""
 
     conditions: dict[str, str]
-    # Until it heard its channels, store read and checked; and from then on until it followed.
+    # The time until it read and verified its store and subscribed, and the time from then until it caught up.
     start_seconds: float
     catch_up_seconds: float
     behind_slots: int
@@ -55,13 +53,13 @@ class Outcome(Struct, frozen=True):
     without_it: float
     while_catching_up: float
     after: float
-    # Of the node that was away: before, at the most, and after; of the leader: before it came back, and after.
+    # The restarted node's memory before, at its peak and after, and the leader's memory before and after.
     node_megabytes: tuple[float, float, float]
     leader_megabytes: tuple[float, float]
 
 
 class Load:
-    """One client that keeps so many puts outstanding."""
+    """A client that keeps a fixed number of puts outstanding."""
 
     def __init__(self, url: str, plan: Plan) -> None:
         self.done_count = 0
@@ -81,7 +79,7 @@ class Load:
         self._client.close()
 
     def rate(self, seconds: float) -> float:
-        """Commands a second over so long from here on."""
+        """Measure the commands per second over the next `seconds`."""
         begun_at, count = time.monotonic(), self.done_count
         time.sleep(seconds)
         return (self.done_count - count) / (time.monotonic() - begun_at)
@@ -101,7 +99,7 @@ class Load:
 
 
 class Stage(Struct):
-    """What is measured, and with what."""
+    """The cluster under test, with its client and load."""
 
     nodes: Cluster
     client: Client
@@ -109,7 +107,7 @@ class Stage(Struct):
     note: Callable[[str], None]
 
     def slots(self) -> dict[str, int]:
-        """How far each node is."""
+        """Return the slot count of each node."""
         return {
             report["node"]: report["slots"]
             for report in self.client.status(timeout=0.3)
@@ -118,7 +116,7 @@ class Stage(Struct):
 
 
 def run_catch_up(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
-    """Start everything, let a node miss something and come back, and end everything."""
+    """Start a cluster, kill and restart a node under load, and shut down."""
     directory = Path(tempfile.mkdtemp(prefix="redpaxos-catch-up-", dir=data_directory))
     conditions = gather(directory) | {
         "away for": f"{plan.command_count:,} commands, {plan.outstanding} outstanding, "
@@ -168,7 +166,7 @@ def _measure(plan: Plan, stage: Stage, conditions: dict[str, str]) -> Outcome:
 
 
 def _miss(command_count: int, stage: Stage, away: str) -> None:
-    """Let a node be away for so many commands."""
+    """Keep a node down for `command_count` commands."""
     stage.nodes.kill(away)
     wanted = stage.load.done_count + command_count
     while (left := wanted - stage.load.done_count) > 0:
@@ -177,7 +175,7 @@ def _miss(command_count: int, stage: Stage, away: str) -> None:
 
 
 def _come_back(stage: Stage, away: str, leader: str) -> tuple[float, int]:
-    """Start it again, and return when it follows: when it was heard first, and how many slots it was behind then."""
+    """Restart the node and wait until it catches up. Return when it first responded, and its lag in slots then."""
     stage.nodes.start(away)
     heard: list[tuple[float, int]] = []
 
@@ -195,7 +193,7 @@ def _come_back(stage: Stage, away: str, leader: str) -> tuple[float, int]:
 
 
 def print_catch_up(outcome: Outcome, console: Console) -> None:
-    """Conditions, and the figures."""
+    """Print the test conditions and the results."""
     for name, value in outcome.conditions.items():
         console.print(f"{name:>26}  {value}", highlight=False)
     before, most, after = outcome.node_megabytes

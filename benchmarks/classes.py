@@ -1,7 +1,7 @@
-"""`python -m benchmarks classes`: what a call of a replicated class costs, by the size of its state.
+"""`python -m benchmarks classes`: measures the cost of a call to a replicated class, by the size of its state.
 
-Each size and checkout has its own three nodes, as processes on a disk, and one program that calls them through the
-proxy of that checkout. The cases alternate in each round, so that a disturbance of the machine hits all of them.
+Each size and checkout gets three node processes with disk storage, and one program that calls them through the proxy of
+that checkout. The cases alternate in each round, so that noise on the machine affects all of them.
 """
 
 import json
@@ -27,7 +27,7 @@ _READY_SECONDS = 60.0
 
 
 class Case(Struct, frozen=True):
-    """So many callers each "change" or "read" one row of a table with so many rows."""
+    """A case in which `caller_count` callers each "change" or "read" one of `row_count` rows."""
 
     kind: str
     row_count: int
@@ -49,7 +49,7 @@ class Plan(Struct, frozen=True):
 
 
 class Round(Struct, frozen=True):
-    """What one round of a case has measured. The CPU time is that of all nodes together, for one call."""
+    """The results of one round of a case. The CPU time is per call, summed over all nodes."""
 
     calls_per_second: float
     median_seconds: float
@@ -70,7 +70,7 @@ class FilledCluster:
     def __init__(self, nodes: Cluster, load: Child) -> None:
         self._nodes = nodes
         self._load = load
-        # The first line says that the table is filled.
+        # The first line signals that the table is filled.
         self._read_line()
 
     def measure(self, case: Case, seconds: float) -> Round:
@@ -114,7 +114,7 @@ def _filled_cluster(checkout: Checkout, row_count: int, directory: Path) -> Iter
 def run_classes(
     plan: Plan, checkouts: Mapping[str, Checkout], note: Callable[[str], None], data_directory: Path | None = None
 ) -> Outcome:
-    """Start everything, measure each case on each of the named checkouts, and end everything."""
+    """Start the clusters, measure each case on each checkout, and shut down."""
     rounds: dict[Case, dict[str, list[Round]]] = {case: {name: [] for name in checkouts} for case in plan.cases}
     with ExitStack() as stack:
         temporary = tempfile.TemporaryDirectory(prefix="redpaxos-classes-", dir=data_directory)
@@ -129,7 +129,7 @@ def run_classes(
         for number in range(plan.round_count):
             note(f"round {number + 1} of {plan.round_count}")
             order = [(name, case) for name in checkouts for case in plan.cases]
-            # Nodes go on working for a moment after their load, so no case may always follow the same one.
+            # Nodes keep working briefly after a load, so vary the order of the cases.
             for name, case in reversed(order) if number % 2 else order:
                 rounds[case][name].append(clusters[name, case.row_count].measure(case, plan.seconds))
         conditions["load average after"] = load_average()

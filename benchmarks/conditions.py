@@ -1,4 +1,4 @@
-"""Under what conditions a run was made: without them its numbers mean nothing."""
+"""Records the conditions of a run, which are needed to interpret its results."""
 
 import os
 import platform
@@ -12,7 +12,7 @@ _PACKAGES = ("redpaxos", "pykka", "redis", "hiredis", "msgspec", "fakeredis", "p
 
 
 def gather(data_directory: Path) -> dict[str, str]:
-    """What can be told before anything is measured."""
+    """Return the conditions that are known before the run."""
     packages = {f"{name} version": found for name in _PACKAGES if (found := _version(name))}
     return {
         "when": datetime.now(UTC).isoformat(timespec="seconds"),
@@ -23,22 +23,23 @@ def gather(data_directory: Path) -> dict[str, str]:
         "memory": f"{os.sysconf('SC_PAGE_SIZE') * os.sysconf('SC_PHYS_PAGES') / 2**30:.1f} GiB",
         "file system of the data": _file_system(data_directory),
         "load average before": load_average(),
-        # With its build: one without profile-guided optimisation is a fifth slower.
+        # Includes the build, since Python without profile-guided optimisation is a fifth slower.
         "python": sys.version,
         **packages,
     }
 
 
 def load_average() -> str:
-    """Over one minute, and over five: on an idle machine nearly 0 before, and no more than the systems under test make
-    of it after.
+    """Return the 1-minute and 5-minute load averages.
+
+    On an idle machine they are nearly 0 before the run, and reflect only the systems under test afterwards.
     """
     one, five, _ = os.getloadavg()
     return f"{one:.2f} {five:.2f}"
 
 
 def is_memory(data_directory: Path) -> bool:
-    """Whether the directory lies in memory, where a sync costs nothing and proves nothing."""
+    """Return whether the directory is on a memory file system, where a sync is free and meaningless."""
     return _file_system(data_directory) in ("tmpfs", "ramfs")
 
 

@@ -1,4 +1,4 @@
-"""Compare one shared gateway connection with many, and a lone lock with 0.5.0: `python -m benchmarks connections`.
+"""Compare one shared gateway connection with many, and a single lock with 0.5.0: `python -m benchmarks connections`.
 
 Each version has its own nodes, Redis and gateway. The two sides of a row alternate, and each ratio is taken within a
 round. The load runs in this process.
@@ -29,7 +29,7 @@ _PAUSE_SECONDS = 0.05
 
 
 class Row(Struct, frozen=True):
-    """The rates of two sides, for each round."""
+    """The per-round rates of the two compared setups."""
 
     comparison: str
     commands: str
@@ -46,10 +46,10 @@ class Outcome(Struct, frozen=True):
 def run_connections(
     round_count: int, seconds: float, note: Callable[[str], None], data_directory: Path | None
 ) -> Outcome:
-    """Start both versions, and measure. `note` is told the progress."""
+    """Start both versions, and measure them. `report_progress` receives progress messages."""
 
     def compare(label: str, *sides: tuple[int, int, int]) -> Iterator[Row]:
-        """A side is a TCP port, a number of tasks and a number of connections."""
+        """Compare setups, each given as a TCP port, a task count and a connection count."""
         for commands, cycle in _CYCLES.items():
             note(f"{label}, {commands}")
             row = Row(label, commands, ([], []))
@@ -66,7 +66,7 @@ def run_connections(
         directory = Path(temporary)
         outcome = Outcome(gather(directory) | {"rounds": f"{round_count} of {seconds} s a case"})
         with _gateway(THIS_CHECKOUT, "gateway", directory / "ours") as ours:
-            # Lone locks come first, while both clusters have the same history.
+            # Measure single locks first, while both clusters have the same history.
             with _gateway(unpack_wheel(BASELINE_WHEEL, directory / "wheel"), "port", directory / "old") as old:
                 outcome.rows.extend(compare("a lone lock ÷ 0.5.0", (ours, 1, 1), (old, 1, 1)))
             label = f"{_TASK_COUNT} tasks: one connection ÷ {_TASK_COUNT}"

@@ -1,4 +1,4 @@
-"""Puts for minutes without a pause: does the rate hold?"""
+"""Runs puts continuously for minutes, to check that the throughput is stable."""
 
 import tempfile
 from collections.abc import Sequence
@@ -15,9 +15,9 @@ _MARKS_A_MINUTE = 60 // MARK_SECONDS
 
 
 def run_endurance(minutes: int, outstanding: int, data_directory: Path | None) -> list[float]:
-    """Return the rate of each ten seconds.
+    """Return the rate in each ten-second interval.
 
-    It is one job, because a pause would let a cluster recover that has fallen behind.
+    The run is a single job, because a pause would let a lagging cluster recover.
     """
     with tempfile.TemporaryDirectory(prefix="redpaxos-endurance-", dir=data_directory) as directory:
         cluster = RedpaxosCluster(Path(directory) / "nodes", client_count=1)
@@ -31,7 +31,7 @@ def run_endurance(minutes: int, outstanding: int, data_directory: Path | None) -
 def has_collapsed(rates: Sequence[float]) -> bool:
     """Return whether a rate is at most half the median.
 
-    The first minute's median counts too, since a long collapse lowers the other.
+    The first minute's median counts too, since a long collapse lowers the overall median.
     """
     return min(rates) <= max(median(rates), median(rates[:_MARKS_A_MINUTE])) / 2
 

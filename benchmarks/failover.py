@@ -1,7 +1,7 @@
-"""`python -m benchmarks failover`: the leader goes, again and again, under load; for how long is no write answered?
+"""`python -m benchmarks failover`: removes the leader repeatedly under load, and measures the write downtime.
 
-Real nodes on disks of their own, and clients in threads that each put the next value when the last was answered. The
-gap of a round is the longest time between two answers from just before the leader goes until long after another leads.
+It uses real nodes with their own data directories, and client threads that each put in a closed loop. The gap of a
+round is the longest time between two responses, from just before the leader is removed until well after the failover.
 Every acknowledged write is read back at the end.
 """
 
@@ -34,30 +34,30 @@ _DEADLINE_SECONDS = 20.0
 
 
 class Plan(Struct, frozen=True):
-    """What goes wrong, how often, and how many writes are outstanding meanwhile."""
+    """The kind of failover, the number of rounds, and the number of outstanding writes."""
 
     how: str = "kill"
     round_count: int = 50
     outstanding: int = 16
-    # Writes that are answered before each round.
+    # The number of writes to complete before each round.
     steady_count: int = 200
 
 
 class Outcome(Struct, frozen=True):
-    """The gap of each round in seconds, and under what conditions."""
+    """The test conditions, and the gap of each round in seconds."""
 
     conditions: dict[str, str]
     gaps: list[float]
-    # Writes that were answered, and those of them that were read back.
+    # The number of acknowledged writes, and the number of keys whose last write was read back.
     acknowledged_count: int
     found_count: int
 
 
 class Load:
-    """Threads that write, each one thing after the other."""
+    """Threads that each write sequentially."""
 
     def __init__(self, url: str, thread_count: int) -> None:
-        # When each answer came, and how many writes each key saw.
+        # The time of each response, and the number of each key's last acknowledged write.
         self.times: list[float] = []
         self.acknowledged: dict[str, int] = {}
         self._client = Client(open_transport(url), CLUSTER)
@@ -103,7 +103,7 @@ def running_cluster(directory: Path) -> Iterator[tuple[Cluster, Client]]:
 
 
 def run_failover(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
-    """Start everything, let leaders go, read everything back, and end everything."""
+    """Start a cluster, run the failovers, read all writes back, and shut down."""
     directory = Path(tempfile.mkdtemp(prefix="redpaxos-failover-", dir=data_directory))
     conditions = gather(directory) | {
         "rounds": f"{plan.round_count}, by {plan.how}",
@@ -126,7 +126,7 @@ def run_failover(plan: Plan, note: Callable[[str], None], data_directory: Path |
 
 
 def _round(plan: Plan, nodes: Cluster, client: Client, load: Load) -> float:
-    """Let the leader go once; for how long nobody was answered."""
+    """Cause one failover, and return the longest gap between responses."""
     count = len(load.times)
     wait_until(
         lambda: len(load.times) > count + plan.steady_count and len(_reports(client)) == len(MEMBERS),
@@ -148,7 +148,7 @@ def _round(plan: Plan, nodes: Cluster, client: Client, load: Load) -> float:
 
 
 def _reports(client: Client) -> Mapping[str, Mapping[str, str]]:
-    """What the proposers say of themselves, where one leads and the others follow it."""
+    """Return the proposers' status reports if they agree on a leader, and otherwise none."""
     reports = {report["node"]: report for report in client.status(timeout=0.3) if report["kind"] == "proposer"}
     leaders = {report["leader"] for report in reports.values()}
     return reports if len(leaders) == 1 and "" not in leaders else {}
@@ -157,7 +157,7 @@ def _reports(client: Client) -> Mapping[str, Mapping[str, str]]:
 def wait_until(
     holds: Callable[[], bool], what: str, deadline_seconds: float = _DEADLINE_SECONDS, pause_seconds: float = 0.01
 ) -> None:
-    """Ask again and again until the answer is yes. Raise ProcessError at the deadline."""
+    """Poll until the condition holds. Raise ProcessError at the deadline."""
     deadline = time.monotonic() + deadline_seconds
     while not holds():
         if time.monotonic() > deadline:
@@ -166,7 +166,7 @@ def wait_until(
 
 
 def print_outcome(outcome: Outcome, console: Console) -> None:
-    """Conditions, and the figures."""
+    """Print the test conditions and the results."""
     for name, value in outcome.conditions.items():
         console.print(f"{name:>26}  {value}", highlight=False)
     gaps = sorted(outcome.gaps)

@@ -1,9 +1,9 @@
-"""The floor: what a hop and a sync cost by themselves, on this machine and in this run.
+"""Measures the latency floor: the raw cost of a network hop and a disk sync, on this machine and in this run.
 
-A hop is a payload's way from one process through the server to another, by the fastest client that Python allows, back
-to back so that nothing has cooled down. A sync is one small write to a preallocated file and fdatasync. No protocol
-over this server and this disk answers a durable command in less than four hops (command, Accept, Accepted, answer) and
-one sync.
+A hop delivers a payload from one process through the server to another. It uses the fastest possible Python client,
+back to back so that caches stay warm. A sync is one small write to a preallocated file, followed by fdatasync. With
+this server and disk, no protocol can commit a durable command in less than four hops (command, Accept, Accepted,
+response) and one sync.
 """
 
 import os
@@ -24,9 +24,7 @@ _WARM_COUNT = 200
 
 
 class Floor(Struct, frozen=True):
-    """Seconds, medians; `together` is a sync while two others sync files of their own, as three nodes on
-    one disk do.
-    """
+    """Median durations in seconds. `sync_together` is measured with three concurrent writers, like three nodes."""
 
     hop: float
     sync: float
@@ -34,12 +32,12 @@ class Floor(Struct, frozen=True):
 
     @property
     def command(self) -> float:
-        """The least that a durable command can take; a busy machine may show either sync slower than it is."""
+        """The minimum latency of a durable command. Noise may inflate either sync time, so the lower one is used."""
         return HOP_COUNT * self.hop + min(self.sync, self.sync_together)
 
 
 def measure_hop(url: str, log: Path, seconds: float) -> float:
-    """Half of a round trip between two processes, the median."""
+    """Return half of the median round-trip time between two processes."""
     wire = Wire(url, "floor:pong*")
     echo = Child([sys.executable, "-m", "benchmarks.floor", url], log)
     try:
@@ -50,7 +48,7 @@ def measure_hop(url: str, log: Path, seconds: float) -> float:
 
 
 def measure_sync(directory: Path, seconds: float, file_count: int = 1) -> float:
-    """A write of 512 bytes with its fdatasync, the median of all files."""
+    """Return the median time of a 512-byte write and its fdatasync, over all files."""
     times: list[float] = []
     threads = [
         threading.Thread(target=_sync_for, args=(directory / f"sync-{number}", seconds, times))
@@ -64,7 +62,7 @@ def measure_sync(directory: Path, seconds: float, file_count: int = 1) -> float:
 
 
 def measure_floor(url: str, directory: Path, seconds: float) -> Floor:
-    """All three, in about this time."""
+    """Measure a hop and both kinds of sync, in about `seconds` in total."""
     share = seconds / 3
     return Floor(
         measure_hop(url, directory / "echo.log", share),
@@ -79,7 +77,7 @@ def _ping(wire: Wire, echo: Child, seconds: float) -> float:
         if wire.receive(0.05):
             break
         echo.check()
-    while wire.receive(0.05):  # The answers to the pings before it was ready.
+    while wire.receive(0.05):  # Drain the replies to the earlier pings.
         pass
     times = [time.perf_counter()]
     while times[-1] - times[0] < seconds or len(times) < 2 * _WARM_COUNT:

@@ -1,8 +1,8 @@
-"""What a lock costs through the gateway: `python -m benchmarks gateway`.
+"""Measures the cost of a lock through the gateway: `python -m benchmarks gateway`.
 
 Three nodes, Redis and one gateway run as processes. The caller is this process, with redis-py's unmodified lock.
 
-1. A free lock, beside `cluster.lock()`. They take turns, and each ratio is taken within a round.
+1. An uncontended lock, compared with `cluster.lock()`. They alternate, and each ratio is taken within a round.
 2. A holder renews its lock while 100 threads of another process poll it.
 3. The gateway's memory, without and with 1,000 idle connections.
 """
@@ -37,7 +37,7 @@ THROUGH_GATEWAY = "redis-py's lock through the gateway"
 _KINDS = ("caller", "gateway", "embedded Redis", "nodes", "redis")
 _WAITER_COUNT = 100
 _POLL_PAUSES_SECONDS = (0.1, 0.0)
-"""redis-py's default, and then as fast as the waiters can."""
+"""The poll intervals: redis-py's default, and no pause at all."""
 _HELD = "held"
 _LOCK_SECONDS = 1.0
 _RENEW_SECONDS = 0.1
@@ -45,7 +45,7 @@ _IDLE_COUNT = 1000
 
 
 class Plan(Struct, frozen=True):
-    """How long to measure."""
+    """The duration of each measurement."""
 
     round_count: int = 40
     round_seconds: float = 0.4
@@ -53,41 +53,41 @@ class Plan(Struct, frozen=True):
 
 
 class Round(Struct, frozen=True):
-    """One round of a free lock."""
+    """The results of one round with an uncontended lock."""
 
     per_second: float
     p50: float
-    # For one lock that is taken and released, by kind of process.
+    # The CPU time per acquire and release, by kind of process.
     cpu_seconds: dict[str, float]
 
     @property
     def all_cpu_seconds(self) -> float:
-        """That of all processes."""
+        """The total CPU time of all processes."""
         return sum(self.cpu_seconds.values())
 
 
 class Polling(Struct, frozen=True):
-    """What a holder saw while others polled its lock."""
+    """The results for a lock holder while other clients polled its lock."""
 
     pause_seconds: float
     polls_per_second: float
-    # For each renewal, from when it was due until it was answered.
+    # For each renewal, the time from when it was due until its reply.
     delays_seconds: list[float]
     has_kept_lock: bool
 
 
 class Outcome(Struct, frozen=True):
-    """Everything of a run."""
+    """The results of a run."""
 
     conditions: dict[str, str]
     rounds: dict[str, list[Round]]
     pollings: list[Polling]
-    # Of gateway and embedded Redis together, by the number of idle connections.
+    # The memory of the gateway and its embedded Redis, by the number of idle connections.
     resident_bytes: dict[int, int]
 
 
 def run_gateway(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
-    """Start the processes, and measure. `note` is told what is under way."""
+    """Start the processes, and run the benchmark. `report_progress` receives progress messages."""
     with ExitStack() as stack:
         directory = Path(
             stack.enter_context(tempfile.TemporaryDirectory(prefix="redpaxos-gateway-", dir=data_directory))
@@ -118,20 +118,20 @@ def run_gateway(plan: Plan, note: Callable[[str], None], data_directory: Path | 
 def _take_turns(
     plan: Plan, cases: Mapping[str, tuple[Any, Mapping[str, Sequence[int]]]], note: Callable[[str], None]
 ) -> dict[str, list[Round]]:
-    """Measure each case, which is a lock and the processes that work for it, once in each round."""
+    """Measure each case once per round. A case is a lock and the processes that serve it."""
     for lock, processes in cases.values():
         _cycle(lock, processes, plan.round_seconds)  # Connects, and loads the script.
     rounds: dict[str, list[Round]] = {name: [] for name in cases}
     for number in range(plan.round_count):
         note(f"a free lock, round {number + 1} of {plan.round_count}")
-        # The nodes go on working for a moment after a load, so no case may always follow the same one.
+        # The nodes keep working briefly after a load, so vary the order of the cases.
         for name in sorted(cases, reverse=bool(number % 2)):
             rounds[name].append(_cycle(*cases[name], plan.round_seconds))
     return rounds
 
 
 def _cycle(lock: Any, processes: Mapping[str, Sequence[int]], seconds: float) -> Round:
-    """Take and release a lock again and again."""
+    """Acquire and release a lock repeatedly."""
     before = _cpu_seconds_by_kind(processes)
     latencies = []
     while sum(latencies) < seconds:
@@ -177,7 +177,7 @@ def _end_with(parent: int) -> None:
 
 
 def _poll_together(number: int, pause_seconds: float, seconds: float) -> float:
-    """Let all waiters poll the held lock at the gateway on this TCP port. Return their polls a second."""
+    """Poll the held lock from all waiters, through the gateway on this TCP port. Return the polls per second."""
 
     def poll(lock: Any) -> int:
         count = 0
@@ -220,7 +220,7 @@ def _resident_bytes_of(process: int) -> int:
 
 
 def gateway_tables(outcome: Outcome) -> list[str]:
-    """Return the tables as the manual has them."""
+    """Return the tables in the manual's format."""
     free = ["free lock", "a second", "p50, ms", *(f"CPU of {kind}, µs" for kind in (*_KINDS, "all"))]
     polled = ["waiters", "their pause, s", "polls a second", "renewals", "median delay, ms", "worst, ms", "lock kept"]
     memory = [[f"{count:,}", f"{size / 1e6:.0f}"] for count, size in outcome.resident_bytes.items()]

@@ -1,9 +1,8 @@
-"""A burst of APScheduler's jobs in redpaxos's JobStore, and in APScheduler's own RedisJobStore: `python -m
-benchmarks.job_stores`.
+"""Compares a burst of jobs in redpaxos's JobStore and in APScheduler's RedisJobStore.
 
-Daily jobs that do nothing are due in the same instant. The rate counts from that instant to the end of the last run,
-and a row has the median of its rounds. JobStore has the default grace time of one second. RedisJobStore gets an
-unlimited one, so that it runs all jobs.
+Run it with `python -m benchmarks.job_stores`. Daily no-op jobs are all due at the same instant. The rate is measured
+from that instant to the end of the last run, and each row shows the median of its rounds. JobStore uses the default
+grace time of one second. RedisJobStore gets an unlimited one, so that it runs all jobs.
 """
 
 import argparse
@@ -57,9 +56,9 @@ _CASES = (
 
 
 async def _serve(store: str, kind: str, url: str, log: str) -> None:
-    """Be a host that logs each run.
+    """Run a scheduler that logs each job execution.
 
-    A line of the input has the time at which to resume the scheduler; an empty line pauses it.
+    Each input line holds the time at which to resume the scheduler. An empty line pauses it.
     """
     with ExitStack() as stack:
         file = stack.enter_context(await asyncio.to_thread(Path(log).open, "ab", buffering=0))
@@ -77,7 +76,7 @@ async def _serve(store: str, kind: str, url: str, log: str) -> None:
         )
         scheduler.start(paused=True)
         while True:
-            scheduler.get_job("none")  # Waits for a look that has begun.
+            scheduler.get_job("none")  # Waits for a scan of due jobs that is in progress.
             print(flush=True)
             if not (line := await asyncio.to_thread(sys.stdin.readline)):
                 return
@@ -141,7 +140,7 @@ def _tell(hosts: list[Any], line: object) -> None:
 
 
 def _burst(case: Case, count: int, hosts: list[Any], *, client: Client, url: str, log: Path) -> tuple[int, float]:
-    """Return how many jobs ran exactly once, and the runs a second."""
+    """Return the number of jobs that ran exactly once, and the runs per second."""
     log.write_text("")
     at, lead_seconds = 0.0, 0.2 + count * (0.0002 if case.store == "JobStore" else 0.00004)
     while (began := time.time()) > at:  # On a busy machine the jobs may be due before they are loaded.

@@ -1,7 +1,7 @@
-"""Links that take time: a relay holds back what passes through it, as the network between two hosts does.
+"""Simulates network latency with a relay that delays all traffic.
 
-The relay is a process of its own, because not every kernel has netem. It shares the cores with what is measured, so
-measure_link() says what it really adds. A run with such links first moves to a network namespace of its own.
+The relay is a separate process, because not every kernel has netem. It shares the cores with the systems under test, so
+measure_link() reports the delay that it actually adds. A run with such links first moves to its own network namespace.
 """
 
 import ctypes
@@ -29,9 +29,7 @@ _PING_COUNT = 300
 
 
 class Link(Struct, frozen=True):
-    """One way through the relay, in seconds: the delay that was set, the delay that it added, and its CPU time for a
-    message.
-    """
+    """The configured one-way delay, the measured delay, and the relay's CPU time per message, in seconds."""
 
     asked: float
     added: float
@@ -48,14 +46,14 @@ def enter_own_network() -> None:
 
 
 class RelayProcess(Child):
-    """Starts a relay, and asks it for ports."""
+    """Starts a relay process, and requests forwarding ports from it."""
 
     def __init__(self, delay_seconds: float, log: Path) -> None:
         super().__init__([sys.executable, "-m", "benchmarks.links", str(delay_seconds)], log, talks=True)
         self.delay_seconds = delay_seconds
 
     def route(self, port: int) -> int:
-        """Return a port that leads to this one, with the delay in each direction."""
+        """Return a port that forwards to `port`, with the delay in each direction."""
         assert self.process.stdin is not None and self.process.stdout is not None  # noqa: PT018 - one fact: it talks.
         os.write(self.process.stdin.fileno(), b"%d\n" % port)
         if not (answer := self.process.stdout.readline()):
@@ -64,7 +62,7 @@ class RelayProcess(Child):
 
 
 def measure_link(relay: RelayProcess) -> Link:
-    """Ping a Redis server in turn directly and through the relay."""
+    """Ping a Redis server alternately directly and through the relay."""
     with (
         RedisServer() as server,
         connect(server.url) as direct,
@@ -83,36 +81,36 @@ def _ping(connection: socket.socket) -> float:
 
 
 class Relay:
-    """Passes bytes between pairs of sockets, in order and each after the delay."""
+    """Forwards bytes between pairs of sockets, in order and after the delay."""
 
     def __init__(self, delay_seconds: float) -> None:
         self._delay_seconds = delay_seconds
-        # What to do when a socket or file can be read.
+        # The callback for each readable socket or file.
         self.readers: dict[socket.socket | int, Callable[[], None]] = {}
-        # When it is due, from where, to where, and what; no bytes mean that the source has closed.
+        # The due time, source, target and data. Empty data means that the source has closed.
         self._under_way: deque[tuple[float, socket.socket, socket.socket, bytes]] = deque()
-        # What is due, and its socket has not taken yet.
+        # Data that is due, but that its socket has not accepted yet.
         self._unsent: dict[socket.socket, bytes] = {}
-        # Sockets to close as soon as nothing for them is unsent.
+        # Sockets to close once all their data is sent.
         self._ending: set[socket.socket] = set()
 
     def listen(self, port: int) -> int:
-        """Return a new port whose connections are joined to this one."""
+        """Return a new port whose connections are forwarded to `port`."""
         listener = socket.create_server(("127.0.0.1", 0))
         self.readers[listener] = lambda: self._accept(listener, port)
         return int(listener.getsockname()[1])
 
     def join(self, one: socket.socket, other: socket.socket) -> None:
-        """Pass on what arrives at either socket to the other."""
+        """Forward data between the two sockets in both directions."""
         one.setblocking(False)
         other.setblocking(False)
         self.readers[one] = lambda: self._take(one, other)
         self.readers[other] = lambda: self._take(other, one)
 
     def step(self) -> None:
-        """Wait until something arrives or is due, and pass on what is due."""
+        """Wait until data arrives or is due, and forward the data that is due."""
         timeout = max(0.0, self._under_way[0][0] - time.perf_counter()) if self._under_way else None
-        # Unlike epoll and poll, select waits for less than a millisecond.
+        # Unlike epoll and poll, select supports timeouts below a millisecond.
         for reader in select.select(self.readers, self._unsent, (), timeout)[0]:
             self.readers[reader]()
         while self._under_way and self._under_way[0][0] <= time.perf_counter():
@@ -158,7 +156,7 @@ class Relay:
 
 
 def _serve(delay_seconds: float) -> None:
-    """Answer each port on the standard input with one that leads to it."""
+    """For each port read from stdin, print a port that forwards to it."""
     # By default the kernel may wake a sleeper 50 µs late.
     ctypes.CDLL(None).prctl(_PR_SET_TIMERSLACK, 1)
     relay = Relay(delay_seconds)

@@ -1,7 +1,7 @@
-"""Jobs for a load, the samples that come back, and what several rounds of them add up to.
+"""Jobs for load generators, the samples that they return, and their aggregation over rounds.
 
-Latencies travel as histograms whose buckets are one per cent wide, so that samples of several processes, and of load
-generators in other languages, add up.
+Latencies are reported as histograms with buckets that are 1% wide, so that samples can be merged across processes and
+across load generators in other languages.
 """
 
 import math
@@ -17,42 +17,42 @@ MARK_SECONDS = 10
 
 
 class Job(Struct, frozen=True):
-    """What one load process has to do: keep so many commands outstanding for so long."""
+    """The task of one load process: keep `outstanding` commands in flight for `seconds`."""
 
-    # "log", "put", "read", "decree", or what the system offers besides.
+    # "log", "put", "read", "decree", or another operation that the system supports.
     load: str
     outstanding: int
     seconds: float
     value_bytes: int = 64
-    # "each" command its own message; "together", what waits in one message; "client", threads that use redpaxos.Client;
-    # "processes", a process with a Client for each outstanding; "unconfirmed", as "client" with locks that do not wait
-    # for their release.
+    # "each": one message per command. "together": all pending commands in one message. "client": threads that use
+    # redpaxos.Client. "processes": one process with a Client per outstanding command. "unconfirmed": like "client", but
+    # locks do not wait for their release to be confirmed.
     style: str = "each"
-    # Begins every id and name, so that no two measurements share one; the same for clients that compete.
+    # The prefix of every id and name. It is unique per measurement, but shared by competing clients.
     prefix: str = ""
-    # Clients in this one process, for systems that do not leave it.
+    # The number of clients in this process, for in-process systems.
     clients: int = 1
 
 
 class Sample(Struct, frozen=True):
-    """What one load process saw during the measured seconds; `total` counts the commands before and after them too."""
+    """The results of one load process in the measurement window. `total` also counts commands outside the window."""
 
     count: int
     seconds: float
     total: int
-    # By bucket: commands answered after so long.
+    # The number of commands in each latency bucket.
     histogram: dict[int, int]
-    # The load's own CPU time during the measured seconds.
+    # The load generator's CPU time during the measurement window.
     cpu_seconds: float
-    # Commands sent again for want of an answer, or because of one that was not DONE.
+    # The number of commands retried after a timeout or after a response other than DONE.
     repeated: int = 0
-    # Commands answered so far, when the measured seconds begin and every MARK_SECONDS after; only from the load on bare
-    # sockets.
+    # The cumulative command count at the start of the window and every MARK_SECONDS afterwards. Only the raw socket
+    # load generator reports it.
     marks: list[int] = []
 
 
 class Measured(Struct, frozen=True):
-    """One round of a case: all its load processes together."""
+    """The results of one round of a case, merged over all its load processes."""
 
     per_second: float
     histogram: dict[int, int]
@@ -66,9 +66,7 @@ class Measured(Struct, frozen=True):
 
 
 class Summary(Struct, frozen=True):
-    """Medians over the rounds of a case, in seconds; `spread` is how far the rounds' rates lie apart, as a share of the
-    median.
-    """
+    """Medians over the rounds of a case, in seconds. `spread` is the range of the rates divided by their median."""
 
     p50: float
     p99: float
@@ -80,12 +78,12 @@ class Summary(Struct, frozen=True):
 
 
 def histogram(latencies: Iterable[float]) -> dict[int, int]:
-    """Seconds, by bucket."""
+    """Count latencies, given in seconds, by bucket."""
     return dict(Counter(int(math.log(max(seconds * _NANO, 1.0)) / _WIDTH) for seconds in latencies))
 
 
 def percentile(counts: dict[int, int], share: float) -> float:
-    """The latency in seconds that this share of the commands did not exceed; infinite if none was answered."""
+    """Return the latency in seconds at this percentile, or infinity if no command completed."""
     wanted = share * sum(counts.values())
     for bucket in sorted(counts):
         wanted -= counts[bucket]
@@ -97,7 +95,7 @@ def percentile(counts: dict[int, int], share: float) -> float:
 def merge(
     samples: Sequence[Sample], cpu_seconds: dict[str, list[float]], wall_seconds: float, *, same_work: bool = False
 ) -> Measured:
-    """Several load processes as one; where they compete for the same work, it is counted once."""
+    """Merge the samples of several load processes. With `same_work`, contended work is counted only once."""
     counts: Counter[int] = Counter()
     for sample in samples:
         counts.update(sample.histogram)
@@ -114,7 +112,7 @@ def merge(
 
 
 def summarise(rounds: Sequence[Measured]) -> Summary:
-    """Medians, and the spread."""
+    """Return the medians and the spread of these rounds."""
     rates = [each.per_second for each in rounds]
     middle = median(rates)
     kinds = sorted({kind for each in rounds for kind in each.cpu_seconds})

@@ -1,11 +1,11 @@
-"""Plots as SVG, drawn by hand: panels of bars on linear scales, legible on a light and on a dark page."""
+"""Draws SVG bar charts on linear scales, which are legible on both light and dark pages."""
 
 import math
 from collections.abc import Mapping, Sequence
 from html import escape
 
 Series = Mapping[str, Sequence[float]]
-"""By name: one figure a panel; NaN, or no end of it, where there is none."""
+"""One value per panel, by series name. NaN or infinity marks a missing value."""
 
 _COLOURS = ("#d82c20", "#2f6fb3", "#5a9e57")
 _WIDTH, _HEIGHT = 960, 300
@@ -14,7 +14,7 @@ _STYLE = "text{font:14px system-ui,sans-serif;fill:#777}.title{font-size:16px;fo
 
 
 def bars(title: str, panels: Sequence[str], series: Series) -> str:
-    """An SVG picture with a bar for each of `series` in each panel.
+    """Return an SVG chart with a bar for each of `series` in each panel.
 
     Every panel has its own scale, which begins at 0.
     """

@@ -1,7 +1,7 @@
-"""Measure published proposals, puts and locks beside a baseline and etcd: `python -m benchmarks published`.
+"""Compare published proposals, puts and locks with a baseline and etcd: `python -m benchmarks published`.
 
-Each round starts new clusters, so that no round inherits a long log. The systems take turns at each row, and a ratio is
-taken within a round. All connections are TCP on the loopback. The publisher runs in this process.
+Each round starts new clusters, so that no round inherits a long log. The systems alternate for each row, and ratios are
+computed within a round. All connections use TCP on loopback. The publisher runs in this process.
 """
 
 import math
@@ -49,7 +49,7 @@ class Row(Struct, frozen=True):
     is_watched: bool = False
 
 
-# Lone requests come first, while the nodes have nothing left to write from a heavy load.
+# Measure single requests first, while the nodes have no pending writes from a heavy load.
 _ROWS = {
     "published-1": Row("published, one at a time", is_published=True),
     "put-1": Row("lone puts", style="client"),
@@ -73,12 +73,12 @@ class Plan(Struct, frozen=True):
 
 
 class Step(Struct, frozen=True):
-    """A tenth of a growing log. The bytes are the leader's, for each entry."""
+    """The results for one tenth of a growing log. The byte counts are the leader's, per entry."""
 
     entry_count: int
     per_second: float
-    written_bytes: float  # Passed to write calls, which leaves out what is sent on sockets.
-    disk_bytes: float  # As the kernel counts them for the disk, in whole pages.
+    written_bytes: float  # Bytes passed to write calls, excluding sockets.
+    disk_bytes: float  # Disk writes as counted by the kernel, in whole pages.
 
 
 class Outcome(Struct, frozen=True):
@@ -172,7 +172,7 @@ def _rate(system: System, row: Row, seconds: float) -> float:
 
 @contextmanager
 def _idle_watch(cluster: RedpaxosCluster, seconds: float) -> Iterator[None]:
-    """Watch a key at the leader. It changes only at the end, so that no watch stays behind for the next row."""
+    """Watch a key at the leader. The key changes only at the end, so that no watch remains for the next row."""
     leader = _leader(cluster)
     with ThreadPoolExecutor(1) as pool, redpaxos.connect(cluster.url, cluster=CLUSTER) as client:
         changes = client.kv.watch("watched", node=leader, timeout=seconds + _WATCH_SECONDS)

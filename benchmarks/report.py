@@ -1,4 +1,4 @@
-"""What a run found, for people as a table and for programs as JSON."""
+"""Reports the results of a run as tables and as JSON."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -29,24 +29,24 @@ now". spread: highest less lowest rate of the rounds, by their median."""
 
 
 class Run(Struct, frozen=True):
-    """Everything of a run."""
+    """The results of a run."""
 
     conditions: dict[str, str]
-    # What each system says of itself.
+    # Each system's description of itself.
     systems: dict[str, dict[str, str]]
-    # By system: the floor under it, where there is one.
+    # The latency floor of each system that has one.
     floors: dict[str, Floor]
     results: list[Result]
 
 
 def write_json(run: Struct | Mapping[str, Struct], path: Path) -> None:
-    """The whole run, with every round."""
+    """Write the whole run as JSON, including every round."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(msgspec.json.format(msgspec.json.encode(run), indent=1) + b"\n")
 
 
 def print_run(run: Run, console: Console) -> None:
-    """Conditions, floors, a table a system."""
+    """Print the test conditions, the latency floors, and a table for each system."""
     console.print()
     for name, value in run.conditions.items():
         console.print(f"{name:>26}  {value}", highlight=False)
@@ -70,7 +70,7 @@ def print_run(run: Run, console: Console) -> None:
 
 
 def describe_pair(one: Result, two: Result) -> str:
-    """What the second server costs, from the ratio within each round."""
+    """Describe the cost of the second server, using the ratio within each round."""
     costs = [[sum(each.cpu_seconds["nodes"]) / max(each.total, 1) for each in result.rounds] for result in (one, two)]
     ratios = [second / first for first, second in zip(*costs, strict=True) if first] or [math.nan]
     found = f"{median(ratios):.2f} times the nodes' CPU for a put (rounds from {min(ratios):.2f} to {max(ratios):.2f})"
@@ -78,7 +78,7 @@ def describe_pair(one: Result, two: Result) -> str:
 
 
 def describe_floor(floor: Floor) -> str:
-    """The floor in words."""
+    """Describe the latency floor in one line."""
     return (
         f"floor: a hop {floor.hop * 1e6:.0f} µs, a sync {floor.sync * 1e6:.0f} "
         f"µs ({floor.sync_together * 1e6:.0f} µs while two others "
@@ -132,11 +132,11 @@ def _cpu(by_kind: Mapping[str, float]) -> str:
 
 
 def markdown(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """Return a table as the manual has them."""
+    """Return a Markdown table in the manual's format."""
     head, *body = (f"| {' | '.join(cells)} |" for cells in (headings, *rows))
     return "\n".join([head, "|---" * len(headings) + "|", *body])
 
 
 def milliseconds(seconds: float) -> str:
-    """With as many digits as mean something."""
+    """Format a duration in milliseconds, with only its significant digits."""
     return "–" if math.isinf(seconds) else f"{seconds * 1e3:.3g}" if seconds < 1 else f"{seconds * 1e3:.0f}"

@@ -1,7 +1,8 @@
-"""`python -m benchmarks retention`: whether retention bounds the disk in every layout.
+"""`python -m benchmarks retention`: checks that retention bounds disk usage in every layout.
 
-Real nodes get small values without ids. A node's size is that of all its files, at its highest in each half of the run.
-The log that is kept for lagging nodes is made small, so that a short run reaches the steady state in its first half.
+Real nodes receive small values without ids. A node's size is the peak total size of its files in each half of the run.
+The log retained for lagging nodes is configured to be small, so that a short run reaches the steady state in its first
+half.
 """
 
 import json
@@ -34,7 +35,7 @@ _PROPOSAL = json.dumps({"value": "v" * 98}).encode()
 
 
 class Growth(Struct, frozen=True):
-    """The highest size of one node's files in each half of a run."""
+    """The peak size of one node's files in each half of a run."""
 
     layout: str
     node: str
@@ -48,14 +49,14 @@ class Growth(Struct, frozen=True):
 
 
 class Outcome(Struct, frozen=True):
-    """The growth of every node, and under what conditions."""
+    """The test conditions, and the growth of every node."""
 
     conditions: dict[str, str]
     nodes: list[Growth]
 
 
 def run_retention(entry_count: int, tell: Callable[[str], None], data_dir: Path | None = None) -> Outcome:
-    """Publish so many values to a new cluster of each layout."""
+    """Publish `entry_count` values to a new cluster of each layout."""
     conditions = gather(data_dir or Path(tempfile.gettempdir()))
     nodes: list[Growth] = []
     for layout in LAYOUTS:
@@ -107,7 +108,7 @@ def _publish_burst(client: Client, wire: Wire) -> None:
 def _size_of(directory: Path) -> int:
     size = 0
     for file in directory.iterdir():
-        # A snapshot that is being written gets another name.
+        # A snapshot that is being written may be renamed.
         with suppress(FileNotFoundError):
             size += file.stat().st_size
     return size

@@ -1,4 +1,4 @@
-"""The rounds of a run: every case of every system takes its turn in each, and then the next round begins."""
+"""Runs the rounds of a benchmark. Each round measures every case of every system once."""
 
 import secrets
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -12,7 +12,7 @@ from benchmarks.systems.processes import ProcessError
 
 
 class Case(Struct, frozen=True):
-    """One row of a table: a system by its name, and what to load it with."""
+    """One row of a table: the name of a system, and its load."""
 
     system: str
     job: Job
@@ -20,7 +20,7 @@ class Case(Struct, frozen=True):
 
 
 class Result(Struct, frozen=True):
-    """A case, what its rounds add up to, and the rounds."""
+    """A case with its summary and its individual rounds."""
 
     case: Case
     summary: Summary
@@ -29,9 +29,7 @@ class Result(Struct, frozen=True):
 
 @contextmanager
 def opened(systems: Sequence[System]) -> Iterator[None]:
-    """All of them at once; idle ones hardly disturb, and starting them anew for each case would take longer than the
-    cases.
-    """
+    """Keep all systems running. Idle ones cause little noise, and restarts would take longer than the cases."""
     with ExitStack() as stack:
         for system in systems:
             stack.callback(system.close)
@@ -47,15 +45,15 @@ def run_rounds(
     *,
     peers: Collection[str] = (),
 ) -> list[Result]:
-    """Measure; `note` is told what is under way.
+    """Measure every case in each round. `report_progress` receives progress messages.
 
-    Where one of the `peers` ends or falls silent, all of its cases are left out.
+    If one of the `peers` exits or stops responding, all of its cases are omitted.
     """
     by_name = {system.name: system for system in systems}
     found: list[list[Measured]] = [[] for _ in cases]
     for number in range(round_count):
         turns = list(zip(cases, found, strict=True))
-        # A system keeps working for a moment after its load, so no case may always follow the same one.
+        # A system keeps working briefly after a load, so vary the order of the cases.
         if number % 2:
             turns.reverse()
         for case, rounds in turns:
@@ -77,7 +75,7 @@ def run_rounds(
 
 
 def describe(case: Case) -> str:
-    """A case in words."""
+    """Describe a case in one line."""
     job = case.job
     size = "" if job.value_bytes == 64 else f", {job.value_bytes} bytes"
     clients = "" if case.clients == 1 else f"{case.clients} × "

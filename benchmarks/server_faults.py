@@ -1,9 +1,7 @@
-"""`python -m benchmarks servers`: break one of two Redis servers under load, and measure the longest pause between two
-answers.
+"""`python -m benchmarks servers`: breaks one of two Redis servers under load, and measures the longest stall.
 
 Each round waits until the first server carries the load, breaks it, repairs it, and ends when it carries the load
-again. Every process reaches that server through a proxy of its own. A Celery beat runs under `redpaxos lock run` all
-the time.
+again. Every process reaches that server through its own proxy. A Celery beat runs under `redpaxos lock run` throughout.
 """
 
 import sys
@@ -30,14 +28,14 @@ from tests.servers import RedisServer
 
 # The move comes first, because a node with a long log takes long to restart.
 FAULTS = ("moved", "killed", "restarted", "frozen", "cut-from-some", "cut-from-all", "slow")
-# How long a fault lasts, in turn. Only the last outlasts the connections to a silent server.
+# The fault durations, used in rotation. Only the last exceeds the timeout for connections to a silent server.
 _SECONDS = (0.7, 0.7, 0.7, 2.0)
 _CATCH_UP_SECONDS = 120.0
 _BEAT = ("-m", "celery", "-b", "memory://", "beat", "-S", "redpaxos.celery:Scheduler")
 
 
 class Pauses(Struct, frozen=True):
-    """The rounds of one fault."""
+    """The longest stall in each round of one fault."""
 
     fault: str
     seconds: list[float]
@@ -46,14 +44,14 @@ class Pauses(Struct, frozen=True):
 
     @property
     def line(self) -> str:
-        """The result in words."""
+        """A one-line summary of the result."""
         pauses = f"median {median(self.seconds):.3f} s, longest {max(self.seconds):.3f} s"
         beat = "the same beat runs" if self.has_beat_lasted else "THE BEAT WAS STOPPED"
         return f"{self.fault:14} {len(self.seconds)} rounds: {pauses}, {self.election_count} elections, {beat}"
 
 
 class Outcome(Struct, frozen=True):
-    """All faults, and how many keys lack a write that was acknowledged."""
+    """The results of all faults, and the number of keys that lost an acknowledged write."""
 
     conditions: dict[str, str]
     faults: list[Pauses]
@@ -91,7 +89,7 @@ class _Stage:
         self.load = stack.enter_context(Load(self._both("load"), outstanding))
 
     def measure(self, fault: str, round_count: int) -> Pauses:
-        """Cause one fault again and again."""
+        """Inject one fault repeatedly."""
         eventually(self._is_first_carrying)
         first_round, pauses = self._round(), []
         for number in range(round_count):
@@ -134,9 +132,7 @@ class _Stage:
             proxy.heal()
 
     def _move(self) -> None:
-        """Restart node after node: with the first server alone, with both, with the second alone, and with
-        both again.
-        """
+        """Do rolling restarts with only the first server, with both, with only the second, and with both again."""
         for places in ((0,), (0, 1), (1,), (0, 1)):
             for name in MEMBERS:
                 self._nodes.terminate(name)
@@ -155,7 +151,7 @@ class _Stage:
         return len(slots) == len(MEMBERS) and max(slots) - min(slots) < 20
 
     def _is_first_carrying(self) -> bool:
-        time.sleep(0.1)  # Reports go over both servers, and would hide the load.
+        time.sleep(0.1)  # Status reports use both servers, and would mask which one carries the load.
         states = [[server.state for server in report.servers] for report in read_reports(self.client.status())]
         return states == [["carries", "standby"]] * len(MEMBERS)
 
@@ -166,9 +162,9 @@ class _Stage:
 def run_server_faults(
     faults: Sequence[str], round_count: int, outstanding: int, note: Callable[[str], None]
 ) -> Outcome:
-    """Start everything, cause each fault, read the writes back, and end everything.
+    """Start the cluster, inject each fault, read the writes back, and shut down.
 
-    A move takes a tenth of the rounds.
+    The "moved" fault runs only a tenth of the rounds.
     """
     quieten_transport()
     with tempfile.TemporaryDirectory(prefix="redpaxos-servers-") as directory, ExitStack() as stack:

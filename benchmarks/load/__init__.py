@@ -1,1 +1,1 @@
-"""Load: processes that keep a number of commands outstanding, and say how long each took."""
+"""Load generators: processes that keep a number of commands outstanding, and report their latencies."""

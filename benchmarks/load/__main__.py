@@ -1,6 +1,4 @@
-"""A load process: `python -m benchmarks.load KIND ARGUMENT...`, started by the harness and spoken to by lines
-(base.py).
-"""
+"""A load generator: `python -m benchmarks.load KIND ARGUMENT...`, which the harness controls by lines (base.py)."""
 
 import sys
 
@@ -8,7 +6,7 @@ from benchmarks.load.base import Load, serve
 
 
 def make_load(kind: str, arguments: list[str]) -> Load:
-    """The load of this kind; what it needs is imported only then."""
+    """Create a load generator of this kind, and import its dependencies lazily."""
     match kind:
         case "socket":
             from benchmarks.load.redpaxos_load import SocketLoad

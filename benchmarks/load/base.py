@@ -1,7 +1,7 @@
-"""The port of a load, and the process that serves one.
+"""The interface of a load generator, and the loop that serves it.
 
-A load process says `{"ready": true}`, then takes one Job a line on its standard input and answers each with one Sample
-a line. A load in another language speaks the same lines.
+A load process prints `{"ready": true}`. It then reads one Job per line from stdin, and prints one Sample per line. Load
+generators in other languages use the same protocol.
 """
 
 import sys
@@ -13,19 +13,19 @@ from benchmarks.measuring import Job, Sample
 
 
 class Load(Protocol):
-    """Something that can carry out a job; used by one thread."""
+    """A load generator that runs jobs. It is used by a single thread."""
 
     def run(self, job: Job) -> Sample:
-        """Carry it out; everything that was sent is answered, or given up, on return."""
+        """Run a job. On return, every request has been answered or abandoned."""
         ...
 
     def close(self) -> None:
-        """Release everything."""
+        """Release all resources."""
         ...
 
 
 def serve(load: Load, jobs: IO[str] | None = None, samples: IO[str] | None = None) -> None:
-    """Answer jobs until there are no more."""
+    """Run jobs until the end of the input."""
     output = samples or sys.stdout
     print('{"ready": true}', file=output, flush=True)
     try:
@@ -37,17 +37,17 @@ def serve(load: Load, jobs: IO[str] | None = None, samples: IO[str] | None = Non
 
 
 class Window:
-    """The measured part of a job: what is answered before it warms up, what is answered after it is not counted."""
+    """The measurement window of a job. Earlier responses are warm-up, and later ones are not counted."""
 
     def __init__(self, job: Job, now: float) -> None:
-        # Many outstanding commands take long to be answered once. etcd_load/main.go waits as long.
+        # More outstanding commands need a longer warm-up. etcd_load/main.go uses the same formula.
         self.begin = now + min(0.2, 0.2 * job.seconds) + job.outstanding / 2000
         self.end = self.begin + job.seconds
         self.latencies: list[float] = []
         self.total = 0
 
     def answered(self, sent_at: float, now: float) -> None:
-        """Note an answer."""
+        """Record a response."""
         self.total += 1
         if self.begin <= now < self.end:
             self.latencies.append(now - sent_at)

@@ -1,8 +1,8 @@
 """A replicated class with many rows, and a program that calls it: `python -m class_load URL CLUSTER ROW_COUNT`.
 
-The nodes and the proxies of an older checkout run this file too, so it imports only what release 4 offers. The program
-fills the table and prints an empty line. For each line `KIND CALLER_COUNT SECONDS` it then prints the seconds that each
-call took.
+The nodes and the proxies of an older checkout run this file too, so it imports only names that exist in release 4. The
+program fills the table and prints an empty line. For each line `KIND CALLER_COUNT SECONDS` it then prints the seconds
+that each call took.
 """
 
 import json
@@ -36,7 +36,7 @@ class Table:
     rows: dict[int, Row] = field(default_factory=dict)
 
     def fill(self, first: int, end: int) -> None:
-        """Add the rows from `first` to before `end`."""
+        """Add the rows in `range(first, end)`."""
         for number in range(first, end):
             self.rows[number] = Row(f"owner {number}", 0, is_open=True)
 
@@ -52,7 +52,7 @@ class Table:
 
 
 def time_calls(call: Callable[[int], int], row_count: int, seconds: float) -> list[float]:
-    """Call for random rows, one after the other and at least once. Return the seconds that each call took."""
+    """Call sequentially for random rows, at least once. Return the duration of each call in seconds."""
     durations: list[float] = []
     end = time.perf_counter() + seconds
     while time.perf_counter() < end or not durations:
@@ -64,12 +64,12 @@ def time_calls(call: Callable[[int], int], row_count: int, seconds: float) -> li
 
 
 def main(url: str, cluster: str, row_count: int) -> None:
-    """Fill the table, and run the load that each line of the input asks for."""
+    """Fill the table, and run the load requested by each input line."""
     with redpaxos.connect(url, cluster=cluster) as client:
         table = client.machine("table").proxy(Table, timeout=_TIMEOUT_SECONDS)
         for first in range(0, row_count, _FILL_ROW_COUNT):
             table.fill(first, min(first + _FILL_ROW_COUNT, row_count))
-        # The node that answers reads builds its object at the first one.
+        # The node that serves reads builds its object on the first read.
         table.look_up(0)
         print(flush=True)
         for line in sys.stdin:

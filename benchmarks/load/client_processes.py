@@ -1,6 +1,6 @@
-"""A process for each outstanding operation, with connections of its own, as the workers of a fleet have them.
+"""Runs each outstanding operation in its own process with its own connections, like a fleet of workers.
 
-All share one window.
+All processes share one measurement window.
 """
 
 import multiprocessing
@@ -13,13 +13,13 @@ from benchmarks.load.base import Window
 from benchmarks.measuring import Job, Sample, histogram
 
 OpenCycle = Callable[[str], AbstractContextManager[Callable[[], None]]]
-"""Connects, and gives a function that does one operation as the client of this name. It has to be picklable."""
+"""Connects as the named client, and yields a function that runs one operation. It must be picklable."""
 
 _BEGIN_SECONDS = 0.5
 
 
 def run_in_processes(job: Job, open_cycle: OpenCycle, *modules: str) -> Sample:
-    """Start the processes, and measure when all have done one operation.
+    """Start the processes, and start measuring once each has completed one operation.
 
     The `modules` are imported once for all of them.
     """

@@ -1,7 +1,7 @@
-"""A closed loop over redpaxos' own messages: what a client has to know of the wire, without its threads.
+"""A closed loop that speaks the redpaxos wire protocol directly, without the client's threads.
 
-It does not matter here how frames travel: a carrier hands in what arrived, and sends what refill() and overdue()
-return. Each command has an id, so that one sent twice is executed once.
+It does no I/O: the caller passes in received frames, and sends the frames that refill() and overdue() return. Each
+command has an id, so a retried command is executed only once.
 """
 
 import itertools
@@ -19,14 +19,14 @@ from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, Outcome, Outcom
 from redpaxos.paxos.values import Command
 
 Frame = tuple[str, bytes]
-"""A channel, and what to publish there."""
+"""A channel, and the payload to publish on it."""
 
 OVERDUE_SECONDS = 1.0
 LOCATE_SECONDS = 0.25
 
 
 class Participant:
-    """A client on the wire: its name, and the numbers of its frames."""
+    """A client's identity on the wire: its name and its frame sequence numbers."""
 
     def __init__(self, cluster: str, secret: bytes = b"") -> None:
         self.name = f"load-{secrets.token_hex(6)}"
@@ -39,49 +39,49 @@ class Participant:
         self.incoming = self._channels.incoming(self.name)
 
     def frame(self, target: str, group: str, message: WireMessage) -> Frame:
-        """The next frame for this target."""
+        """Return the next frame for this target."""
         channel = self.channel(target)
         return channel, self.encode(channel, self.number(channel), group, message)
 
     def channel(self, target: str) -> str:
-        """Where this target hears it."""
+        """Return the channel on which to send to this target."""
         return self._channels.outgoing(target, self.name)
 
     def number(self, channel: str) -> int:
-        """The number of the next frame on a channel."""
+        """Allocate the next sequence number of a channel."""
         self._sent_count[channel] += 1
         return self._sent_count[channel]
 
     def encode(self, channel: str, number: int, group: str, message: WireMessage) -> bytes:
-        """A frame of this number."""
+        """Encode a frame with this sequence number."""
         messages = (GroupMessage(group, message),)
         return self._codec.encode(
             Envelope(self._cluster, self.name, "", "", self._incarnation, number, messages), channel
         )
 
     def open(self, channel: str, payload: bytes) -> Envelope:
-        """What is in a frame."""
+        """Decode a frame."""
         return self._codec.decode(payload, channel)
 
 
 class ClosedLoop:
-    """One job: commands go to whoever leads, and decrees to the owner of first ballots, as a client sends them."""
+    """Runs one job. Like a client, it sends commands to the leader, and decrees to the owner of first ballots."""
 
     def __init__(self, participant: Participant, job: Job, window: Window) -> None:
         self._participant = participant
         self._job = job
-        # Whom commands go to, once its life is known; empty until somebody is known to lead.
+        # The target of commands, once its incarnation is known; empty until a leader is known.
         self._leader = ""
         self._members: tuple[str, ...] = ()
-        # By node: the life of its proposer, which every Submit names.
+        # The incarnation of each node's proposer, which every Submit includes.
         self._incarnations: dict[str, int] = {}
         self._attempts = itertools.count(secrets.randbits(48))
         self._window = window
         self._value = b'"%s"' % (b"v" * (job.value_bytes - 2))
         self._number = 0
-        # By id: when it was first sent, when last, and what.
+        # The first send time, last send time, group and command, by id.
         self._sent: dict[str, tuple[float, float, str, Command]] = {}
-        # Answered since the last refill, or never sent.
+        # The number of new commands that the next refill may send.
         self._free = job.outstanding
         self._to_repeat: list[str] = []
         self._located_at = 0.0
@@ -93,7 +93,7 @@ class ClosedLoop:
         return not self._sent
 
     def hear(self, channel: str, payload: bytes, now: float) -> None:
-        """Take answers."""
+        """Handle a received frame."""
         envelope = self._participant.open(channel, payload)
         for group_message in envelope.messages:
             if isinstance(group_message.message, Outcome):
@@ -104,7 +104,7 @@ class ClosedLoop:
                 self._leader = group_message.message.leader or self._leader
 
     def refill(self, now: float) -> list[Frame]:
-        """As many new commands as were answered, while the job lasts."""
+        """Return one new command for each completed one, until the job ends."""
         if self._leader not in self._incarnations:
             return self._locate(now)
         fresh = [self._next(now) for _ in range(self._free)] if now < self._window.end else []
@@ -115,7 +115,7 @@ class ClosedLoop:
         return self._frames([*again, *fresh])
 
     def overdue(self, now: float) -> list[Frame]:
-        """What was not answered for too long is sent again, and the leader looked for."""
+        """Schedule overdue commands for a retry, and look up the leader again."""
         late = [command_id for command_id, (_, sent_at, _, _) in self._sent.items() if now - sent_at > OVERDUE_SECONDS]
         for command_id in late:
             first, _, group, command = self._sent[command_id]
@@ -124,7 +124,7 @@ class ClosedLoop:
         return self._locate(now) if late else []
 
     def sample(self, cpu_seconds: float) -> Sample:
-        """What there was."""
+        """Return the measurements."""
         found = self._window.latencies
         return Sample(len(found), self._job.seconds, self._window.total, histogram(found), cpu_seconds, self._repeated)
 
@@ -148,7 +148,7 @@ class ClosedLoop:
         self._to_repeat.append(outcome.id)
 
     def _frames(self, commands: list[tuple[str, Command]]) -> list[Frame]:
-        """One frame for each command, or for all."""
+        """Return one frame per command, or a single frame for all of them."""
         if self._job.style == "together" and commands:
             return [self._submit(LOG, tuple(command for _, command in commands))]
         return [self._submit(group, (command,)) for group, command in commands]
@@ -156,7 +156,7 @@ class ClosedLoop:
     def _submit(self, group: str, commands: tuple[Command, ...]) -> Frame:
         owner = first_ballot_owner(self._members) if group != LOG else self._leader
         target = owner if owner in self._incarnations else self._leader
-        # Where clients put it, so that the acceptor beside the proposer is not woken.
+        # Use the same channel as real clients, so that the acceptor on the proposer's node is not woken.
         return self._participant.frame(
             f"{target}/desk", group, Submit(commands, next(self._attempts), self._incarnations[target])
         )

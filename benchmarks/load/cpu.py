@@ -1,4 +1,4 @@
-"""The CPU time of a load's own process, which tells whether the load was the limit."""
+"""Measures the CPU time of a load generator, which shows whether it was the bottleneck."""
 
 import time
 
@@ -14,7 +14,7 @@ class CpuClock:
         self.seconds = 0.0
 
     def look(self, now: float) -> None:
-        """Called now and then."""
+        """Sample the CPU time. Call this periodically."""
         if self._begin is None and now >= self._window.begin:
             self._begin = time.process_time()
         if self._begin is not None and now <= self._window.end:
@@ -22,7 +22,7 @@ class CpuClock:
 
 
 def watch(cpu: CpuClock, window: Window) -> None:
-    """Look at the clock when the window begins and when it ends, while other threads work."""
+    """Sample the clock at the start and end of the window, while other threads generate the load."""
     for moment in (window.begin, window.end):
         time.sleep(max(0.0, moment - time.perf_counter()))
         cpu.look(moment)

@@ -1,5 +1,6 @@
-"""Three nodes and their clients in one process, with storage in memory: what the protocol and the actors cost without
-disk and server.
+"""Runs three nodes with in-memory storage and their clients in one process.
+
+This measures the cost of the protocol and the actors without a disk or a server.
 """
 
 import threading
@@ -19,7 +20,7 @@ NODES = ("n1", "n2", "n3")
 
 
 class InProcessLoad:
-    """A cluster on a network of this process, and up to three clients."""
+    """A cluster on an in-process network, with up to three clients."""
 
     def __init__(self, kind: str) -> None:
         network = memory_network() if kind == "memory" else fake_network()
@@ -31,7 +32,7 @@ class InProcessLoad:
         self._client.propose("first")
 
     def run(self, job: Job) -> Sample:
-        """All clients at once; the CPU is that of the whole process."""
+        """Run all clients concurrently. The CPU time is that of the whole process."""
         if job.style == "client":
             return run_threads(self._client, job)
         with ThreadPoolExecutor(job.clients) as pool:
@@ -39,7 +40,7 @@ class InProcessLoad:
         return as_one(samples, same_work=job.load == "decree")
 
     def close(self) -> None:
-        """Stop everything."""
+        """Stop the clients and the nodes."""
         for load in self._loads:
             load.close()
         self._client.close()
@@ -48,7 +49,7 @@ class InProcessLoad:
 
 
 def as_one(samples: Sequence[Sample], *, same_work: bool) -> Sample:
-    """The clients of one process as one sample."""
+    """Merge the samples of one process's clients."""
     together = merge(samples, {}, 1.0, same_work=same_work)
     seconds = samples[0].seconds
     cpu_seconds = max(sample.cpu_seconds for sample in samples)
@@ -63,12 +64,12 @@ def as_one(samples: Sequence[Sample], *, same_work: bool) -> Sample:
 
 
 def memory_stores(node: str) -> Callable[[str], MemoryStorage]:
-    """Stores that live as long as the process."""
+    """Return a factory for in-memory stores."""
     return lambda name: MemoryStorage(cluster=CLUSTER, node=node)
 
 
 def fake_network() -> Callable[[], Transport]:
-    """A network over fakeredis, which is a server of this process."""
+    """Return a network over fakeredis, an in-process server."""
     import fakeredis
 
     server = fakeredis.FakeServer()

@@ -24,9 +24,10 @@ _decode = msgspec.json.Decoder(_Chosen).decode
 
 
 def publish(url: str, cluster: str, ids: Iterator[str], outstanding: int) -> Iterator[int]:
-    """Propose a value of 64 bytes for each id, and yield after each read how many more were chosen.
+    """Propose a 64-byte value for each id, and after each read yield the number of newly chosen values.
 
-    After a silence, those in flight are retried. Raises TimeoutError if nothing is chosen for a minute.
+    If no response arrives for a while, the in-flight proposals are retried. Raises TimeoutError if nothing is chosen
+    for a minute.
     """
     channel = f"redpaxos:{cluster}:propose"
     in_flight: set[str] = set()
@@ -49,7 +50,7 @@ def publish(url: str, cluster: str, ids: Iterator[str], outstanding: int) -> Ite
 
 
 def published_rate(url: str, cluster: str, job: Job) -> float:
-    """Return how many proposals with ascending ids are chosen in a second, after a warm-up."""
+    """Return the rate per second at which proposals with ascending ids are chosen, after a warm-up."""
     window = Window(job, time.perf_counter())
     numbers = itertools.takewhile(lambda _: time.perf_counter() < window.end, itertools.count())
     ids = (f"{job.prefix}-{number:09}" for number in numbers)

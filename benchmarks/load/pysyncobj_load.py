@@ -1,7 +1,7 @@
-"""A PySyncObj node that can put itself under load, as an application that embeds it does; without an address of its own
-an observer.
+"""A PySyncObj node that generates its own load, like an application that embeds it.
 
-Its own thread does the work and calls back when a command is applied here; each callback sends the next command.
+A node without an address is an observer. PySyncObj's thread invokes a callback when a command is applied locally, and
+each callback sends the next command.
 """
 
 import threading
@@ -13,21 +13,21 @@ from benchmarks.load.base import Window
 from benchmarks.load.cpu import CpuClock
 from benchmarks.measuring import Job, Sample, histogram
 
-# By name, because it has no types, and type checkers need not have it.
+# Imported dynamically, because it has no type hints and may not be installed for type checking.
 pysyncobj: Any = import_module("pysyncobj")
 
 CONFIGURATIONS: dict[str, dict[str, Any]] = {
-    # A command goes out as soon as it arrives.
+    # Each command is sent immediately.
     "at once": {"appendEntriesUseBatch": False},
-    # Commands go out together, two milliseconds apart.
+    # Commands are sent in batches, every two milliseconds.
     "batches": {"appendEntriesUseBatch": True, "appendEntriesPeriod": 0.002, "autoTickPeriod": 0.002},
 }
 WHO_LEADS = "who leads"
-"""A job that measures nothing: `total` is 1 where the node leads and every other node is connected."""
+"""A job that measures nothing: `total` is 1 if the node is the leader and all other nodes are connected."""
 
 
 class Store(pysyncobj.SyncObj):  # type: ignore[misc]
-    """A dictionary on every node."""
+    """A replicated dictionary."""
 
     def __init__(self, address: str | None, partners: list[str], configuration: str) -> None:
         self.values: dict[str, str] = {}
@@ -40,13 +40,13 @@ class Store(pysyncobj.SyncObj):  # type: ignore[misc]
 
 
 class PySyncObjLoad:
-    """One node."""
+    """A load generator that runs one PySyncObj node."""
 
     def __init__(self, address: str, partners: str, configuration: str) -> None:
         self._store = Store(address or None, partners.split(","), configuration)
 
     def run(self, job: Job) -> Sample:
-        """Keep commands under way, all of them each its own."""
+        """Keep the job's number of separate commands in flight."""
         if job.load == WHO_LEADS:
             leads = self._store.isReady() and bool(self._store._isLeader())  # noqa: SLF001 - its documented way to ask.
             return Sample(0, job.seconds, int(leads), {}, 0.0)
@@ -62,12 +62,12 @@ class PySyncObjLoad:
         return Sample(len(found), job.seconds, window.total, histogram(found), cpu.seconds, loop.failed)
 
     def close(self) -> None:
-        """End the node."""
+        """Stop the node."""
         self._store.destroy()
 
 
 class _Loop:
-    """Commands under way; its methods are called by the node's thread, but for the start."""
+    """Keeps commands in flight. All methods except start() run on the node's thread."""
 
     def __init__(self, store: Store, job: Job, window: Window) -> None:
         self._store = store
@@ -80,7 +80,7 @@ class _Loop:
         self.done = threading.Event()
 
     def start(self) -> None:
-        """The first of them."""
+        """Send the initial commands."""
         for _ in range(self._under_way):
             self._send()
 

@@ -1,5 +1,6 @@
-"""Load on one Redis: SETs on one connection, as many under way as are wanted; Redis syncs once for all that it reads at
-a time.
+"""A load generator for a single Redis: pipelined SETs on one connection.
+
+Redis syncs once for all commands that it reads together.
 """
 
 import time
@@ -17,13 +18,13 @@ _KEY_COUNT = 100_000
 
 
 class RedisLoad:
-    """One process, one thread, one socket."""
+    """A single-threaded load generator with one socket."""
 
     def __init__(self, url: str) -> None:
         self._socket = connect(url)
 
     def run(self, job: Job) -> Sample:
-        """Answer each reply with another SET."""
+        """Send another SET for each reply."""
         window = Window(job, time.perf_counter())
         cpu = CpuClock(window)
         parser = hiredis.Reader()

@@ -1,6 +1,4 @@
-"""Load on pottery's Redlock: a thread for each outstanding lock, which takes it and gives it back, as an application
-does.
-"""
+"""A load generator for pottery's Redlock, with one thread per lock that repeatedly acquires and releases it."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -17,19 +15,19 @@ from benchmarks.load.client_processes import run_in_processes
 from benchmarks.load.cpu import CpuClock, watch
 from benchmarks.measuring import Job, Sample, histogram
 
-# By name, because type checkers need not have it.
+# Imported dynamically, because it may not be installed for type checking.
 Redlock: Any = import_module("pottery").Redlock
 
 
 class RedlockLoad:
-    """One process, with a client of each server."""
+    """A load generator with one client per server."""
 
     def __init__(self, *urls: str) -> None:
         self._urls = urls
         self._servers = [redis.Redis.from_url(url) for url in urls]
 
     def run(self, job: Job) -> Sample:
-        """Take and release, one after the other; nobody else wants the same lock."""
+        """Acquire and release uncontended locks in a loop."""
         if job.style == "processes":
             return run_in_processes(job, partial(_open_lock, self._urls), __name__)
         window = Window(job, time.perf_counter())

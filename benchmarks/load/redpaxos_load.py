@@ -1,4 +1,4 @@
-"""Load on redpaxos: over bare sockets, over any transport, and by threads that use the client as its users do."""
+"""Load generators for redpaxos: over raw sockets, over any transport, and through the public client."""
 
 import itertools
 import threading
@@ -24,13 +24,13 @@ from redpaxos.transport.base import Transport
 from redpaxos.transport.open import open_transport
 
 _DRAIN_SECONDS = 3.0
-# A client that loses a race again and again is slow, and should not end the run.
+# A client that repeatedly loses a race is slow, but should not abort the run.
 _CONTENDED_SECONDS = 60.0
 _LOOK_SECONDS = 0.1
 
 
 class SocketLoad:
-    """One process, one thread, two sockets; `secret` in hexadecimal digits."""
+    """A single-threaded load generator with two sockets. `secret` is in hexadecimal."""
 
     def __init__(self, url: str, cluster: str, secret: str = "") -> None:
         self._url = url
@@ -41,7 +41,7 @@ class SocketLoad:
         self._client: Client | None = None
 
     def run(self, job: Job) -> Sample:
-        """Send, and answer every drain of answers with as many commands."""
+        """Run a job, sending one new command for each response."""
         if job.style == "processes":
             return run_in_processes(
                 job,
@@ -67,12 +67,12 @@ class SocketLoad:
                 loop.hear(channel, payload, now)
             frames = [] if heard else loop.overdue(now)
             self._wire.send([*frames, *loop.refill(now)])
-        # The loop may have ended just before it saw the last mark.
+        # The loop may have ended just before the last checkpoint.
         marks += [window.total] * (int(job.seconds // MARK_SECONDS) + 1 - len(marks))
         return structs.replace(loop.sample(cpu.seconds), marks=marks)
 
     def close(self) -> None:
-        """Close what was opened."""
+        """Close the connections."""
         self._wire.close()
         if self._client is not None:
             self._client.close()
@@ -84,7 +84,7 @@ class SocketLoad:
 
 
 class TransportLoad:
-    """The same over the transport port, for transports that do not leave the process; deliver functions send."""
+    """A load generator for in-process transports, which sends new commands from the delivery callback."""
 
     def __init__(self, network: Callable[[], Transport], cluster: str) -> None:
         self._participant = Participant(cluster)
@@ -94,7 +94,7 @@ class TransportLoad:
         self._transport.subscribe(self._participant.incoming, self._deliver)
 
     def run(self, job: Job) -> Sample:
-        """Start the loop, and watch over it."""
+        """Start the loop, and retry overdue commands until the job ends."""
         window = Window(job, time.perf_counter())
         cpu = CpuClock(window)
         with self._lock:
@@ -111,7 +111,7 @@ class TransportLoad:
         return loop.sample(cpu.seconds)
 
     def close(self) -> None:
-        """Leave the network."""
+        """Close the transport."""
         self._transport.close()
 
     def _deliver(self, channel: str, payload: bytes) -> None:
@@ -127,7 +127,7 @@ class TransportLoad:
 
 @contextmanager
 def _open_cycle(job: Job, url: str, cluster: str, secret: bytes, name: str) -> Iterator[Callable[[], None]]:
-    """Each client has a lock and a key of its own. All share one counter and one queue."""
+    """Each client has its own lock and key. All share one counter and one queue."""
 
     def cycle() -> None:
         if job.load == "lock":
@@ -148,14 +148,14 @@ def _open_cycle(job: Job, url: str, cluster: str, secret: bytes, name: str) -> I
 
 
 def make_loop(participant: Participant, job: Job, window: Window) -> ClosedLoop | SessionLoop:
-    """The loop for a job."""
+    """Return the loop that implements a job."""
     return (
         SessionLoop(participant, job, window) if job.load in ("put", "read") else ClosedLoop(participant, job, window)
     )
 
 
 def run_futures(client: Client, job: Job) -> Sample:
-    """Puts that are handed in as others are done, as many under way as are wanted."""
+    """Keep the job's number of puts in flight, submitting a new one whenever one completes."""
     window = Window(job, time.perf_counter())
     cpu = CpuClock(window)
     value = b"v" * job.value_bytes
@@ -186,9 +186,7 @@ def run_futures(client: Client, job: Job) -> Sample:
 
 
 def run_threads(client: Client, job: Job) -> Sample:
-    """A thread for each outstanding command, calling put(), propose() or decide(), or taking a lock and
-    giving it back.
-    """
+    """Run one thread per outstanding command, which calls put(), propose() or decide(), or cycles a lock."""
     window = Window(job, time.perf_counter())
     cpu = CpuClock(window)
     value = Raw(b'"%s"' % (b"v" * (job.value_bytes - 2)))

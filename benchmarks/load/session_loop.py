@@ -1,7 +1,7 @@
-"""A closed loop over a session: puts to the key-value store, each executed once, or linearizable reads of one key.
+"""A closed loop over a session: exactly-once puts to the key-value store, or linearizable reads of one key.
 
-It does not matter here how frames travel: a carrier hands in what arrived, and sends what refill() and overdue()
-return. A put that is sent twice has the same number, and is executed once.
+It does no I/O: the caller passes in received frames, and sends the frames that refill() and overdue() return. A retried
+put keeps its number, so it is executed only once.
 """
 
 import itertools
@@ -20,12 +20,12 @@ from redpaxos.paxos.values import OpenSession, Operations, merge_operations
 
 _EXPIRY_MILLISECONDS = 60_000
 _KEY_COUNT = 100_000
-# Where a key has its number, in eight digits.
+# The placeholder for the eight-digit number in a key.
 _DIGITS = "#digits#"
 
 
 class SessionLoop:
-    """One job of puts or reads, at whoever leads."""
+    """Runs one job of puts or reads against the leader."""
 
     def __init__(self, participant: Participant, job: Job, window: Window) -> None:
         self._participant = participant
@@ -33,23 +33,23 @@ class SessionLoop:
         self._window = window
         self._question = encode(Get("read"))
         self._put = stencil(encode(Put(f"{job.prefix}-{_DIGITS}", b"v" * job.value_bytes)), [_DIGITS.encode()])
-        # Whom operations go to, once its life is known; empty until somebody is known to lead.
+        # The target of operations, once its incarnation is known; empty until a leader is known.
         self._leader = ""
-        # By node: the life of its proposer, which every Call names.
+        # The incarnation of each node's proposer, which every Call includes.
         self._incarnations: dict[str, int] = {}
         self._attempts = itertools.count(secrets.randbits(48))
-        # What the request for a session is answered with, and the session; 0 until it is open.
+        # The nonce of the request that opens the session, and the session id, which is 0 until it is open.
         self._nonce = secrets.randbits(48)
         self._session = 0
         self._number = 0
-        # By number, in order: when it was first sent, and when last.
+        # The first and last send time of each operation, ordered by number.
         self._sent: dict[int, tuple[float, float]] = {}
-        # What an operation travels in that has a frame of its own, by the leader's channel and life.
+        # The frame template for a single operation, by the leader's channel and incarnation.
         self._stencils: dict[tuple[str, int], bytes] = {}
-        # Answered since the last refill, or never sent.
+        # The number of new operations that the next refill may send.
         self._free = job.outstanding
         self._to_repeat: list[int] = []
-        # By what it asks for: when it did last.
+        # When each type of request was last sent.
         self._asked_at: dict[type[WireMessage], float] = {}
         self._repeated = 0
 
@@ -59,7 +59,7 @@ class SessionLoop:
         return not self._sent
 
     def hear(self, channel: str, payload: bytes, now: float) -> None:
-        """Take answers."""
+        """Handle a received frame."""
         envelope = self._participant.open(channel, payload)
         for group_message in envelope.messages:
             match group_message.message:
@@ -86,7 +86,7 @@ class SessionLoop:
                     pass
 
     def refill(self, now: float) -> list[Frame]:
-        """As many new operations as were answered, while the job lasts."""
+        """Return one new operation for each completed one, until the job ends."""
         if self._leader not in self._incarnations:
             return self._ask_now_and_then(now, PROPOSERS, FindLeader())
         if not self._session and self._job.load == "put":
@@ -100,7 +100,7 @@ class SessionLoop:
         return self._frames([*again, *fresh])
 
     def overdue(self, now: float) -> list[Frame]:
-        """What was not answered for too long is sent again, and the leader looked for."""
+        """Schedule overdue operations for a retry, and look up the leader again."""
         late = [number for number, (_, sent_at) in self._sent.items() if now - sent_at > OVERDUE_SECONDS]
         for number in late:
             self._sent[number] = (self._sent[number][0], now)
@@ -108,7 +108,7 @@ class SessionLoop:
         return self._ask_now_and_then(now, PROPOSERS, FindLeader()) if late else []
 
     def sample(self, cpu_seconds: float) -> Sample:
-        """What there was."""
+        """Return the measurements."""
         found = self._window.latencies
         return Sample(len(found), self._job.seconds, self._window.total, histogram(found), cpu_seconds, self._repeated)
 
@@ -127,7 +127,7 @@ class SessionLoop:
             self._free += 1
 
     def _frames(self, numbers: list[int]) -> list[Frame]:
-        """One frame for each operation, or for all."""
+        """Return one frame per operation, or a single frame for all of them."""
         if not numbers:
             return []
         first_unanswered = next(iter(self._sent))
@@ -148,7 +148,7 @@ class SessionLoop:
         ]
 
     def _stencil(self, channel: str) -> bytes:
-        """A frame with one operation, without its numbers."""
+        """Return the template of a frame with one operation, with placeholders for its numbers."""
         leader = channel, self._incarnations[self._leader]
         if leader not in self._stencils:
             frame_number, number, first_unanswered = MARKS[:3]
@@ -179,5 +179,5 @@ class SessionLoop:
 
 
 def _digits(number: int) -> bytes:
-    """Which key an operation writes."""
+    """Return the digits of the key that an operation writes."""
     return b"%08d" % (number % _KEY_COUNT)

@@ -1,22 +1,23 @@
-"""Stencils: frames that differ in some numbers only, cut from one that was encoded.
+"""Templates for frames that differ only in a few numbers, built from one encoded frame.
 
-The load shares its cores with the nodes that it measures, and what it spends they cannot. Filling a frame in takes a
-tenth of encoding it.
+The load generator competes for cores with the nodes that it measures. Filling in a template takes a tenth of the time
+of encoding a frame.
 """
 
 from collections.abc import Sequence
 from struct import Struct
 
 packed = Struct(">Q").pack
-"""A number as MessagePack writes those from 2**32 on, behind a byte that says so."""
+"""Packs a number as MessagePack does from 2**32 upwards, without the type byte."""
 
 MARKS = tuple(0x2A4B4C4D4E4F5000 + number for number in range(4))
-"""Numbers to cut out: no frame has them by chance."""
+"""Placeholder numbers that do not occur in a frame by chance."""
 
 
 def stencil(frame: bytes, marks: Sequence[bytes]) -> bytes:
-    """The frame as a template for the operator %, which takes other bytes for each of the marks; ValueError unless each
-    is there once.
+    """Turn a frame into a `%` template with a slot for each placeholder.
+
+    Raises ValueError unless each placeholder occurs exactly once.
     """
     template = frame.replace(b"%", b"%%")
     for mark in marks:

@@ -1,7 +1,7 @@
-"""Redis pub/sub over bare sockets, as fast as Python can: no thread, no lock, one send for all that is to be sent.
+"""Redis pub/sub over raw sockets, as fast as Python allows: no threads, no locks, and one send per batch.
 
-The floor is measured with it, and the load that has to keep up with the nodes. Loopback or Unix sockets of a server
-without password.
+It is used to measure the latency floor, and by load generators that must keep up with the nodes. It supports only
+loopback or Unix sockets, without a password.
 """
 
 import socket
@@ -16,7 +16,7 @@ _PUBLISH = b"*3\r\n$7\r\nPUBLISH\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n"
 
 
 class Wire:
-    """One connection that publishes and gets no replies, and one that listens."""
+    """One publishing connection with replies turned off, and one subscribing connection."""
 
     def __init__(self, url: str, *patterns: str) -> None:
         self._writing = connect(url)
@@ -29,14 +29,14 @@ class Wire:
             self.receive(5.0)
 
     def send(self, frames: Iterable[tuple[str, bytes]]) -> None:
-        """Publish all of them."""
+        """Publish all frames with a single send."""
         named = ((channel.encode(), payload) for channel, payload in frames)
         data = b"".join([_PUBLISH % (len(channel), channel, len(payload), payload) for channel, payload in named])
         if data:
             self._writing.sendall(data)
 
     def receive(self, timeout_seconds: float | None) -> list[tuple[str, bytes]]:
-        """The payloads that arrive next, each with its channel; none if nothing does in time."""
+        """Return the next payloads with their channels, or an empty list on timeout."""
         self._reading.settimeout(timeout_seconds)
         try:
             size = self._reading.recv_into(self._chunk)
@@ -52,18 +52,18 @@ class Wire:
         return frames
 
     def close(self) -> None:
-        """Close both."""
+        """Close both connections."""
         self._writing.close()
         self._reading.close()
 
 
 def command(*words: bytes) -> bytes:
-    """A command as Redis reads it."""
+    """Encode a command in the Redis protocol."""
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
 
 
 def connect(url: str) -> socket.socket:
-    """A connection to redis://HOST:PORT or unix://PATH."""
+    """Connect to redis://HOST:PORT or unix://PATH."""
     parts = urlsplit(url)
     if parts.scheme == "unix":
         connected = socket.socket(socket.AF_UNIX)

@@ -1,8 +1,9 @@
-"""Load on ZooKeeper: one session, as many requests under way as are wanted, each of them one that clients send.
+"""A load generator for ZooKeeper, which pipelines ordinary client requests in one session.
 
-A put is setData on one of many nodes, a decree is create, which fails if another client was first; a read is sync and,
-once that is answered, getData: sent right behind the sync, 3.8.0 now and then leaves it lying until something else
-arrives. kazoo encodes the requests; a bare socket sends them, because kazoo's own threads would be the limit.
+A put is setData on one of many znodes. A decree is create, which fails if another client was first. A read is sync
+followed by getData, which is sent only after the sync is answered: otherwise 3.8.0 occasionally stalls it until another
+request arrives. kazoo encodes the requests, but a raw socket sends them, because kazoo's threads would be the
+bottleneck.
 """
 
 import itertools
@@ -19,7 +20,7 @@ from benchmarks.load.cpu import CpuClock
 from benchmarks.load.zookeeper_replies import LENGTH, Replies, ZooKeeperError, answering, is_answer, preceding
 from benchmarks.measuring import Job, Sample, histogram
 
-# By name, because they have no types, and type checkers need not have them.
+# Imported dynamically, because they have no type hints and may not be installed for type checking.
 requests: Any = import_module("kazoo.protocol.serialization")
 ANYBODY: Any = import_module("kazoo.security").OPEN_ACL_UNSAFE
 
@@ -33,16 +34,16 @@ _REQUEST = struct.Struct("!iii")
 
 
 class ZooKeeperLoad:
-    """One process, one thread, one socket, which goes to the leader."""
+    """A single-threaded load generator with one socket to the leader."""
 
     def __init__(self, host: str, port: str) -> None:
         self._address = (host, int(port))
         self._make_nodes()
-        # Java compiles what runs often; before that nothing is measured.
+        # Warm up the JIT before measuring.
         self.run(Job("put", 100, _WARM_SECONDS, prefix="warm"))
 
     def run(self, job: Job) -> Sample:
-        """Answer each reply with another request, in a session that lasts as long as the job."""
+        """Send another request for each reply, in a session that lasts for the job."""
         with Session(self._address) as session:
             if job.load == "read":
                 session.send(frame(answering(0), requests.SetData(key(0), b"v" * job.value_bytes, -1)))
@@ -74,10 +75,10 @@ class ZooKeeperLoad:
         return Sample(len(found), job.seconds, window.total, histogram(found), cpu.seconds)
 
     def close(self) -> None:
-        """Nothing is open between jobs."""
+        """Do nothing, since no connection stays open between jobs."""
 
     def _make_nodes(self) -> None:
-        """What puts write to and reads read."""
+        """Create the znodes that puts and reads use."""
         with Session(self._address) as session:
             for number, path in enumerate([ROOT, *map(key, range(_KEY_COUNT))]):
                 session.send(frame(answering(number), requests.Create(path, b"", ANYBODY, 0)))
@@ -87,7 +88,7 @@ class ZooKeeperLoad:
 
 
 class Session:
-    """A connection with its session; use it in a `with` statement, which ends the session as well."""
+    """A connection with its session. Leaving the `with` block also closes the session."""
 
     def __init__(self, address: tuple[str, int]) -> None:
         self._socket = socket.create_connection(address, _REPLY_SECONDS)
@@ -112,7 +113,7 @@ class Session:
         self._socket.sendall(data)
 
     def receive(self) -> list[int]:
-        """The numbers of the requests that are answered by what arrives next."""
+        """Receive data, and return the numbers of the requests that it answers."""
         return self._replies.feed(self._chunk(_CHUNK_BYTES))
 
     def _exactly(self, size: int) -> bytes:
@@ -129,7 +130,7 @@ class Session:
 
 
 def make_commands(job: Job) -> Iterator[bytes]:
-    """The first request of one command after the other, ready to be sent."""
+    """Yield the encoded first request of each command."""
     value = b"v" * job.value_bytes
     for number in itertools.count():
         match job.load:
@@ -144,11 +145,11 @@ def make_commands(job: Job) -> Iterator[bytes]:
 
 
 def frame(number: int, request: Any) -> bytes:
-    """A request as it travels; its reply has the same number."""
+    """Encode a request. Its reply has the same number."""
     body: bytes = request.serialize()
     return _REQUEST.pack(len(body) + 8, number, request.type) + body
 
 
 def key(number: int) -> str:
-    """The node that this put writes to."""
+    """Return the znode that this put writes to."""
     return f"{ROOT}/k{number % _KEY_COUNT}"

@@ -1,15 +1,15 @@
-"""Which of ZooKeeper's replies answer a command.
+"""Determines which ZooKeeper replies complete a command.
 
-A command is one request, or one that has to be answered before the other is sent. Requests are numbered so that it
-shows: the reply to an odd one answers a command, and an even one is followed by the next odd one.
+A command is either one request, or two sequential requests. The request number encodes the difference: the reply to an
+odd request completes a command, and an even request is followed by the next odd one.
 """
 
 import struct
 
 LENGTH = struct.Struct("!i")
-"""What goes before everything that travels: how long it is."""
+"""The length prefix of every message."""
 
-# The length, the request's number, a transaction's, an error.
+# The length, request number, transaction id and error code.
 _HEAD = struct.Struct("!iiqi")
 _NODE_EXISTS = -110
 
@@ -19,14 +19,14 @@ class ZooKeeperError(Exception):
 
 
 class Replies:
-    """Replies in the order of their requests, cut out of what arrives."""
+    """Splits the incoming byte stream into replies, which arrive in request order."""
 
     def __init__(self) -> None:
-        # The beginning of a reply that is not whole yet.
+        # The start of an incomplete reply.
         self._rest = b""
 
     def feed(self, chunk: bytes) -> list[int]:
-        """The requests whose replies are whole by this; that somebody created a node before is a reply like others."""
+        """Return the requests whose replies are now complete. A "node exists" error counts as a normal reply."""
         data = self._rest + chunk
         place, numbers = 0, []
         while len(data) - place >= LENGTH.size and len(data) - place >= (
@@ -42,15 +42,15 @@ class Replies:
 
 
 def preceding(command: int) -> int:
-    """The number of the request that goes before the one that answers."""
+    """Return the number of the first request of a two-request command."""
     return 2 * command + 2
 
 
 def answering(command: int) -> int:
-    """The number of the request whose reply answers this command."""
+    """Return the number of the request whose reply completes this command."""
     return preceding(command) + 1
 
 
 def is_answer(number: int) -> bool:
-    """Whether the reply to this request answers a command."""
+    """Return whether the reply to this request completes a command."""
     return number % 2 == 1

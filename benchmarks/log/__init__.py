@@ -1,7 +1,7 @@
-"""`python -m benchmarks log`: the log on the JSON channels, beside a baseline, NATS JetStream and Redis Streams.
+"""`python -m benchmarks log`: compares the JSON log with a baseline, NATS JetStream and Redis Streams.
 
 All systems have three replicas and are reached over TCP on the loopback. The publishers are plain sockets in this
-process that only count answers. They differ in what they do for a value:
+process that only count responses. They differ in what they do for a value:
 
 - redpaxos syncs it on a quorum, deduplicates it by its id, and sends it to a subscriber.
 - JetStream deduplicates it, but does not sync each write.

@@ -15,58 +15,58 @@ T = TypeVar("T")
 
 VALUE_BYTES = 64
 BLANK_ID = b"#" * 36
-"""Stands for the id in a request's template. It is as long as a UUID."""
+"""The placeholder for the id in a request template. It is as long as a UUID."""
 _TIMEOUT_SECONDS = 60.0
 _RETRY_SECONDS = 0.05
 _CHUNK_BYTES = 256 * 1024
-# So much of a chunk is searched again with the next one, because a marker may span both.
+# This many bytes of a chunk are searched again with the next one, because a marker may span both.
 _TAIL_BYTES = 32
 
 
 class Load(Struct, frozen=True):
-    """So many requests are in flight, each with so many values."""
+    """The number of requests in flight, and the number of values in each."""
 
     request_count: int
     value_count: int = 1
 
 
 Limit = Callable[[int], bool]
-"""Returns whether to send more, after so many requests."""
+"""Returns whether to send more requests, given the number sent so far."""
 
 
 class Log(Protocol):
     """A replicated log. Call open() before use, and close() once."""
 
     def open(self) -> None:
-        """Start every process, and return when the log takes values."""
+        """Start all processes, and wait until the log accepts values."""
 
     def close(self) -> None:
-        """End every process."""
+        """Stop all processes."""
 
     def about(self) -> Mapping[str, str]:
         """Return the versions and settings that matter."""
 
     def append(self, load: Load, may_send: Limit) -> int:
-        """Append until the limit, and wait for all answers. Return the number of values."""
+        """Append until the limit, and wait for all responses. Return the number of values."""
 
     def entry_count(self) -> int:
         """Return how many values of append() the log has stored."""
 
 
 class Answers(Struct, frozen=True):
-    """How to count the answers on a connection without parsing them."""
+    """Describes how to count the responses on a connection without parsing them."""
 
     connection: socket.socket
-    # Occurs so many times for each request that has succeeded.
+    # Occurs `marker_count` times for each successful request.
     marker: bytes
     marker_count: int
     failure_marker: bytes
-    # What the server sends to check that the client lives, and the reply.
+    # The server's keepalive message, and the reply to it.
     keepalive: tuple[bytes, bytes] | None = None
 
 
 def keep_in_flight(sending: socket.socket, template: bytes, answers: Answers, count: int, may_send: Limit) -> int:
-    """Keep `count` requests in flight until the limit. Return how many were sent, when all of them are answered."""
+    """Keep `count` requests in flight until the limit. Wait for all responses, and return the number sent."""
     sent_count = 0
     marker_count = 0
     tail = b""
@@ -87,7 +87,7 @@ def keep_in_flight(sending: socket.socket, template: bytes, answers: Answers, co
 
 
 def with_new_ids(template: bytes, count: int) -> bytes:
-    """Return so many copies of a request, each with a random id in place of BLANK_ID."""
+    """Return `count` copies of a request, each with a random id in place of BLANK_ID."""
     before, after = template.split(BLANK_ID)
     random_bytes = len(BLANK_ID) // 2
     ids = os.urandom(random_bytes * count).hex(" ", random_bytes).encode().split()
@@ -95,7 +95,7 @@ def with_new_ids(template: bytes, count: int) -> bytes:
 
 
 def open_connection(url: str) -> socket.socket:
-    """Return a connection on which a long silence raises TimeoutError."""
+    """Return a connection with a read timeout."""
     connection = connect(url)
     connection.settimeout(_TIMEOUT_SECONDS)
     return connection
@@ -110,7 +110,7 @@ def receive(connection: socket.socket) -> bytes:
 
 
 def retry(attempt: Callable[[], T | None], what: str) -> T:
-    """Return the first true result of a function, which may fail while a server starts."""
+    """Retry a function until it returns a truthy result. It may fail while a server is starting."""
     deadline = time.monotonic() + _TIMEOUT_SECONDS
     failure = None
     while time.monotonic() < deadline:

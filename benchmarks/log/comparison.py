@@ -1,7 +1,7 @@
 """Measure the logs in interleaved rounds, and print the ratios.
 
-Each round starts every system anew, so that none inherits a long log. The systems take turns at each load, and a ratio
-is taken within a round. After each load, a system must have stored exactly the values that it has acknowledged.
+Each round starts every system from scratch, so that none inherits a long log. The systems alternate for each load, and
+a ratio is taken within a round. After each load, a system must have stored exactly the values that it has acknowledged.
 """
 
 import os
@@ -51,7 +51,7 @@ class Outcome(Struct, frozen=True):
     """The results of a run."""
 
     conditions: dict[str, str]
-    rates: dict[str, dict[str, list[float]]] = {}  # Entries a second by load and system, for each round.
+    rates: dict[str, dict[str, list[float]]] = {}  # Entries per second by load and system, for each round.
 
 
 def run_log(plan: Plan, baseline: Checkout | None, note: Callable[[str], None], data_directory: Path | None) -> Outcome:
@@ -78,7 +78,7 @@ def run_log(plan: Plan, baseline: Checkout | None, note: Callable[[str], None], 
                 makers[name] = partial(kind, program=program)
         for number in range(plan.round_count):
             note(f"round {number + 1} of {plan.round_count}")
-            # No system may always follow the same one.
+            # Vary the order of the systems.
             in_order = dict(reversed(makers.items())) if number % 2 else makers
             _run_round(plan, in_order, directory, outcome)
         return outcome
@@ -100,7 +100,7 @@ def _run_round(plan: Plan, makers: dict[str, MakeLog], directory: Path, outcome:
 
 
 def _rates(plan: Plan, logs: dict[str, Log]) -> Iterator[tuple[str, str, float]]:
-    """Measure each load on each system that has it, and yield both names with the rate."""
+    """Measure each load on each system that supports it, and yield both names with the rate."""
     for label, load in _LOADS.items():
         for name, log in logs.items():
             if load.value_count == 1 or name in _WITH_BATCHES:
@@ -130,13 +130,13 @@ def _append_rate(name: str, log: Log, load: Load, seconds: float) -> float:
 
 
 def _for_seconds(seconds: float) -> Limit:
-    """Return a limit that ends so many seconds from now, but lets the first requests through in any case."""
+    """Return a limit that expires after `seconds`, but always allows the first requests."""
     end = time.perf_counter() + seconds
     return lambda sent_count: not sent_count or time.perf_counter() < end
 
 
 def _settle() -> None:
-    """Let the last load end, so that the next one does not pay for its writes."""
+    """Wait for the previous load to settle, so that the next one does not pay for its writes."""
     time.sleep(_PAUSE_SECONDS)
     os.sync()
 

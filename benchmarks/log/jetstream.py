@@ -1,4 +1,4 @@
-"""A stream of NATS JetStream with three replicas in files, and otherwise its defaults."""
+"""A NATS JetStream stream with three file-backed replicas, and otherwise default settings."""
 
 import json
 import os
@@ -24,7 +24,7 @@ from benchmarks.systems.processes import Child, free_ports
 
 _NAMES = ("s1", "s2", "s3")
 _STREAM = {"name": "LOG", "subjects": ["log"], "num_replicas": 3, "storage": "file"}
-# While the servers elect a leader, a request may get no answer.
+# While the servers elect a leader, a request may get no response.
 _REQUEST_SECONDS = 1.0
 
 
@@ -66,7 +66,7 @@ class JetStreamLog:
         self._stream_info()
 
     def close(self) -> None:
-        """End the servers."""
+        """Stop the servers."""
         for server in self._servers:
             server.close()
 

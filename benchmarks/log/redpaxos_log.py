@@ -41,7 +41,7 @@ class RedpaxosLog:
         self._cluster.open()
 
     def close(self) -> None:
-        """End them."""
+        """Stop the server and the nodes."""
         self._cluster.close()
 
     def about(self) -> Mapping[str, str]:
@@ -63,7 +63,7 @@ class RedpaxosLog:
             return load.value_count * keep_in_flight(sending, template, answers, load.request_count, may_send)
 
     def entry_count(self) -> int:
-        """Return the number of entries, without those that were added to learn it."""
+        """Return the number of entries, excluding the probes added by last_revision()."""
         return self.last_revision() - self._probe_count
 
     def last_revision(self) -> int:
@@ -73,7 +73,7 @@ class RedpaxosLog:
             return client.propose("probe").revision
 
     def read(self, first_revision: int, count: int) -> int:
-        """Read page after page, until at least `count` entries have come. Return how many have."""
+        """Read pages until at least `count` entries have arrived, and return their number."""
         revision = first_revision
         with closing(Wire(self._cluster.url, f"{_PREFIX}reply:reader")) as wire:
             while revision < first_revision + count:

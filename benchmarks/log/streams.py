@@ -19,12 +19,12 @@ _WAITAOF_VERSION = (7, 2)
 # Waits until the primary and one replica have synced, which is a quorum. The reply has the two counts.
 _WAIT = command(b"WAITAOF", b"1", b"1", b"0")
 _WAIT_REPLIES = (b"*2\r\n:1\r\n:1\r\n", b"*2\r\n:1\r\n:2\r\n")
-# WAITAOF blocks its connection, so several take turns.
+# WAITAOF blocks its connection, so several connections alternate.
 _CONNECTION_COUNT = 2
 
 
 def find_streams_server() -> str | None:
-    """Return a Redis or Valkey that has WAITAOF: that of the variable STREAMS_SERVER, or else an installed one."""
+    """Return a Redis or Valkey that supports WAITAOF: the one in STREAMS_SERVER, or else an installed one."""
     if chosen := os.environ.get("STREAMS_SERVER"):
         names = [chosen]
     else:
@@ -43,7 +43,7 @@ def _has_waitaof(program: str) -> bool:
 class _Server(RedisServer):
     def __init__(self, program: str, directory: Path, *options: str) -> None:
         directory.mkdir(parents=True)
-        # A rewrite of the file would fall into only some rounds.
+        # An AOF rewrite would affect only some of the rounds.
         steady = ("--auto-aof-rewrite-percentage", "0", "--repl-diskless-sync-delay", "0")
         super().__init__(*SYNCED, *steady, "--dir", str(directory), *options)
         self._own_program = program
@@ -61,7 +61,7 @@ class StreamsLog:
         self._servers = ExitStack()
 
     def open(self) -> None:
-        """Start the servers, and wait until both replicas sync what they get."""
+        """Start the servers, and wait until both replicas confirm a sync."""
         self._primary = self._servers.enter_context(_Server(self._program, self._directory / "primary"))
         for name in ("replica-1", "replica-2"):
             options = ("--replicaof", "127.0.0.1", str(self._primary.port))
@@ -69,11 +69,11 @@ class StreamsLog:
         retry(self._are_replicas_synced, "both replicas confirm a sync")
 
     def close(self) -> None:
-        """End the servers."""
+        """Stop the servers."""
         self._servers.close()
 
     def about(self) -> Mapping[str, str]:
-        """Return the version, and what is durable."""
+        """Return the version and the durability settings."""
         return {"version": server_version(self._primary), "durable": durability(self._primary)}
 
     def append(self, load: Load, may_send: Limit) -> int:

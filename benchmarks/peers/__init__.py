@@ -1,12 +1,11 @@
-"""`make bench-peers`: redpaxos beside what engineers use today, under the same load, on the same disk, in the same
-minutes.
+"""`make bench-peers`: compares redpaxos with common alternatives, with the same load and disk, in the same run.
 
-etcd (three members), ZooKeeper (three servers), PySyncObj (three nodes, memory only, in its two configurations), one
-Redis that syncs every write, and, for a lock that is taken and released, pottery's Redlock. What is not installed is
-left out, and named.
+The peers are etcd (three members), ZooKeeper (three servers), PySyncObj (three nodes, memory only, in two
+configurations), one Redis that syncs every write, and pottery's Redlock for locks. Peers that are not installed are
+skipped and reported.
 
 plan     the tables, row by row
-roster   the systems, and what each needs
-running  measures a plan
-tables   prints what was measured
+roster   the systems and their dependencies
+running  runs a plan
+tables   prints the results
 """

@@ -1,4 +1,4 @@
-"""What is compared: the tables of docs/performance.md, row by row."""
+"""The comparisons in the tables of docs/performance.md, row by row."""
 
 from collections.abc import Sequence
 
@@ -23,7 +23,7 @@ from benchmarks.rounds import Case
 
 
 class Row(Struct, frozen=True):
-    """A case of redpaxos, and by their names in the table the cases that it is divided by."""
+    """A redpaxos case, and the baseline cases that it is compared with, by their names in the table."""
 
     label: str
     case: Case
@@ -36,20 +36,20 @@ class Stage(Struct, frozen=True):
     rows: Sequence[Row]
     # Whether Redis is reached over TCP, as etcd always is.
     tcp: bool = False
-    # What a relay adds to every link in each direction; None for no relay.
+    # The delay that a relay adds to every link in each direction; None for no relay.
     delay_seconds: float | None = None
 
 
 class Plan(Struct, frozen=True):
-    """One table."""
+    """The measurements for one table."""
 
     stages: Sequence[Stage]
     round_count: int
-    # Of each case in each round.
+    # The duration of each case in each round.
     seconds: float
 
     def only(self, load: str | None) -> "Plan":
-        """Return the plan with the rows of this load alone; with None, all."""
+        """Return the plan with only the rows of this load, or with all rows for None."""
         stages = [
             structs.replace(stage, rows=[row for row in stage.rows if load in (None, row.case.job.load)])
             for stage in self.stages
@@ -57,17 +57,17 @@ class Plan(Struct, frozen=True):
         return structs.replace(self, stages=[stage for stage in stages if stage.rows])
 
     def delayed_by(self, seconds: float) -> "Plan":
-        """Return the plan with the stages of this delay alone."""
+        """Return the plan with only the stages that have this delay."""
         return structs.replace(self, stages=[stage for stage in self.stages if stage.delay_seconds == seconds])
 
 
 def _job(load: str, outstanding: int, style: str = "each", value_bytes: int = 64) -> Job:
-    """The plan gives the seconds."""
+    """Return a job whose duration is filled in later from the plan."""
     return Job(load, outstanding, 0.0, value_bytes, style)
 
 
 def _beside(label: str, job: Job, *peers: str, ours: str = OURS) -> Row:
-    """A peer has one way to send, so rows that differ only in ours share the peer's case."""
+    """Return a comparison row. A peer has only one sending style, so rows that differ in style share its case."""
     theirs = job if job.style == "processes" else structs.replace(job, style="each")
     return Row(label, Case(ours, job), {peer: Case(peer, job if peer == BEFORE else theirs) for peer in peers})
 

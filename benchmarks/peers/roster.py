@@ -1,4 +1,4 @@
-"""The systems that are compared: how each is made, and what it needs."""
+"""The systems that are compared, with their factories and dependencies."""
 
 import shutil
 from collections.abc import Callable
@@ -26,17 +26,17 @@ PEERS = (ETCD, ZOOKEEPER, *PYSYNCOBJ, REDIS, REDLOCK)
 
 
 class Setting(Struct, frozen=True):
-    """Where a system is started."""
+    """The environment in which a system is started."""
 
     directory: Path
     # An older checkout of this repository.
     before: Checkout | None = None
-    # With a route, all links are TCP and follow it. Only redpaxos, etcd and Redlock take one.
+    # With a route, all links use TCP through it. Only redpaxos, etcd and Redlock support routes.
     route: Route | None = None
 
 
 class Entry(Struct, frozen=True):
-    """One system, not made yet."""
+    """A system's factory and dependencies."""
 
     make: Callable[[Setting], System]
     programs: tuple[str, ...] = ()
@@ -45,7 +45,7 @@ class Entry(Struct, frozen=True):
     is_older: bool = False
 
     def lacks(self, setting: Setting) -> str:
-        """Say what it needs and is not here; nothing if it can be started."""
+        """Describe the missing dependencies, or return an empty string if the system can be started."""
         if self.is_older and setting.before is None:
             return "--before names none"
         lacking = [name for name in self.programs if shutil.which(name) is None]

@@ -1,4 +1,4 @@
-"""Measures a plan: stage after stage, and within a stage the cases in turn, round after round."""
+"""Runs a plan stage by stage. Within a stage, the cases are interleaved over several rounds."""
 
 import tempfile
 from collections.abc import Callable
@@ -16,7 +16,7 @@ from benchmarks.systems.checkout import Checkout
 
 
 class Line(Struct, frozen=True):
-    """What was measured of a row; a yardstick that was left out is missing."""
+    """The results of a row. Skipped baselines are omitted."""
 
     label: str
     ours: Result
@@ -24,18 +24,18 @@ class Line(Struct, frozen=True):
 
 
 class Comparison(Struct):
-    """What was measured of a plan."""
+    """The results of a plan."""
 
     lines: list[Line] = []
     links: list[Link] = []
-    # Of the machine, and by system: its versions and settings, or why it was left out.
+    # The machine's description, and each system's versions and settings, or the reason why it was skipped.
     conditions: dict[str, str] = {}
 
 
 def run_plan(
     plan: Plan, note: Callable[[str], None], data_directory: Path | None, before: Checkout | None
 ) -> Comparison:
-    """Start, measure and end each stage's systems. `before` is an older checkout to compare with."""
+    """Start, measure and stop each stage's systems. `before` is an older checkout to compare with."""
     found = Comparison()
     for stage in plan.stages:
         with ExitStack() as stack:
@@ -52,7 +52,7 @@ def run_plan(
 
 
 def _run_stage(plan: Plan, stage: Stage, setting: Setting, note: Callable[[str], None], found: Comparison) -> None:
-    # In the order of the rows, so that what is compared is measured close together.
+    # Keep the order of the rows, so that compared cases are measured close together in time.
     cases = list(dict.fromkeys(case for row in stage.rows for case in (row.case, *row.yardsticks.values())))
     systems = []
     for number, name in enumerate(dict.fromkeys(case.system for case in cases)):

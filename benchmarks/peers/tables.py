@@ -1,6 +1,6 @@
-"""A comparison as tables in Markdown, and as a picture.
+"""Renders a comparison as Markdown tables and as a chart.
 
-A ratio is taken within each round, because what disturbs the machine disturbs neighbours in time alike.
+Ratios are computed within each round, because noise on the machine affects adjacent measurements similarly.
 """
 
 import math
@@ -14,7 +14,7 @@ from benchmarks.plots import bars
 from benchmarks.report import markdown, milliseconds
 from benchmarks.rounds import Result
 
-# From so many rounds on, a table shows quartiles: the lowest and the highest of many rounds are outliers.
+# With at least this many rounds, a table shows quartiles, because the extremes are then outliers.
 _MANY_ROUNDS = 10
 
 
@@ -36,7 +36,7 @@ def ratios(ours: Result, theirs: Result) -> list[float]:
 
 
 def picture(lines: Sequence[Line]) -> str:
-    """Draw the puts a second of the durable, replicated systems as SVG."""
+    """Draw the puts per second of the durable, replicated systems as SVG."""
     puts = [line for line in lines if line.label == "puts"]
     series = {OURS: [line.ours.summary.per_second for line in puts]}
     for peer in (ETCD, ZOOKEEPER):
@@ -71,7 +71,7 @@ def _quartiles(values: Sequence[float]) -> tuple[float, float]:
 
 
 def _by_peer(lines: Sequence[Line]) -> str:
-    """PySyncObj counts with the better of its configurations."""
+    """Return a table with a column per peer. PySyncObj is represented by its faster configuration."""
     columns = {ETCD: (ETCD,), ZOOKEEPER: (ZOOKEEPER,), "PySyncObj": PYSYNCOBJ, REDIS: (REDIS,)}
     rows = []
     for line in lines:
@@ -90,7 +90,7 @@ def _links(links: Sequence[Link]) -> str:
 
 
 def _cpu(lines: Sequence[Line]) -> str:
-    """CPU time of each process for one operation; the busiest node comes first."""
+    """Return a table of each process's CPU time per operation, with the busiest node first."""
     rows = []
     for line in lines:
         for result in (line.ours, *line.yardsticks.values()):

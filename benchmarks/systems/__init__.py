@@ -1,1 +1,1 @@
-"""What is measured: one small class a system, which starts it, says what to load it with, and ends it."""
+"""The systems under test. Each has a small class that starts it, provides its load generators, and stops it."""

@@ -1,4 +1,4 @@
-"""The port of a system under test."""
+"""The interface of a system under test."""
 
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -10,42 +10,42 @@ from benchmarks.measuring import Job, Measured, merge
 from benchmarks.systems.processes import LoadProcess, cpu_seconds_of
 
 Route = Callable[[int], int]
-"""Gives the port to connect to, for the port that a server listens on."""
+"""Maps the port that a server listens on to the port that clients connect to."""
 
 
 def direct(port: int) -> int:
-    """The route without a relay."""
+    """Return the port unchanged, for a connection without a relay."""
     return port
 
 
 class System(Protocol):
-    """Something that can be put under load; open() before use, close() once."""
+    """A system that can be put under load. Call open() before use, and close() once."""
 
     name: str
 
     def open(self) -> None:
-        """Start every process, and return when it serves."""
+        """Start all processes, and wait until the system is ready."""
         ...
 
     def close(self) -> None:
-        """End every process, and leave nothing behind."""
+        """Stop all processes, and clean up."""
         ...
 
     def processes(self) -> Mapping[str, Sequence[int]]:
-        """Process ids by kind, for their CPU time; the loads are not among them."""
+        """Return the process ids by kind, for measuring CPU time. Load generators are excluded."""
         ...
 
     def loads(self) -> Sequence[LoadProcess]:
-        """One process a client."""
+        """Return one load generator per client."""
         ...
 
     def about(self) -> Mapping[str, str]:
-        """Versions and settings that matter."""
+        """Return the relevant versions and settings."""
         ...
 
 
 def measure(system: System, job: Job, clients: int) -> Measured:
-    """Let so many clients do the job at once."""
+    """Run the job on `clients` clients concurrently."""
     loads = system.loads()[:clients]
     processes = system.processes()
     before = {pid: cpu_seconds_of(pid) for ids in processes.values() for pid in ids}

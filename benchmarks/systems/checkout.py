@@ -17,14 +17,14 @@ print(f"Python {platform.python_version()} of {sys.base_prefix}, configured {bui
 
 
 class Checkout(Struct, frozen=True):
-    """Where the code is, and what runs it."""
+    """A source directory, and the interpreter that runs it."""
 
     directory: Path
     python: str = sys.executable
 
     @property
     def prefix(self) -> tuple[str, ...]:
-        """The beginning of a command that runs this code: `python -m` looks in its working directory first."""
+        """The command prefix that runs this code. `python -m` searches its working directory first."""
         return "env", f"--chdir={self.directory}"
 
 
@@ -40,7 +40,7 @@ def find_checkout(path: Path) -> Checkout:
     if path.is_dir():
         found = Checkout(path.absolute())
     else:
-        # A link is not followed, because it would lead out of the virtual environment.
+        # Do not resolve a symlink, because it would lead out of the virtual environment.
         python = str(path.absolute())
         found = Checkout(Path(_run(python, _WHERE)).parent, python)
     if not (found.directory / "benchmarks" / "load").is_dir():
@@ -49,7 +49,7 @@ def find_checkout(path: Path) -> Checkout:
 
 
 def unpack_wheel(wheel: Path, directory: Path) -> Checkout:
-    """Make a checkout of a released wheel. A wheel has no benchmarks, so it gets the loads of this checkout."""
+    """Create a checkout from a released wheel. A wheel has no benchmarks, so link those of this checkout."""
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(directory)
     (directory / "benchmarks").symlink_to(THIS_CHECKOUT.directory / "benchmarks")
@@ -57,15 +57,15 @@ def unpack_wheel(wheel: Path, directory: Path) -> Checkout:
 
 
 def describe_python(python: str) -> str:
-    """Return the version, the home and the build of a Python.
+    """Return the version, installation prefix and build options of an interpreter.
 
-    One without profile-guided optimisation is a fifth slower.
+    A build without profile-guided optimisation is a fifth slower.
     """
     return _run(python, _WHICH)
 
 
 def _run(python: str, code: str) -> str:
-    """Return what the code prints. It does not see the working directory, which may be another checkout."""
+    """Return the output of some code. It runs isolated from the working directory, which may be another checkout."""
     try:
         return subprocess.run([python, "-I", "-c", code], check=True, capture_output=True, text=True).stdout.strip()
     except (OSError, subprocess.CalledProcessError) as error:

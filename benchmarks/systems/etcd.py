@@ -1,6 +1,4 @@
-"""etcd: three members on the loopback, each with a data directory of its own, loaded by a compiled client at the
-leader.
-"""
+"""etcd: three members on loopback, each with its own data directory. A compiled client loads the leader."""
 
 import json
 import os
@@ -20,20 +18,20 @@ _READY_SECONDS = 20.0
 
 
 class EtcdCluster:
-    """As its manual starts it on one machine; every default kept."""
+    """A single-machine cluster as in etcd's manual, with default settings."""
 
     name = "etcd"
 
     def __init__(self, directory: Path, route: Route) -> None:
         self._directory = directory
         self._route = route
-        # Of each member: for the others, for clients.
+        # Each member's peer and client ports.
         self._ports: list[tuple[int, int]] = []
         self._members: list[Child] = []
         self._loads: list[LoadProcess] = []
 
     def open(self) -> None:
-        """Members, then loads at the leader: a follower would have to pass every write on."""
+        """Start the members, and send the load to the leader, since a follower would forward every write."""
         self._directory.mkdir(parents=True)
         ports = free_ports(6)
         self._ports = list(zip(ports[::2], ports[1::2], strict=True))
@@ -43,22 +41,22 @@ class EtcdCluster:
         self._loads.append(LoadProcess([str(LOAD_PROGRAM), leader], self._directory / "load.log"))
 
     def close(self) -> None:
-        """Loads, then members."""
+        """Stop the load generators, then the members."""
         for load in self._loads:
             load.close()
         for member in self._members:
             member.close()
 
     def processes(self) -> Mapping[str, Sequence[int]]:
-        """The members."""
+        """Return the process ids of the members."""
         return {"nodes": [member.pid for member in self._members]}
 
     def loads(self) -> Sequence[LoadProcess]:
-        """One process a client."""
+        """Return one load generator per client."""
         return self._loads
 
     def about(self) -> Mapping[str, str]:
-        """Its version, and its load's."""
+        """Return the versions of etcd and Go, and the durability."""
         version = subprocess.run(["etcd", "--version"], check=True, capture_output=True, text=True).stdout.splitlines()
         go = next((line for line in version if line.startswith("Go Version")), "")
         return {
@@ -102,7 +100,7 @@ class EtcdCluster:
 
 
 def _leads(port: int) -> bool:
-    """Whether this member says that it leads."""
+    """Return whether this member reports that it is the leader."""
     request = urllib.request.Request(f"http://127.0.0.1:{port}/v3/maintenance/status", data=b"{}")
     try:
         with urllib.request.urlopen(request, timeout=2.0) as answer:

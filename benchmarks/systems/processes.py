@@ -1,4 +1,4 @@
-"""Processes that die with the harness, however it ends, and what CPU time they took."""
+"""Child processes that always die with the harness, and their CPU time."""
 
 import contextlib
 import os
@@ -20,11 +20,11 @@ _STOP_SECONDS = 3.0
 
 
 class ProcessError(Exception):
-    """A process did not start, did not answer, or ended."""
+    """A process failed to start, did not respond, or exited."""
 
 
 class Child:
-    """One process, with its errors in a file and, where `talks`, its input and output for us."""
+    """A child process whose stderr goes to a log file. With `talks`, its stdin and stdout are pipes."""
 
     def __init__(
         self, command: Sequence[str], log: Path, *, talks: bool = False, environment: Mapping[str, str] | None = None
@@ -44,21 +44,21 @@ class Child:
 
     @property
     def pid(self) -> int:
-        """Its process id."""
+        """The process id."""
         return self.process.pid
 
     def fail(self, what: str) -> ProcessError:
-        """An error that ends with the process's last words."""
+        """Return an error that includes the last line of the process's log."""
         words = self._log.read_text(errors="replace").strip().splitlines()
         return ProcessError(f"{' '.join(self._command)}: {what}: {words[-1] if words else 'it wrote nothing'}")
 
     def check(self) -> None:
-        """Raise if it has ended."""
+        """Raise ProcessError if the process has exited."""
         if self.process.poll() is not None:
             raise self.fail(f"ended with status {self.process.returncode}")
 
     def close(self) -> None:
-        """End it and wait for that."""
+        """Stop the process, and wait for it to exit."""
         end_child(self.process, _STOP_SECONDS)
         for stream in (self.process.stdin, self.process.stdout):
             if stream is not None:
@@ -67,7 +67,7 @@ class Child:
 
 
 class LoadProcess:
-    """A load, spoken to by lines; made ready by the constructor."""
+    """A load generator that is controlled by lines on a pipe. The constructor waits until it is ready."""
 
     def __init__(self, command: Sequence[str], log: Path) -> None:
         self._child = Child(command, log, talks=True)
@@ -84,21 +84,21 @@ class LoadProcess:
 
     @property
     def pid(self) -> int:
-        """Its process id."""
+        """The process id."""
         return self._child.pid
 
     def begin(self, job: Job) -> None:
-        """Set it to work."""
+        """Start a job."""
         assert self._child.process.stdin is not None
         self._child.process.stdin.write(msgspec.json.encode(job) + b"\n")
         self._child.process.stdin.flush()
 
     def finish(self, timeout_seconds: float) -> Sample:
-        """What it measured."""
+        """Wait for the job to finish, and return its measurements."""
         return msgspec.json.decode(self._read_line(timeout_seconds), type=Sample, strict=False)
 
     def close(self) -> None:
-        """End it."""
+        """Stop the process."""
         self._selector.close()
         self._child.close()
 
@@ -117,12 +117,12 @@ class LoadProcess:
 
 
 def python_load(log: Path, *arguments: str, checkout: Checkout = THIS_CHECKOUT) -> LoadProcess:
-    """A load of this package."""
+    """Start one of this package's load generators."""
     return LoadProcess([*checkout.prefix, checkout.python, "-m", "benchmarks.load", *arguments], log)
 
 
 def free_ports(count: int) -> list[int]:
-    """So many ports of the loopback that nobody uses; ask right before they are used."""
+    """Return `count` unused loopback ports. Call this right before using them."""
     found: set[int] = set()
     while len(found) < count:
         found.add(free_port())
@@ -130,6 +130,6 @@ def free_ports(count: int) -> list[int]:
 
 
 def cpu_seconds_of(process: int) -> float:
-    """User and system time of a living process, all threads; /proc has it only in hundredths of a second."""
-    # Linux's id of that process's CPU clock, as clock_getcpuclockid(3) makes it.
+    """Return the user and system time of a running process over all threads. /proc only has 10 ms resolution."""
+    # The Linux id of the process's CPU clock, as computed by clock_getcpuclockid(3).
     return time.clock_gettime(~process << 3 | 2)

@@ -1,8 +1,7 @@
-"""PySyncObj: three nodes in memory only, which is its fastest; the load is in the leader's own process, as in an
-application.
+"""PySyncObj: three in-memory nodes, which is its fastest setup.
 
-An observer in a process of its own, the other way to load it, did as much at best, because the leader has to send it
-the log as well.
+The load is generated in the leader's process, as in an application. The alternative, an observer in a separate process,
+was no faster, because the leader must also send it the log.
 """
 
 import time
@@ -18,7 +17,7 @@ _READY_SECONDS = 20.0
 
 
 class PySyncObjCluster:
-    """In one of its configurations: `at once` or `batches` (pysyncobj_load.py)."""
+    """A cluster in one of the two configurations in pysyncobj_load.py."""
 
     def __init__(self, directory: Path, configuration: str) -> None:
         self.name = f"PySyncObj, {configuration}"
@@ -28,7 +27,7 @@ class PySyncObjCluster:
         self._leader: LoadProcess | None = None
 
     def open(self) -> None:
-        """Three nodes; wait for a leader."""
+        """Start three nodes, and wait for a leader."""
         self._directory.mkdir(parents=True)
         addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
         for address in addresses:
@@ -39,20 +38,20 @@ class PySyncObjCluster:
         self._leader = self._find_leader(time.monotonic() + _READY_SECONDS)
 
     def close(self) -> None:
-        """End all of them."""
+        """Stop the nodes."""
         for node in self._nodes:
             node.close()
 
     def processes(self) -> Mapping[str, Sequence[int]]:
-        """The nodes, of which one is the load as well."""
+        """Return the process ids of the nodes, one of which also generates the load."""
         return {"nodes": [node.pid for node in self._nodes]}
 
     def loads(self) -> Sequence[LoadProcess]:
-        """The leader."""
+        """Return the leader, which generates the load."""
         return [self._leader] if self._leader is not None else []
 
     def about(self) -> Mapping[str, str]:
-        """Its version, and that nothing is durable."""
+        """Return the version, and report that nothing is durable."""
         return {"version": version("pysyncobj"), "storage": "memory only, load in the leader's process"}
 
     def _find_leader(self, deadline: float) -> LoadProcess:

@@ -1,7 +1,7 @@
-"""Redlock, as pottery has it: a lock with a time limit on three Redis servers that know nothing of each other.
+"""pottery's Redlock: a lock with a TTL on three independent Redis servers.
 
-It gives no fencing token, and whoever pauses for longer than the limit, or whose clock jumps, holds it together with
-somebody else, so what it does is less than what it is compared with.
+Its guarantees are weaker than those of the lock that it is compared with. It has no fencing token, and two clients can
+hold it if one pauses for longer than the TTL or if a clock jumps.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,7 +15,7 @@ from tests.servers import RedisServer
 
 
 class RedlockServers:
-    """Three of them, each syncing before it answers, over Unix sockets or, with a route, over TCP."""
+    """Three Redis servers that sync before they reply, reached over Unix sockets or, with a route, over TCP."""
 
     name = "Redlock"
 
@@ -26,7 +26,7 @@ class RedlockServers:
         self._load: LoadProcess | None = None
 
     def open(self) -> None:
-        """The servers and a load."""
+        """Start the servers and the load generator."""
         for number in range(3):
             home = self._directory / f"r{number + 1}"
             home.mkdir(parents=True)
@@ -38,22 +38,22 @@ class RedlockServers:
         )
 
     def close(self) -> None:
-        """All of them."""
+        """Stop the load generator and the servers."""
         if self._load is not None:
             self._load.close()
         for server in self._servers:
             server.close()
 
     def processes(self) -> Mapping[str, Sequence[int]]:
-        """The servers."""
+        """Return the process ids of the servers."""
         return {"nodes": [server.pid for server in self._servers]}
 
     def loads(self) -> Sequence[LoadProcess]:
-        """One."""
+        """Return the single load generator."""
         return [self._load] if self._load is not None else []
 
     def about(self) -> Mapping[str, str]:
-        """Whose it is, the servers, and what it does not do."""
+        """Return the versions of pottery and Redis, the durability settings, and the missing guarantee."""
         server = self._servers[0]
         return {
             "version": f"pottery {version('pottery')}",

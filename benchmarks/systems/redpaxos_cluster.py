@@ -1,4 +1,4 @@
-"""redpaxos as its users run it: Redis, three nodes as processes, durable acceptors on a real disk."""
+"""redpaxos as deployed in production: Redis, three node processes, and durable acceptors on a real disk."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -22,7 +22,7 @@ _NEAR_NODE = "n1"
 
 
 class RedpaxosCluster:
-    """Three times `redpaxos node run`, over a Unix socket or, with a route, over TCP.
+    """Three `redpaxos node run` processes, connected over a Unix socket or, with a route, over TCP.
 
     Nodes and loads run the code of `checkout`.
 
@@ -64,7 +64,7 @@ class RedpaxosCluster:
         self._loads: list[LoadProcess] = []
 
     def open(self) -> None:
-        """Server, nodes, a first command, loads."""
+        """Start the servers and nodes, commit a first command, and start the load generators."""
         self._directory.mkdir(parents=True)
         for server in self._servers:
             server.start()
@@ -103,15 +103,15 @@ class RedpaxosCluster:
                 self._nodes.start(node, options=options)
 
     def _is_settled(self, health: Health) -> bool:
-        """Return whether every node votes and runs as its own release.
+        """Return whether every node is a voter and the cluster version has reached its release.
 
-        Until then the nodes do not use all that they have.
+        Until then, some features are disabled.
         """
         settled = [report for report in health.reports if report.admitted and report.cluster_release == report.release]
         return len(settled) == len(self._nodes.members)
 
     def close(self) -> None:
-        """Loads, nodes, server."""
+        """Stop the load generators, nodes and servers."""
         for load in self._loads:
             load.close()
         self._nodes.close()
@@ -119,7 +119,7 @@ class RedpaxosCluster:
             server.close()
 
     def processes(self) -> Mapping[str, Sequence[int]]:
-        """The nodes and the server."""
+        """Return the process ids of the nodes and servers."""
         return {
             "nodes": [self._nodes.pid(node) for node in self._nodes.members],
             "redis": [server.pid for server in self._servers],
@@ -130,11 +130,11 @@ class RedpaxosCluster:
         return self._nodes.pid(node)
 
     def loads(self) -> Sequence[LoadProcess]:
-        """One process a client."""
+        """Return one load generator per client."""
         return self._loads
 
     def about(self) -> Mapping[str, str]:
-        """Which server, what is durable, and which code ran on which Python."""
+        """Return the server version, the durability, the release and the Python build."""
         info = self._servers[0].cli("INFO", "server")
         version = info.get("valkey_version") or info.get("redis_version")
         return {
@@ -155,22 +155,22 @@ class InProcessCluster:
         self._load: LoadProcess | None = None
 
     def open(self) -> None:
-        """One process."""
+        """Start the process."""
         self._load = python_load(self._log, "in-process", self._kind)
 
     def close(self) -> None:
-        """End it."""
+        """Stop the process."""
         if self._load is not None:
             self._load.close()
 
     def processes(self) -> Mapping[str, Sequence[int]]:
-        """The load itself, which is the cluster as well."""
+        """Return the id of the load generator, which also runs the cluster."""
         return {"all": [load.pid for load in self.loads()]}
 
     def loads(self) -> Sequence[LoadProcess]:
-        """The one process, which plays all clients."""
+        """Return the single process that runs all clients."""
         return [self._load] if self._load is not None else []
 
     def about(self) -> Mapping[str, str]:
-        """Nothing is durable here."""
+        """Report that the storage is in memory."""
         return {"storage": "memory"}

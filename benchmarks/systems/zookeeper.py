@@ -1,4 +1,4 @@
-"""ZooKeeper: three servers on the loopback, each with a data directory of its own, loaded at the leader."""
+"""ZooKeeper: three servers on loopback, each with its own data directory. The load is sent to the leader."""
 
 import shutil
 import socket
@@ -12,30 +12,30 @@ from benchmarks.measuring import Job
 from benchmarks.systems.processes import Child, LoadProcess, ProcessError, free_ports, python_load
 
 JAR = Path("/usr/share/java/zookeeper.jar")
-# Without it, what a server complains of is lost.
+# Without a logger, the servers' warnings are lost.
 _LOGGER = JAR.with_name("slf4j-simple.jar")
 _MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
-# The memory that its own start script gives it; no file about itself that Java would leave behind; what to complain of.
+# The heap size from ZooKeeper's start script, no leftover perf data file, and the log level.
 _OPTIONS = ("-Xmx1000m", "-XX:-UsePerfData", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
 _READY_SECONDS = 30.0
-# Java is several times slower until it has compiled what it runs often.
+# Java is several times slower until the JIT has compiled the hot paths.
 _WARM_UP = Job("put", 100, 8.0, prefix="warm")
 
 
 class ZooKeeperCluster:
-    """As its manual starts it on one machine; every default kept, that it syncs what it logs among them."""
+    """A single-machine cluster as in ZooKeeper's manual, with default settings, which include syncing the log."""
 
     name = "ZooKeeper"
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        # Of each server: for clients, for followers, for elections.
+        # Each server's client, quorum and election ports.
         self._ports: list[tuple[int, int, int]] = []
         self._servers: list[Child] = []
         self._load: LoadProcess | None = None
 
     def open(self) -> None:
-        """Servers, then a load at the leader: a follower would have to pass every write on."""
+        """Start the servers, and send the load to the leader, since a follower would forward every write."""
         self._directory.mkdir(parents=True)
         ports = free_ports(9)
         self._ports = list(zip(ports[::3], ports[1::3], ports[2::3], strict=True))
@@ -46,22 +46,22 @@ class ZooKeeperCluster:
         self._load.finish(_WARM_UP.seconds + _READY_SECONDS)
 
     def close(self) -> None:
-        """Load, then servers."""
+        """Stop the load generator, then the servers."""
         if self._load is not None:
             self._load.close()
         for server in self._servers:
             server.close()
 
     def processes(self) -> Mapping[str, Sequence[int]]:
-        """The servers."""
+        """Return the process ids of the servers."""
         return {"nodes": [server.pid for server in self._servers]}
 
     def loads(self) -> Sequence[LoadProcess]:
-        """One."""
+        """Return the single load generator."""
         return [self._load] if self._load is not None else []
 
     def about(self) -> Mapping[str, str]:
-        """Its version, Java's, and what encodes the load."""
+        """Return the versions of ZooKeeper, Java and kazoo, which encodes the requests."""
         found = subprocess.run(["java", "-version"], check=True, capture_output=True, text=True).stderr.splitlines()
         server = ask(self._ports[0][0], "srvr").partition("\n")[0].removeprefix("Zookeeper version: ").partition("-")[0]
         return {
@@ -81,7 +81,7 @@ class ZooKeeperCluster:
         return Child(command, self._directory / f"s{number + 1}.log")
 
     def _find_leader(self, deadline: float) -> int:
-        """The port of the server that leads, once all take part."""
+        """Return the leader's client port once all servers have joined."""
         while time.monotonic() < deadline:
             for server in self._servers:
                 server.check()
@@ -93,7 +93,7 @@ class ZooKeeperCluster:
 
 
 def configuration(home: Path, number: int, ports: Sequence[tuple[int, int, int]]) -> str:
-    """The settings of one server: times as in the example that comes with it."""
+    """Return one server's configuration, with the timing of ZooKeeper's sample configuration."""
     lines = [
         "tickTime=2000",
         "initLimit=10",
@@ -108,7 +108,7 @@ def configuration(home: Path, number: int, ports: Sequence[tuple[int, int, int]]
 
 
 def ask(port: int, word: str) -> str:
-    """What a server answers to one of its words of four letters; nothing while it does not listen."""
+    """Send a four-letter command, and return the response. It is empty if the server is not listening."""
     try:
         with socket.create_connection(("127.0.0.1", port), 2.0) as connection:
             connection.sendall(word.encode())
@@ -119,6 +119,6 @@ def ask(port: int, word: str) -> str:
 
 
 def mode_of(answer: str) -> str:
-    """Whether a server leads or follows; empty as long as it does neither."""
+    """Return a server's mode, leader or follower, or an empty string if it has none yet."""
     modes = [line.removeprefix("Mode: ") for line in answer.splitlines() if line.startswith("Mode: ")]
     return modes[0] if modes else ""

@@ -1,4 +1,4 @@
-"""Label the messages in the ladders of the manual, short enough for a narrow column."""
+"""Short labels for the messages in the manual's sequence diagrams."""
 
 import msgspec
 

@@ -1,8 +1,8 @@
-"""Run the scenes of the ladders in tests/diagrams.md: real roles, and a network that loses or delays the messages that
-a scene selects.
+"""Runs the scenarios of the sequence diagrams in tests/diagrams.md.
 
-Every actor is a role group from paxos/assembly.py with a store of its own. Messages arrive in the order of sending. An
-actor receives its own messages at once. The scenes are in docs/drawing/ladders.py.
+They use real roles, and a network that drops or delays selected messages. Every actor is a role group from
+paxos/assembly.py with its own store. Messages arrive in the order in which they were sent. An actor receives its own
+messages immediately. The scenarios are in docs/drawing/ladders.py.
 """
 
 from collections import deque
@@ -36,11 +36,11 @@ class _Parcel(Struct):
 
 
 Selector = Callable[[_Parcel, str], bool]
-"""Returns whether the network loses or delays a message on its way to this target."""
+"""Returns whether the network drops or delays a message to this target."""
 
 
 class Scene:
-    """The actors of one group, their network, and the rows of the ladder so far."""
+    """The actors of one group, their network, and the rows of the diagram so far."""
 
     def __init__(self, group: str, **actors: str) -> None:
         kinds: dict[str, Callable[..., RoleGroup]] = {
@@ -78,16 +78,16 @@ class Scene:
         self.rows: list[Row] = []
 
     def client(self, client: str, target: str, message: WireMessage) -> None:
-        """Let a client send a message, and deliver everything that follows from it."""
+        """Send a message from a client, and deliver all resulting messages."""
         self.send(client, message, target)
 
     def send(self, source: str, message: WireMessage, target: str) -> None:
-        """Send a message, and deliver everything that follows from it."""
+        """Send a message, and deliver all resulting messages."""
         self._send(source, message, target)
         self.run()
 
     def expire(self, name: str, timer: str, text: str = "") -> None:
-        """Let a timer expire, and deliver everything that follows from it."""
+        """Fire a timer, and deliver all resulting messages."""
         if text:
             self.rows.append(ActorEvent(name, text))
         self._hear(name, name, Expired(timer))
@@ -99,17 +99,17 @@ class Scene:
             self._hear(name, name, Begin())
 
     def remark(self, text: str) -> None:
-        """Add a line for the reader."""
+        """Add a comment line to the diagram."""
         self.rows.append(Remark(text))
 
     def crash(self, name: str, text: str = "kill -9") -> None:
-        """Stop an actor: it receives nothing any more."""
+        """Stop an actor, so that it receives no more messages."""
         self.rows.append(ActorEvent(name, text))
         self._dead.add(name)
 
     @contextmanager
     def losing(self, selects: Selector, *, drawn: bool = True) -> Iterator[None]:
-        """Lose the selected messages inside the `with`."""
+        """Drop the selected messages inside the `with` block."""
         self._is_lost, self._draws_loss = selects, drawn
         yield
         self._is_lost, self._draws_loss = lambda parcel, target: False, True
@@ -130,7 +130,7 @@ class Scene:
             self._deliver(self._waiting.popleft())
 
     def draw(self, *, is_compact: bool = False) -> str:
-        """Return the ladder of the actors in `names`."""
+        """Return the sequence diagram of the actors in `names`."""
         names = {*self.names}
         rows = [row for row in self.rows if not isinstance(row, Arrow) or names.issuperset((row.source, *row.targets))]
         return draw(self.names, rows, is_compact=is_compact)

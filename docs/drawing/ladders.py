@@ -1,8 +1,7 @@
-"""Draw the ladders of the manual: `python -m docs.drawing.ladders` runs each scene with the real roles, and writes what
-happened.
+"""Draws the manual's sequence diagrams. `python -m docs.drawing.ladders` runs each scenario with the real roles.
 
-A scene decides only what is sent first, which messages are lost or late, and which timers expire. The roles do the
-rest. tests/readme/test_docs.py compares the pages with the scenes.
+A scenario decides only what is sent first, which messages are lost or delayed, and which timers expire. The roles do
+the rest. tests/readme/test_docs.py compares the pages with the scenarios.
 """
 
 import re
@@ -87,7 +86,7 @@ def election() -> str:
 
 
 def cut_off() -> str:
-    """Draw a node that alone hears no leader, and does not campaign."""
+    """Draw a node that is the only one to miss the leader's heartbeats, and does not start an election."""
     scene = _led_log()
     scene.rows.clear()
     scene.hidden = ()
@@ -136,7 +135,7 @@ def redirect() -> str:
 
 
 def leadership_transfer() -> str:
-    """Draw a leader that makes another node lead, and redirects new commands to it."""
+    """Draw a leader that transfers leadership, and redirects new commands to the transferee."""
     scene = _led_log()
     scene.hidden = (Echo, ProbeReply, Probe)
     with scene.delaying(lambda parcel, target: isinstance(parcel.message, TakeOver)):
@@ -158,7 +157,7 @@ def resignation() -> str:
 
 
 def not_done() -> str:
-    """Draw a command that is not done, because it was never proposed."""
+    """Draw a command that fails as not done, because it was never proposed."""
     scene = Scene(LOG, client="client", p1="proposer", **_three_acceptors())
     scene.begin("p1")
     for name in ACCEPTOR_NAMES:
@@ -262,7 +261,7 @@ def value_kept() -> str:
 
 
 def linearizable_read() -> str:
-    """Draw a read, for which the leader makes sure that it still leads."""
+    """Draw a read, for which the leader confirms its leadership."""
     scene = _store("client")
     scene.client("client", "p1", _call(1, 2, kv.Put("sky", b"blue")))
     scene.rows.clear()
@@ -312,12 +311,12 @@ SCENES: dict[str, Callable[[], str]] = {
 
 
 def redrawn(page: str) -> str:
-    """Return the page with new drawings of all ladders."""
+    """Return the page with all its sequence diagrams redrawn."""
     return _BLOCK.sub(lambda block: f"{block[1]}{(SCENES | LESSONS)[block[2]]()}{block[3]}", page)
 
 
 def main() -> None:
-    """Draw all ladders."""
+    """Redraw all sequence diagrams."""
     for page in PAGES:
         page.write_text(redrawn(page.read_text(encoding="utf-8")), encoding="utf-8")
 

@@ -1,8 +1,8 @@
 """Replicated state machines.
 
 port        the interface that every machine implements
-checksums   finds damage to the keys and classes in memory
-raised      an exception of a machine, as the result of its command
+checksums   detects corruption of the keys and classes in memory
+raised      represents a machine's exception as the result of a command
 loading     saves users' machines for a backup, and loads them into a new cluster
 kv/         the key-value store
 classes/    replicated classes: a user's plain Python class as a state machine

@@ -1,8 +1,8 @@
-"""Finds damage to a machine's state in memory, such as a flipped bit.
+"""Detects corruption of a machine's in-memory state, such as a flipped bit.
 
-A machine keeps the sum of the CRC-32s of its encoded entries up to date with each write. Computing that sum again from
-memory needs no other node, so it works in an idle cluster too. An entry that is overwritten or removed while damaged
-leaves the sum wrong, so the damage is still found: other entries may have been derived from it.
+A machine updates the sum of the CRC-32s of its encoded entries on every write. Recomputing that sum from memory needs
+no other node, so it also works in an idle cluster. Overwriting or removing a corrupt entry leaves the sum wrong, so the
+corruption is still detected. That matters because other entries may have been derived from it.
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,7 +14,7 @@ _OVERHEAD_BYTES = 32
 
 
 def verified_sizes(encoded_entries: Iterable[bytes], checksum: int, name: str) -> Iterator[int]:
-    """Yield the approximate size of each entry, and after the last raise DamagedStateError if their sum is another."""
+    """Yield the approximate size of each entry, then raise DamagedStateError if the checksum does not match."""
     for encoded in encoded_entries:
         checksum -= crc32(encoded)
         yield len(encoded) + _OVERHEAD_BYTES

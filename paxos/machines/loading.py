@@ -1,4 +1,4 @@
-"""Users' state machines in a backup: the image of one, and the commands that load it into a new cluster."""
+"""Users' state machines in a backup: their images, and the commands that load them into a new cluster."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -10,13 +10,14 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine, SessionMachine
 
 LOADER = "/restore-machines"
-"""The name under which operations reach the loader."""
+"""The machine name to which operations for the loader are addressed."""
 
 
 class Image(Struct, frozen=True, array_like=True):
     """A machine's snapshot and digest.
 
-    `sessions` were open then, and `is_used` if the digest was no longer the first one.
+    `sessions` lists the sessions that were open at the time. `is_used` means that the digest differed from the initial
+    one.
     """
 
     digest: int
@@ -25,9 +26,9 @@ class Image(Struct, frozen=True, array_like=True):
     is_used: bool
 
     def load_into(self, machine: Machine) -> None:
-        """Restore a new machine, or raise ValueError if it then has another state.
+        """Restore the image into a new machine. Raise ValueError if the resulting state differs.
 
-        The sessions end, since a new cluster reuses their numbers.
+        The sessions are ended, since a new cluster reuses their numbers.
         """
         if self.parts:
             machine.restore(iter(self.parts))
@@ -39,9 +40,9 @@ class Image(Struct, frozen=True, array_like=True):
 
 
 class LoadPiece(Struct, frozen=True, array_like=True):
-    """Add a piece of a machine's encoded image, unless the loader has it already.
+    """Adds a chunk of a machine's encoded image, unless the loader already has it.
 
-    With the last piece, restore the machine.
+    The last chunk triggers the restore of the machine.
     """
 
     machine: str
@@ -62,17 +63,17 @@ class Loader:
         self._machines = machines
         self._first_digests = first_digests
         self._store = store
-        # The pieces of each machine so far; None once it is restored.
+        # The chunks received for each machine; None once it is restored.
         self._pieces: dict[str, list[bytes] | None] = {}
 
     def execute(self, command: bytes) -> bytes:
-        """Execute a LoadPiece. What this raises is the command's result."""
+        """Execute a LoadPiece. An exception becomes the command's result."""
         piece = msgspec.msgpack.decode(command, type=LoadPiece)
         pieces = self._pieces.get(piece.machine, [])
         if pieces is None or piece.number < len(pieces):
-            # The client has repeated a piece.
+            # The client has retried a chunk.
             return b""
-        # Pieces count only during a restore, and only in their order.
+        # Chunks are accepted only during a restore, and only in order.
         is_restoring = self._store is not None and self._store.is_restoring
         if not is_restoring or piece.number > len(pieces):
             raise ValueError("no restore has come to this piece")
@@ -81,7 +82,7 @@ class Loader:
             self._pieces[piece.machine] = pieces
             return b""
         machine = self._machines[piece.machine]
-        # A machine can be restored only while it has its first state.
+        # A machine can be restored only while it is in its initial state.
         if machine.digest() != self._first_digests[piece.machine]:
             raise ValueError("it has other data")
         msgspec.msgpack.decode(b"".join((*pieces, piece.content)), type=Image).load_into(machine)
@@ -89,13 +90,13 @@ class Loader:
         return b""
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return a part for each piece and each restored machine; so none in a cluster that has loaded nothing."""
+        """Return one part per chunk and per restored machine. A cluster that has loaded nothing has no parts."""
         restored = [(name, None) for name, pieces in self._pieces.items() if pieces is None]
         collected = [(name, piece) for name, pieces in self._pieces.items() for piece in pieces or ()]
         return map(encode, [*restored, *collected])
 
     def restore(self, parts: Iterable[bytes]) -> None:
-        """Take over the pieces."""
+        """Load the chunks from a snapshot."""
         for part in parts:
             name, piece = msgspec.msgpack.decode(part, type=tuple[str, bytes | None])
             self._pieces[name] = None if piece is None else [*(self._pieces.get(name) or ()), piece]

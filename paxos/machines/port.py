@@ -20,14 +20,14 @@ from redpaxos.paxos.machines.raised import Raised, is_fault_of_node
 from redpaxos.paxos.releases import RAISED_RELEASE
 
 LARGE_BYTES = 64 * 1024
-"""After so many bytes of results a batch ends early, so that clients get these before more are made."""
+"""A batch ends early once its results reach this size, so that they are sent before more are produced."""
 
 
 class Executes(Protocol):
     """The part of a machine that a batch needs."""
 
     def execute(self, command: bytes) -> bytes:
-        """As Machine.execute()."""
+        """See Machine.execute()."""
         ...
 
 
@@ -47,7 +47,7 @@ class Machine(Protocol):
     def execute(self, command: bytes) -> bytes:
         """Execute the next command and return its result. A result of more than 15 MiB does not reach the client.
 
-        If it raises, or returns no bytes, the caller gets `CommandRaisedError`.
+        If it raises, or returns anything but bytes, the caller gets `CommandRaisedError`.
         """
         ...
 
@@ -56,10 +56,10 @@ class Machine(Protocol):
         ...
 
     def digest(self) -> int:
-        """Return a 64-bit checksum of the state. Replicas with the same state must return the same.
+        """Return a 64-bit checksum of the state. Replicas with the same state must return the same value.
 
-        It is called about once a second. A small machine may compute it from the whole state; a large one should keep
-        it up to date.
+        It is called about once a second. A small machine may compute it from the whole state; a large one should update
+        it incrementally.
         """
         ...
 
@@ -76,7 +76,7 @@ class Machine(Protocol):
 
         Called only on a new machine, so there is no state to clear.
 
-        Before the log is truncated, each snapshot is tested like this: a new machine loads it, in a separate thread.
+        Before the log is truncated, each snapshot is tested by restoring it into a new machine, in a separate thread.
         """
         ...
 
@@ -99,21 +99,21 @@ class BatchMachine(Machine, Protocol):
         def execute_some(self, commands):
             return [self.execute(command) for command in commands]
 
-    An exception would not tell which of the commands ran. So it stops the node, and without the promise the node only
+    An exception would not reveal which of the commands ran, so it stops the node. Without the promise, the node only
     calls `execute`.
     """
 
     def execute_some(self, commands: Sequence[bytes]) -> list[bytes]:
         """Execute commands in order and return their results.
 
-        It may stop after the first when the results grow large.
+        It may stop early when the results grow large, but executes at least the first command.
         """
         ...
 
 
 @runtime_checkable
 class SessionMachine(Machine, Protocol):
-    """A machine that keeps something for a session until the session ends.
+    """A machine that keeps per-session state until the session ends.
 
     This one tracks the current session, and frees its seat when the session ends::
 
@@ -125,44 +125,45 @@ class SessionMachine(Machine, Protocol):
     """
 
     def enter_session(self, session: int) -> None:
-        """Note that the next commands belong to this session."""
+        """Record that the following commands belong to this session."""
         ...
 
     def end_session(self, session: int) -> None:
-        """Remove what was kept for this session, which has ended."""
+        """Remove the state of this session, which has ended."""
         ...
 
 
 @runtime_checkable
 class UpgradableMachine(Machine, Protocol):
-    """A machine that does more in a later release of redpaxos. It begins as in release 1."""
+    """A machine whose behaviour depends on the cluster version. It starts with the behaviour of release 1."""
 
     def turn_to(self, release: int) -> None:
-        """Behave as in this release from now on.
+        """Switch to the behaviour of this release.
 
-        Called where the log says so, and before a snapshot of that release is restored.
+        Called when the log finalizes an upgrade, and before a snapshot of that release is restored.
         """
         ...
 
 
 @runtime_checkable
 class LeftoverMachine(Machine, Protocol):
-    """A machine that frees removed state later, in slices.
+    """A machine that frees deleted state later, incrementally.
 
-    *Leftovers* are what is removed but not freed yet. They must not show in any result, answer, digest or snapshot.
+    Deleted entries that are awaiting cleanup must not be visible in any command result, query result, digest or
+    snapshot.
     """
 
     def leftover_count(self) -> int:
-        """Return how many leftovers there are. The replica takes no snapshot while there are many."""
+        """Return the number of entries awaiting cleanup. The replica takes no snapshot while there are many."""
         ...
 
     def free_leftovers(self, count: int) -> None:
-        """Free at most `count` leftovers."""
+        """Free at most `count` deleted entries."""
         ...
 
 
 Waiter = Callable[[], bytes]
-"""Answers a question that waits, or returns b"" while there is no answer."""
+"""Returns the result of a blocking query, or b"" while there is none yet."""
 
 
 class WatchRegistry(Protocol):
@@ -177,7 +178,7 @@ class WatchRegistry(Protocol):
         ...
 
     def so_far(self, waiter: Waiter) -> bytes:
-        """Return the machine's answer that nothing has happened yet, or b"" if it has none."""
+        """Return a progress response saying that nothing has happened yet, or b"" if the machine has none."""
         ...
 
     def dismiss(self, waiter: Waiter) -> None:
@@ -187,7 +188,7 @@ class WatchRegistry(Protocol):
 
 @runtime_checkable
 class WatchableMachine(Machine, Protocol):
-    """A machine that knows which waiters a change concerns, so that very many can wait at little cost.
+    """A machine that knows which waiters a change affects, so that large numbers of waiters are cheap.
 
     It returns a custom `WatchRegistry`::
 
@@ -205,14 +206,14 @@ class WatchableMachine(Machine, Protocol):
 
 
 class _WatchAll:
-    """A registry for any machine, in which every change concerns every waiter."""
+    """A registry for any machine, in which every change wakes every waiter."""
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._waiters: dict[Waiter, None] = {}
 
     def waiter(self, question: bytes) -> Waiter:
-        # A machine may return the same function twice. The partial makes each waiter a key of its own.
+        # A machine may return the same function twice. The partial makes each waiter a distinct key.
         waiter = partial(self._machine.waiter(question))
         self._waiters[waiter] = None
         return waiter
@@ -231,16 +232,16 @@ _METHODS = ("execute", "query", "digest", "snapshot", "restore", "waiter")
 
 
 def checked(name: str, instance: object) -> Machine:
-    """Return an object with the six methods as it is, and any other as a replicated class.
+    """Return the object itself if it implements Machine, and otherwise wrap it as a replicated class.
 
     Every user's machine passes through here.
 
-    Raises ConfigurationError if it is neither. Otherwise the node would fail at the first command.
+    Raises ConfigurationError if it is neither, because the node would otherwise fail at the first command.
     """
     machine = cast(Machine, instance)
     if missing := [method for method in _METHODS if not callable(getattr(instance, method, None))]:
         needs = f"state machine {name!r} needs the methods {', '.join(missing)}: see redpaxos.paxos.machines.port"
-        # An object with most of the methods is meant to have all, and is no replicated class.
+        # An object with most of the methods is meant to implement Machine, not to be a replicated class.
         if len(missing) < len(_METHODS) / 2:
             raise ConfigurationError(needs)
         try:
@@ -259,12 +260,12 @@ def watched(machine: Machine) -> WatchRegistry:
 
 
 def batch_executor(machine: Executes, release: int) -> Callable[[Sequence[bytes]], Sequence[bytes | Raised]]:
-    """Return a function that executes many commands on this machine, as this release does.
+    """Return a function that executes a batch of commands on this machine, with the semantics of this release.
 
-    What it raises must stop the node.
+    Any exception from that function must stop the node.
     """
-    # From that release on an exception is the result of its command, so commands run one by one unless the machine
-    # promises to raise none. In the other cases an exception stops the node.
+    # Since RAISED_RELEASE, an exception is the result of its command, so commands run one by one unless the machine
+    # promises never to raise. In all other cases an exception stops the node.
     if release >= RAISED_RELEASE and not getattr(machine, "never_raises", False):
         return partial(_one_by_one, partial(_result_or_raised, machine))
     if isinstance(machine, BatchMachine):
@@ -273,7 +274,7 @@ def batch_executor(machine: Executes, release: int) -> Callable[[Sequence[bytes]
 
 
 def _one_by_one(execute: Callable[[bytes], bytes | Raised], commands: Sequence[bytes]) -> list[bytes | Raised]:
-    """Execute the first commands, until their results are large, and return the results."""
+    """Execute commands until their results reach LARGE_BYTES, and return the results."""
     results: list[bytes | Raised] = []
     size = 0
     for command in commands:
@@ -292,7 +293,7 @@ def _result(machine: Executes, command: bytes) -> bytes:
 
 
 def _result_or_raised(machine: Executes, command: bytes) -> bytes | Raised:
-    """Return a command's result, or its exception if every replica would raise that."""
+    """Return a command's result, or its exception if every replica would raise it."""
     try:
         return _result(machine, command)
     except BaseException as error:

@@ -1,4 +1,4 @@
-"""The parts of a comparison that could make its figures wrong: the relay, the ratios, and the verdict on a long run."""
+"""Tests the parts of a comparison that could skew its results: the relay, the ratios, and the endurance verdict."""
 
 import socket
 import sys
@@ -29,7 +29,7 @@ def result(system, *rates):
     return Result(Case(system, Job("put", 1, 1.0)), summarise(rounds), rounds)
 
 
-def test_the_relay_passes_everything_on_in_order_after_its_delay_and_then_the_end():
+def test_the_relay_forwards_all_data_in_order_after_its_delay_and_then_closes():
     sent = bytes(range(256)) * 10_000
     (sender, near), (far, receiver) = socket.socketpair(), socket.socketpair()
     receiver.settimeout(30)
@@ -97,7 +97,7 @@ def test_the_leader_beside_redis_shares_its_peer_with_the_row_before_it():
 @pytest.mark.processes
 @pytest.mark.slow
 @pytest.mark.needs("Linux")
-def test_only_the_leader_beside_redis_is_spared_the_relay(tmp_path):
+def test_only_the_leader_next_to_redis_bypasses_the_relay(tmp_path):
     """It starts three nodes as users do, each with a new interpreter."""
     with closing(RelayProcess(0.0, tmp_path / "relay.log")) as relay:
         cluster = RedpaxosCluster(tmp_path / "nodes", route=relay.route, is_leader_near=True, client_count=0)
@@ -120,7 +120,7 @@ def test_an_older_checkout_is_named_by_its_directory_or_by_its_python(tmp_path):
         find_checkout(tmp_path / "notes")
 
 
-def test_the_cpu_of_each_process_is_given_for_one_operation():
+def test_the_cpu_time_of_each_process_is_reported_per_operation():
     _, table = tables("cpu", Comparison([Line("put", result("redpaxos", 1000), {})]))
 
     assert table.splitlines()[2] == "| put | redpaxos | 100 | 300 | 200 | 100 |  | 700 |"

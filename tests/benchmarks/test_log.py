@@ -1,4 +1,4 @@
-"""The comparison of logs counts answers exactly, pairs the right rates, and still runs."""
+"""The comparison of logs counts responses exactly, pairs the right rates, and still runs."""
 
 import json
 import os
@@ -30,7 +30,7 @@ def test_a_marker_that_spans_two_chunks_is_counted_once():
     assert [len(set(data.split())) for data in sent] == [2, 1]
 
 
-def test_a_refusal_ends_the_run():
+def test_a_rejection_aborts_the_run():
     with pytest.raises(ProcessError, match="error: full"):
         run_loop([b"done err", b"or: full"], 2)
 
@@ -49,7 +49,7 @@ def test_batches_are_compared_with_the_single_proposals_of_the_baseline_in_the_s
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_short_run_measures_every_load_beside_release_6(tmp_path, monkeypatch):
+def test_a_short_run_compares_every_load_with_release_6(tmp_path, monkeypatch):
     monkeypatch.setattr("os.environ", os.environ.copy())
     short = ["--rounds", "1", "--seconds", "0.1", "--entries", "2000"]
 

@@ -1,4 +1,4 @@
-"""The benchmarks still run. `make bench` gives figures that mean something."""
+"""Smoke tests for the benchmarks. Use `make bench` for meaningful results."""
 
 import json
 import os
@@ -48,7 +48,7 @@ def test_a_short_run_of_a_replicated_class_measures_changes_and_reads(tmp_path, 
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_short_run_of_published_proposals_measures_every_row_beside_release_5(tmp_path, monkeypatch):
+def test_a_short_run_of_published_proposals_compares_every_row_with_release_5(tmp_path, monkeypatch):
     monkeypatch.setattr("os.environ", os.environ.copy())
     short = ["--rounds", "1", "--seconds", "0.1", "--entries", "2000"]
 

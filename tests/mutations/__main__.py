@@ -1,6 +1,6 @@
-"""Let the general engines look for the mistakes that the ledger does not have for them, and add what they find.
+"""Run the general engines on the mutants that the ledger does not list for them, and record those that they catch.
 
-`python -m tests.prove.mutations` checks those that it has.
+`python -m tests.prove.mutations` rechecks the existing entries.
 """
 
 from argparse import ArgumentParser
@@ -18,12 +18,12 @@ NOT_FOUND = "not found"
 
 
 def look(name: str, engine: str) -> Ended:
-    """Let one engine look for one mistake."""
+    """Run one engine against one mutant."""
     return Ended(find(name, engine) or NOT_FOUND)
 
 
 def main() -> int:
-    """Look for what is missing, and return 1 if the ledger has too few mistakes."""
+    """Fill the gaps in the ledger, and return 1 if it has too few mutants."""
     parser = ArgumentParser(prog="python -m tests.mutations", description=__doc__)
     parser.add_argument(
         "kept",

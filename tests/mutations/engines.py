@@ -1,4 +1,4 @@
-"""The general engines, each against one mistake: what they find unaided, within a stated budget."""
+"""Runs the general engines against one mutant, without hints and within a fixed budget."""
 
 import signal
 from collections.abc import Callable, Iterable, Iterator
@@ -22,11 +22,11 @@ SEED_COUNT = 400
 RECIPE_SEED_COUNT = 100
 CLASS_SEED_COUNT = 200
 STATE_COUNT = 100_000
-# A run hangs if one seed, or the mean state of a search, takes this much processor time.
+# A run counts as hung if one seed, or the average state of a search, takes this much CPU time.
 SEED_SECONDS = 60.0
 STATE_SECONDS = 0.03
 SHARES = (0.05, 1.0)
-"""A small budget comes first: with a large one, the search stays long with cases that do not show the mistake."""
+"""A small budget comes first, because a large one spends a long time on cases that do not expose the mutant."""
 # One proposer may begin without phase 1.
 FIRST = replace(DECREE, first_owners=("p1",))
 CASES = (
@@ -37,27 +37,27 @@ CASES = (
     FORGETFUL,
 )
 SEARCHED = ("paxos.consensus.", "paxos.replica.replica", "paxos.replica.snapshots", "paxos.quorum")
-"""The search plays these roles only, so what is wrong elsewhere is not looked for."""
+"""The search runs only these roles, so it skips mutants elsewhere."""
 CLIENTS = ("locks.", "once.", "recipes.")
-"""Only the simulation of the recipes plays these."""
+"""Only the simulation of the recipes runs these modules."""
 _OF_CLASSES = {mutant.name for mutant in classes.MUTANTS}
-"""Only the simulation of replicated classes reaches these mistakes."""
+"""Only the simulation of replicated classes reaches these mutants."""
 
 
 class Finding(Struct, frozen=True):
-    """What an engine came to: `found` is how the violation was told, empty when the budget was used up."""
+    """An engine's result. `found` describes the violation, and is empty if the budget ran out."""
 
     found: str
-    # Seeds or states until it was found, or all that the budget allowed.
+    # The number of seeds or states until the violation, or the whole budget.
     count: int
 
 
 class HungError(BaseException):
-    """With the mistake a run did not end. It is no Exception, which a simulated node would take for its own failure."""
+    """A mutated run did not terminate. This is not an Exception, which a simulated node would treat as its own."""
 
 
 def simulate(seed_count: int = SEED_COUNT, run: Callable[[int], Result] = run) -> Finding:
-    """Random clusters, seed after seed, until an invariant breaks."""
+    """Simulate random clusters, seed by seed, until an invariant is violated."""
     for seed in range(seed_count):
         try:
             with _limited(SEED_SECONDS):
@@ -72,7 +72,7 @@ def simulate(seed_count: int = SEED_COUNT, run: Callable[[int], Result] = run) -
 
 
 def explore(state_count: int = STATE_COUNT) -> Finding:
-    """Every schedule of some small cases, shortest first."""
+    """Explore every schedule of a few small cases, shortest first."""
     total = 0
     for case in CASES:
         try:
@@ -81,7 +81,7 @@ def explore(state_count: int = STATE_COUNT) -> Finding:
         except HungError:
             return Finding("it hangs", total + 1)
         except EndlessError:
-            # The mistake counts for ever, so there are too many states to search.
+            # The mutant counts without bound, so there are too many states to search.
             continue
         except Exception as error:
             return Finding(f"{type(error).__name__}: {error}", total + 1)
@@ -101,7 +101,7 @@ BUDGETS = {"simulation": SEED_COUNT, "search": STATE_COUNT, "recipes": RECIPE_SE
 
 
 def applies(engine: str, mutant: Mutant) -> bool:
-    """Whether the engine plays the code that the mistake is in."""
+    """Return whether the engine runs the code that contains the mutant."""
     if engine == "classes" or mutant.name in _OF_CLASSES:
         return engine == "classes" and mutant.name in _OF_CLASSES
     if engine == "recipes" or mutant.module.startswith(CLIENTS):
@@ -110,7 +110,7 @@ def applies(engine: str, mutant: Mutant) -> bool:
 
 
 def find(name: str, engine: str, shares: Iterable[float] = SHARES) -> str:
-    """Let an engine look for a mistake with each share of its budget in turn. Return what it found, if anything."""
+    """Run an engine against a mutant with each share of its budget in turn. Return the violation, if any."""
     for share in shares:
         with mutated(BY_NAME[name]):
             finding = ENGINES[engine](round(BUDGETS[engine] * share))
@@ -121,7 +121,7 @@ def find(name: str, engine: str, shares: Iterable[float] = SHARES) -> str:
 
 @contextmanager
 def _limited(seconds: float) -> Iterator[None]:
-    """Raise HungError if the block takes longer, by the processor's clock, so that a busy machine does not matter."""
+    """Raise HungError if the block exceeds the limit. It counts CPU time, so a busy machine does not matter."""
 
     def stop(*_: Any) -> None:
         raise HungError

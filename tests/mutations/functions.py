@@ -1,7 +1,7 @@
-"""Finds a function of the product by its name, and gives its source in a normal form that no change of layout alters.
+"""Finds a product function by name, and returns its source in a normal form that is independent of formatting.
 
 The normal form is that of `ast.unparse`: one statement a line, without comments, docstrings or decorators.
-It has the parentheses that `ast.unparse` chooses, as in `a and (not b)`, whichever the file has.
+It has the parentheses that `ast.unparse` chooses, as in `a and (not b)`, regardless of those in the file.
 """
 
 import ast
@@ -23,11 +23,11 @@ Definition = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 class MutationError(Exception):
-    """The mistake does not fit the code."""
+    """The mutant does not apply to the code."""
 
 
 class Function(Struct, frozen=True):
-    """A function or method of the product, with the functions that are inside it."""
+    """A function or method of the product, including its nested functions."""
 
     module: str
     # With its class, such as `Acceptor.accept`.
@@ -47,7 +47,7 @@ class Function(Struct, frozen=True):
         return unwrap(found)
 
     def compiled(self, source: str) -> CodeType:
-        """Return the code that the function has with this source. A method is compiled in a class, for `super()`."""
+        """Compile this source as the function's code. A method is compiled inside a class, for `super()`."""
         *classes, _ = names = self.name.split(".")
         for name in reversed(classes):
             source = f"class {name}:\n{indent(source, '    ')}"
@@ -59,7 +59,7 @@ class Function(Struct, frozen=True):
 
 @cache
 def find_function(name: str, package: Path = PRODUCT) -> Function:
-    """Return the one function of this name. Where two have it, the end of the module's name goes before a colon."""
+    """Return the unique function with this name. Disambiguate with a suffix of the module name and a colon."""
     module_end, _, qualified = name.rpartition(":")
     found = [
         Function(module, qualified, _normal_form(definition))
@@ -78,7 +78,7 @@ def find_function(name: str, package: Path = PRODUCT) -> Function:
 
 @cache
 def _modules(package: Path) -> dict[str, str]:
-    """Return the text of each module, by the name that it is imported as. `paxos/` and its like are links."""
+    """Return the source of each module, by import name. `paxos/` and similar folders are symlinks."""
     texts = {}
     for folder, _, _ in os.walk(package, followlinks=True):
         for path in sorted(Path(folder).glob("*.py")):
@@ -88,14 +88,14 @@ def _modules(package: Path) -> dict[str, str]:
 
 
 def _may_define(text: str, qualified: str) -> bool:
-    """Rule out most modules without parsing them, which would take a second in every process that plants."""
+    """Rule out most modules without parsing them, which would take a second in every process that mutates code."""
     *classes, last = qualified.split(".")
     return f"def {last}" in text and all(f"class {name}" in text for name in classes)
 
 
 @cache
 def _definitions(text: str) -> dict[str, Definition]:
-    """Return a module's functions by qualified name. Of overloads the last counts, as it does for the interpreter."""
+    """Return a module's functions by qualified name. The last overload wins, as it does in the interpreter."""
     return dict(_defined_in(ast.parse(text), ""))
 
 
@@ -108,7 +108,7 @@ def _defined_in(owner: ast.Module | ast.ClassDef, prefix: str) -> Iterator[tuple
 
 
 def _is_setter(definition: Definition) -> bool:
-    """A property's name stands for its getter."""
+    """Return whether this is a property setter. A property's name refers to its getter."""
     return any(ast.unparse(decorator).endswith(".setter") for decorator in definition.decorator_list)
 
 

@@ -1,4 +1,4 @@
-"""The ledger says which general engines find which mistake. It knows mistakes by name, so it survives moved code."""
+"""The ledger records which general engines catch which mutant. It is keyed by name, so it survives moved code."""
 
 import json
 from pathlib import Path
@@ -7,11 +7,11 @@ from redpaxos.simulation.runs.campaign import write_whole
 from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
 
 LEAST_FOUND = 45
-"""So many mistakes the general engines have to find."""
+"""The minimum number of mutants that the general engines must catch."""
 LEDGER = Path(__file__).with_name("ledger.json")
 
 Ledger = dict[str, list[str]]
-"""The engines by the name of the mistake. A mistake that no engine finds is left out."""
+"""The engines that catch each mutant, by its name. Mutants that no engine catches are omitted."""
 
 HEAD = """# Planted mistakes
 
@@ -38,12 +38,12 @@ EQUIVALENT_HEAD = """
 
 
 def read() -> Ledger:
-    """Return the ledger, without the mistakes that have left the catalogue."""
+    """Return the ledger, without the mutants that are no longer in the catalogue."""
     return {name: engines for name, engines in json.loads(LEDGER.read_text()).items() if name in BY_NAME}
 
 
 def write(ledger: Ledger) -> None:
-    """Save the ledger with one mistake a line."""
+    """Save the ledger with one mutant per line."""
     lines = ",\n".join(
         f" {json.dumps(name)}: {json.dumps(sorted(engines))}" for name, engines in sorted(ledger.items())
     )
@@ -71,5 +71,5 @@ def _row(*cells: str) -> str:
 
 
 def _test(name: str) -> str:
-    """The schedule, or else the test."""
+    """Return the name of the schedule, or else of the test."""
     return name.partition("[")[2].removesuffix("]") or name.rpartition("::")[2]

@@ -1,8 +1,8 @@
-"""Plants mistakes in the real code: one piece of a function's text is changed, in this process, for a while.
+"""Applies mutants to the real code, by temporarily replacing a piece of a function's source in this process.
 
-The text is looked for in the function's normal form (see `functions`), and has to be there exactly once. So a mistake
-survives a change of layout or of file, and says so when it no longer fits. The running function gets the code of the
-changed source. No file is touched.
+The text must occur exactly once in the function's normal form (see `functions`). A mutant therefore survives
+reformatting and moves between files, and reports when it no longer applies. The running function gets the code of the
+mutated source. No file is modified.
 """
 
 import builtins
@@ -20,41 +20,41 @@ from tests.mutations.functions import PRODUCT, Function, MutationError, find_fun
 
 
 class Mutant(Struct, frozen=True):
-    """A mistake that somebody could make in one line, and the test of its own that finds it."""
+    """A plausible one-line bug, and the test that catches it."""
 
-    # What goes wrong, in words that name it in every report.
+    # A description of the bug, which serves as its name in reports.
     name: str
     # The qualified name of the function, such as `Acceptor.accept`, or `quorum:majority` where two modules have one.
     function: str
-    # What the function says, once. Only whole words match. Spaces, line breaks and the kind of quotes do not count.
+    # The original text, which must occur once. Only whole words match. Whitespace and quote style are ignored.
     right: str
-    # What the mistake says. Its further lines are indented from the outermost line that `right` touches.
+    # The replacement text. Its continuation lines are indented from the outermost line that `right` touches.
     wrong: str
     # The claim of a paper, or the rule of this project, that no longer holds.
     breaks: str
-    # The test or scripted schedule that fails, as pytest names it, and words that its failure is told in.
+    # The pytest id of the test or scripted schedule that fails, and text that its failure message contains.
     test: str
     told: str = ""
 
     @property
     def module(self) -> str:
-        """The module that has the function today, such as `paxos.quorum`."""
+        """The module that currently contains the function, such as `paxos.quorum`."""
         return find_function(self.function).module.removeprefix("redpaxos.")
 
 
 class Pair(Struct, frozen=True):
-    """Two mistakes of which each hides the other: the test fails only where both were made."""
+    """Two mutants that mask each other: the test fails only if both are applied."""
 
     first: Mutant
     second: Mutant
     test: str
-    # Why one alone does no harm.
+    # Why either one alone is harmless.
     because: str
 
 
 @contextmanager
 def mutated(*mutants: Mutant, package: Path = PRODUCT) -> Iterator[None]:
-    """Make these mistakes while it lasts. Raise MutationError if one does not fit."""
+    """Apply these mutants inside the `with` block. Raise MutationError if one does not apply."""
     by_function: dict[Function, list[Mutant]] = defaultdict(list)
     for mutant in mutants:
         with _blamed_on(mutant):
@@ -79,7 +79,7 @@ def changed_source(source: str, right: str, wrong: str) -> str:
 
 
 def _pattern(text: str) -> str:
-    """Return a regular expression for the words and signs of the text, with any space between them."""
+    """Return a regular expression that matches the tokens of the text, with any whitespace between them."""
     return r"\s*".join(_token_pattern(token) for token in re.findall(r"\w+|\S", text))
 
 
@@ -100,7 +100,7 @@ def _code_with(mutants: list[Mutant], function: Function) -> CodeType:
 
 
 def _checked_code(function: Function, source: str, before: CodeType) -> CodeType:
-    """Compile the source. Refuse a change that does nothing, or that a test would find for a misspelt name alone."""
+    """Compile the source. Reject a change that has no effect, or that would fail only because of a misspelled name."""
     try:
         code = function.compiled(source)
     except SyntaxError as error:

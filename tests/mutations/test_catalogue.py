@@ -1,4 +1,4 @@
-"""The catalogue fits the code, and planting does what it says and no more."""
+"""Every mutant in the catalogue applies, and changes only what it declares."""
 
 import pytest
 
@@ -14,28 +14,28 @@ from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store
 ONE_SHORT = BY_NAME["a quorum one short is enough for phase 2"]
 
 
-def test_the_catalogue_is_large_and_names_each_mistake_once() -> None:
+def test_the_catalogue_is_large_and_names_each_mutant_once() -> None:
     assert len(MUTANTS) >= 60
     assert len(BY_NAME) == len(MUTANTS)
     assert len({(mutant.function, mutant.right, mutant.wrong) for mutant in MUTANTS}) == len(MUTANTS)
 
 
 @pytest.mark.parametrize("mutant", [*MUTANTS, *EQUIVALENT], ids=lambda mutant: mutant.name)
-def test_a_mistake_fits_its_function(mutant: Mutant) -> None:
+def test_a_mutant_applies_to_its_function(mutant: Mutant) -> None:
     with mutated(mutant):
         pass
 
 
-def test_every_script_is_a_trap_for_somebody() -> None:
+def test_every_script_catches_some_mutant() -> None:
     trapped = {mutant.test.partition("[")[2].removesuffix("]") for mutant in MUTANTS}
     assert trapped.issuperset(script.__name__ for script in TRAPS)
 
 
-def test_there_are_pairs_that_hide_each_other() -> None:
+def test_there_are_pairs_that_mask_each_other() -> None:
     assert len(PAIRS) >= 3
 
 
-def test_a_mistake_is_in_the_code_for_as_long_as_it_is_planted() -> None:
+def test_a_mutant_is_active_only_inside_its_context() -> None:
     three = majority(("a1", "a2", "a3"))
     assert not three.accepted(("a1",))
     with mutated(ONE_SHORT):
@@ -43,7 +43,7 @@ def test_a_mistake_is_in_the_code_for_as_long_as_it_is_planted() -> None:
     assert not three.accepted(("a1",))
 
 
-def test_several_mistakes_are_made_together_in_one_class_or_in_two() -> None:
+def test_several_mutants_apply_together_in_one_class_or_in_two() -> None:
     acceptor = Acceptor(LOG, empty_store("a1"))
     with mutated(
         BY_NAME["an acceptor accepts below its promise"],

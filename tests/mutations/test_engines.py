@@ -1,4 +1,4 @@
-"""The general engines can fail too: mistakes that they find again without knowing what to look for."""
+"""The general engines can detect bugs: they catch known mutants without hints."""
 
 import time
 from contextlib import suppress
@@ -29,30 +29,30 @@ BROKEN_BY = {
     "progress": "a responder never forgets a leader",
     "promises": "an acceptor promises below its promise",
 }
-"""A mistake for each invariant, which the simulator finds within a few seeds. `make prove` looks for all others."""
+"""One mutant per invariant, which the simulator catches within a few seeds. `make prove` covers the others."""
 
 
 def broken(invariant: str, seed_count: int = 40) -> Result:
-    """Return the first run that breaks it."""
+    """Return the first run that violates this invariant."""
     results = map(run, range(seed_count))
     return next(
         result for result in results if result.violation is not None and result.violation.invariant == invariant
     )
 
 
-def test_the_general_engines_found_most_mistakes() -> None:
+def test_the_general_engines_caught_most_mutants() -> None:
     assert len(LEDGER) >= LEAST_FOUND
 
 
 @pytest.mark.parametrize("invariant", BROKEN_BY)
 @pytest.mark.slow
-def test_the_simulator_sees_that_a_mistake_breaks_an_invariant(invariant: str) -> None:
+def test_the_simulator_detects_that_a_mutant_breaks_an_invariant(invariant: str) -> None:
     with mutated(BY_NAME[BROKEN_BY[invariant]]):
         assert broken(invariant)
 
 
 @pytest.mark.slow
-def test_a_revision_that_is_given_twice_breaks_fencing() -> None:
+def test_a_revision_that_is_assigned_twice_breaks_fencing() -> None:
     right = "self._revision = self._latest_revision"
     with mutated(
         Mutant("a revision is given twice", "KeyValue._carry_out", right, f"{right} - 1", "tokens only grow", "")
@@ -61,9 +61,9 @@ def test_a_revision_that_is_given_twice_breaks_fencing() -> None:
 
 
 @pytest.mark.slow
-def test_only_a_run_that_does_not_end_counts_as_a_hang_and_not_many_that_do(monkeypatch):
+def test_one_endless_run_counts_as_a_hang_but_many_finite_runs_do_not(monkeypatch):
     def run_for(seconds):
-        """Work as a simulated node does, which takes every Exception for its own failure."""
+        """Work like a simulated node, which treats every Exception as its own failure."""
         end = time.thread_time() + seconds
         while time.thread_time() < end:
             with suppress(Exception):
@@ -75,7 +75,7 @@ def test_only_a_run_that_does_not_end_counts_as_a_hang_and_not_many_that_do(monk
     assert engines.simulate(30, lambda seed: run_for(20 * seed)) == engines.Finding("it hangs", 2)
 
 
-def test_the_table_has_every_mistake_of_the_catalogue():
+def test_the_table_has_every_mutant_of_the_catalogue():
     rows = table(LEDGER).splitlines()
     assert [mutant.name for mutant in MUTANTS if not any(row.startswith(f"| {mutant.name} |") for row in rows)] == []
 

@@ -1,4 +1,4 @@
-"""A mistake survives a change of layout, and one that does not fit says why."""
+"""A mutant survives reformatting, and one that does not apply reports why."""
 
 import sys
 from importlib import import_module
@@ -63,7 +63,7 @@ CHILDREN = Mutant("a gate admits children", "Gate.admits", 'age >= 18 and name !
 
 @pytest.fixture
 def package_of(tmp_path, monkeypatch):
-    """Return what writes the package `venue`, from the texts of its modules."""
+    """Return a function that writes the package `venue` from the sources of its modules."""
 
     def write(**modules):
         package = tmp_path / "venue"
@@ -88,19 +88,19 @@ def admits_a_child(module):
     [GATE, REFORMATTED, COMMENTED, GATE + NAMESAKE, DERIVED, DECORATED],
     ids=["plain", "reformatted", "commented", "beside a namesake", "with super", "decorated"],
 )
-def test_a_mistake_fits_whatever_the_layout(package_of, text):
+def test_a_mutant_applies_regardless_of_formatting(package_of, text):
     with mutated(CHILDREN, package=package_of(gate=text)):
         assert admits_a_child("gate")
     assert not admits_a_child("gate")
 
 
-def test_a_mistake_follows_its_class_to_another_file(package_of):
+def test_a_mutant_follows_its_class_to_another_file(package_of):
     package = package_of(gate="from venue.north.entrance import Gate", north__entrance=GATE)
     with mutated(CHILDREN, package=package):
         assert admits_a_child("north.entrance")
 
 
-def test_a_name_that_two_modules_have_needs_its_module(package_of):
+def test_a_name_defined_in_two_modules_must_be_qualified(package_of):
     package = package_of(north=GATE, south=GATE)
     with pytest.raises(MutationError, match=r"write venue\.north:Gate\.admits or"), mutated(CHILDREN, package=package):
         pass
@@ -109,14 +109,14 @@ def test_a_name_that_two_modules_have_needs_its_module(package_of):
         assert not admits_a_child("north")
 
 
-def test_two_mistakes_are_made_together_in_one_function(package_of):
+def test_two_mutants_apply_together_in_one_function(package_of):
     any_age = replace(CHILDREN, right="age >= 18", wrong="True")
     any_name = replace(CHILDREN, right="name != 'nobody'", wrong="True")
     with mutated(any_age, any_name, package=package_of(gate=GATE)):
         assert import_module("venue.gate").Gate().admits(7, "nobody")
 
 
-def test_further_lines_are_indented_from_the_outermost_line_that_is_quoted():
+def test_continuation_lines_are_indented_from_the_outermost_quoted_line():
     source = "def f():\n    if a:\n        b()\n    c()"
     assert changed_source(source, "b()", "b()\nd()") == "def f():\n    if a:\n        b()\n        d()\n    c()"
     assert changed_source(source, "b() c()", "b()\nd()") == "def f():\n    if a:\n        b()\n    d()"
@@ -135,7 +135,7 @@ def test_further_lines_are_indented_from_the_outermost_line_that_is_quoted():
     ],
     ids=["renamed", "rewritten", "part of a word", "twice", "no change", "bad syntax", "unknown name"],
 )
-def test_a_mistake_that_does_not_fit_is_refused_by_name(package_of, change, said):
+def test_a_mutant_that_does_not_apply_is_rejected_by_name(package_of, change, said):
     package = package_of(gate=GATE)
     with pytest.raises(MutationError, match=said) as refusal, mutated(replace(CHILDREN, **change), package=package):
         pass

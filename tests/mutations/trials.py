@@ -1,6 +1,6 @@
-"""Trials: a mistake is planted in a process of its own, and the test that it names runs there.
+"""Applies a mutant in a separate process, and runs the test that it names there.
 
-The process collects the tests once and then tries many mistakes, because collecting takes longer than most tests.
+The process collects the tests once and then tries many mutants, because collection takes longer than most tests.
 """
 
 import re
@@ -17,7 +17,7 @@ from tests.mutations.functions import ROOT
 from tests.mutations.mutant import Mutant, Pair, mutated
 
 Trial = Callable[[Mutant | Pair], str]
-"""Return what is wrong with how its own test takes a mistake: an empty string if the test fails as it should."""
+"""Returns an empty string if the mutant's test fails as expected, and otherwise describes the problem."""
 
 _OPTIONS = (
     f"--rootdir={ROOT}",
@@ -30,12 +30,12 @@ _OPTIONS = (
     "no:cacheprovider",
 )
 _UNKNOWN_NAME = re.compile(r"NameError|UnboundLocalError|AttributeError: (?!'NoneType')")
-"""A mistake that uses a name which the code no longer has fails any test, and so shows nothing."""
+"""A mutant that uses a name that no longer exists fails any test, and so proves nothing."""
 
 
 @contextmanager
 def trials() -> Iterator[Trial]:
-    """Start the process, and end it afterwards."""
+    """Start the process, and stop it afterwards."""
     ours, theirs = get_context("spawn").Pipe()
     process = get_context("spawn").Process(target=_serve, args=(theirs,))
     process.start()
@@ -58,7 +58,7 @@ def _serve(cases: Connection) -> None:
 
 
 class _Server:
-    """A plugin that runs the tests which it is asked for, in place of all that were collected."""
+    """A pytest plugin that runs tests on request, instead of all collected tests."""
 
     def __init__(self, cases: Connection) -> None:
         self._cases = cases
@@ -77,18 +77,18 @@ class _Server:
             self._failure = report.longreprtext
 
     def _failure_of(self, session: pytest.Session, test: str, *mutants: Mutant) -> str:
-        """Run a test with the mistakes made, and return how it failed."""
+        """Run a test with the mutants applied, and return its failure."""
         self._failure = ""
         with mutated(*mutants):
             for item in session.items:
                 if test in (item.nodeid, item.nodeid.partition("[")[0]) and not self._failure:
-                    # Without a next item all fixtures are torn down, so that none outlives the mistake.
+                    # Without a next item all fixtures are torn down, so that none outlives the mutant.
                     item.config.hook.pytest_runtest_protocol(item=item, nextitem=None)
         return self._failure
 
 
 def _complaint_on(case: Mutant | Pair, failure_of: Callable[..., str]) -> str:
-    """A pair has to be found only if both mistakes were made."""
+    """Check a mutant or a pair. A pair must be caught only if both of its mutants are applied."""
     if isinstance(case, Mutant):
         failure = failure_of(case.test, case)
         if not failure:

@@ -1,12 +1,11 @@
-"""The long proof: `python -m tests.prove`, or `make prove`.
+"""The long verification run: `python -m tests.prove`, or `make prove`.
 
-It is sized for four hours on two cores, and with `--large` for days. It may be stopped at any time, and goes on where
-it was.
+It takes four hours on two cores, or days with `--large`. It can be stopped at any time, and resumes where it left off.
 
-Every engine runs up to its count, one after the other. How far it is can be watched; all that it says is in
-proof/ENGINE.log, and how it ended in proof/results.json. With `--scale 0.01` each does a hundredth, which shows that
-all of them run. For each failure the command that repeats it is printed. What has ended well is not done again,
-whatever has changed since. For a proof of other code, with new seeds, remove proof/.
+The engines run one after another, each up to its count, and show their progress. Their output is in proof/ENGINE.log,
+and their results in proof/results.json. `--scale 0.01` runs a hundredth of each, to check that they all work. Each
+failure is printed with the command that reproduces it. Work that has passed is not repeated, even if the code has
+changed. To verify other code, with new seeds, remove proof/.
 """
 
 import fcntl
@@ -35,31 +34,31 @@ _PATIENCE_SECONDS = 30.0
 
 
 class Ended(Struct, frozen=True):
-    """How an engine ended when it had done so much; 0 if it found nothing."""
+    """An engine's result for a given count. The exit code is 0 if it found nothing."""
 
     count: int
     code: int
     seconds: float
     last_line: str
-    # The commands that repeat what it found.
+    # The commands that reproduce its findings.
     repeat: list[str] = []
 
 
 class Proof(Struct):
-    """The seed that everything is drawn from, and how each engine ended."""
+    """The master seed, and the result of each engine."""
 
     seed: int
     results: dict[str, Ended] = {}
 
 
 def run_engine(engine: Engine, count: int, directory: Path, seed: int, tell: Tell = lambda said: None) -> Ended:
-    """Let it run up to this count, keep all that it says, and tell how far it is; whoever interrupts stops it."""
+    """Run an engine up to this count, log its output, and report its progress. An interrupt stops the engine."""
     log, command = directory / f"{engine.name}.log", engine.command(count, directory, seed)
     began = time.monotonic()
     with log.open("ab") as output:
         _lock(output, engine.name)
         first_byte = output.tell()
-        # In a session of its own, so that Ctrl-C reaches the engine alone, which ends its processes in good order.
+        # Use a separate session, so that an interrupt reaches only the engine, which stops its processes cleanly.
         process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT, start_new_session=True)
         try:
             while process.poll() is None:
@@ -72,15 +71,13 @@ def run_engine(engine: Engine, count: int, directory: Path, seed: int, tell: Tel
     lines = log.read_bytes()[first_byte:].decode(errors="replace").splitlines()
     repeat = [line.removeprefix(REPEAT) for line in lines if line.startswith(REPEAT)]
     if process.returncode and not repeat:
-        # What went wrong is done again by the same command.
+        # The same command reruns whatever failed.
         repeat = [shlex.join(command)]
     return Ended(count, process.returncode, round(time.monotonic() - began, 1), last_line(log, first_byte), repeat)
 
 
 def _lock(output: BinaryIO, name: str) -> None:
-    """Hold the log for as long as any process of the engine has it open, even where the one that started it
-    was killed.
-    """
+    """Lock the log for as long as any process of the engine has it open, even if its parent was killed."""
     try:
         fcntl.flock(output, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -90,7 +87,7 @@ def _lock(output: BinaryIO, name: str) -> None:
 
 
 def _stop(process: subprocess.Popen[bytes]) -> None:
-    """Interrupt an engine, and kill what is left of it after a while."""
+    """Interrupt an engine, and kill its remaining processes after a grace period."""
     process.send_signal(signal.SIGINT)
     try:
         process.wait(_PATIENCE_SECONDS)
@@ -103,7 +100,7 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
 
 
 def read_proof(directory: Path) -> Proof:
-    """Return the proof that was begun in this directory, or a new one with a seed of its own."""
+    """Return the run that was started in this directory, or a new one with a new seed."""
     path = directory / "results.json"
     return msgspec.json.decode(path.read_bytes(), type=Proof) if path.exists() else Proof(randbelow(10**9))
 
@@ -124,7 +121,7 @@ def write_proof(directory: Path, proof: Proof) -> None:
     help="Where everything is kept.",
 )
 def main(*, large: bool, scale: float, only: tuple[str, ...], directory: Path) -> None:
-    """Run what has not ended well yet."""
+    """Run the engines that have not passed yet."""
     proof = read_proof(directory)
     write_proof(directory, proof)
     results = proof.results
@@ -152,7 +149,7 @@ def main(*, large: bool, scale: float, only: tuple[str, ...], directory: Path) -
 
 
 if __name__ == "__main__":
-    # Whoever ends it in another way means the same as by Ctrl-C; `nohup` has to be heard.
+    # Treat other termination signals like Ctrl-C, but respect `nohup`.
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, signal.default_int_handler)

@@ -1,8 +1,8 @@
-"""The engines of the long proof: what each is called, how it is run, and how much of it is asked for.
+"""The engines of the long verification run, with their names, commands and counts.
 
-Each is a command of its own, which says how far it is and what it finds, and ends with 0 if that is nothing. Each keeps
-in a file what it has done, and goes on from there; what can be divided is done on all cores. What went wrong is done
-again by the same command.
+Each engine is a separate command that prints its progress and findings, and exits with 0 if it finds nothing. It saves
+its progress in a file, and resumes from there. Work that can be split runs on all cores. The same command reruns
+whatever failed.
 """
 
 import sys
@@ -19,30 +19,30 @@ from tests.spec.__main__ import CASES, ENDING_CASE_COUNT
 
 Command = list[str]
 
-# So many seeds have 20,000 crash points.
+# This many seeds yield 20,000 crash points.
 _CRASH_SEED_COUNT = 6
 
 
 class Engine(Struct, frozen=True):
-    """One engine."""
+    """A verification command, and how much of it to run."""
 
     name: str
-    # What is counted.
+    # The unit of the count.
     unit: str
     count: int
-    # The command for a count, for a directory to keep its state in, and for a seed where anything is drawn.
+    # Returns the command for a count, a state directory and a random seed.
     command: Callable[[int, Path, int], Command]
-    # How far it is, by that directory; empty where it says so itself.
+    # Reads the progress from that directory; empty if the engine prints its own progress.
     standing: Callable[[Path], str] = lambda directory: ""
 
 
 def _module(name: str, *arguments: object) -> Command:
-    # Unbuffered, so that what it says can be read while it runs.
+    # Unbuffered, so that its output can be read while it runs.
     return [sys.executable, "-u", "-m", name, *map(str, arguments)]
 
 
 def _simulation(scheduler: str, unit: str, count: int) -> Engine:
-    """`redpaxos sim run`, which speaks at its end only, and keeps how far it is."""
+    """Return an engine for `redpaxos sim run`, which prints only at the end, but saves its progress."""
 
     def command(count: int, directory: Path, seed: int) -> Command:
         drawn = ("--scheduler", scheduler, "--seed", seed, "--runs", count)
@@ -64,7 +64,7 @@ def _simulation(scheduler: str, unit: str, count: int) -> Engine:
 
 
 def _in_parts(name: str, unit: str, count: int, *module: str) -> Engine:
-    """An engine whose command ends with a count, a file and a seed."""
+    """Return an engine whose last arguments are a count, a file and a seed."""
     return Engine(
         name, unit, count, lambda count, directory, seed: _module(*module, count, directory / f"{name}.json", seed)
     )
@@ -75,7 +75,7 @@ def _nemesis(name: str, count: int) -> Engine:
 
 
 def _crashes(count: int, directory: Path, seed: int) -> Command:
-    """The command that damages `count` of a hundred bytes, and tries that share of the seeds."""
+    """Return the command that corrupts `count` percent of the bytes, and tries that share of the seeds."""
     return _module(
         "tests.storage.crashes",
         "--percent",
@@ -125,7 +125,7 @@ ENGINES = (
     _in_parts("published", "kills under a publisher that repeats ids", 100, "tests.nemesis.published"),
     _nemesis("crowd", 120_000),
     _nemesis("soak", 10),
-    # A shorter run cannot judge objects. This one finds a leak of two a round, and the large size a leak of one.
+    # A shorter run cannot judge object counts. This one detects a leak of two objects per round, `--large` of one.
     _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 20, "tests.prove.lasting"),
     _in_parts("frames", "spoiled frames", 500_000, "tests.fuzz"),
     _in_parts("port-streams", "byte streams for the gateway's parser", 500_000, "tests.gateway.searches", "streams"),
@@ -155,9 +155,7 @@ ENGINES = (
     ),
     _simulation("walk", "clusters on a random walk", 2_000),
 )
-"""The quick ones first, so that what is easily found is found early. Together they have to fit into four hours on two
-cores.
-"""
+"""The fastest engines come first, to find easy bugs early. Together they must fit in four hours on two cores."""
 
 LARGE_COUNTS = {
     "properties": 5_000,
@@ -192,4 +190,4 @@ LARGE_COUNTS = {
     "model": len(CASES),
     "walk": 1_000_000,
 }
-"""The counts of `--large`, which take days. Any other engine does the same in both sizes."""
+"""The counts for `--large`, which take days. Other engines use the same count in both sizes."""

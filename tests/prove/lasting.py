@@ -1,7 +1,7 @@
-"""`python -m tests.prove.lasting 60`: one process uses locks, watches and queue items for an hour, and does not grow.
+"""`python -m tests.prove.lasting 60`: checks that an hour of locks, watches and queue items leaks nothing.
 
-The load is light and paced, because what leaks does so for each use or with time. Three real nodes answer. The first
-quarter of the time is for warming up, and the last quarter is compared with the second.
+The load is light and paced, because leaks grow per use or over time. One client process runs against three real nodes.
+The first quarter of the run is warm-up, and the last quarter is compared with the second.
 """
 
 import asyncio
@@ -30,19 +30,19 @@ from tests.servers import RedisServer
 
 _ROUND_SECONDS = 1.0
 _ROUNDS_BETWEEN_WORDS = 30
-# A pause of the machine must not end the search.
+# A stall of the machine must not abort the run.
 _TIMEOUT_SECONDS = 60.0
 _TTL_SECONDS = 60.0
 _MOMENT_SECONDS = 0.01
 
 ALLOWED_GROWTH = {"kB": 2000, "objects": 900, "threads": 0, "descriptors": 0, "sessions": 1}
-"""In an hour, one object that leaks in each round makes 1,800 between the two quarters."""
+"""In an hour, a leak of one object per round adds 1,800 objects between the two quarters."""
 _LEAST_ROUNDS_A_QUARTER = 300
 """A client drops its cancelled timers about every 120 rounds. In a shorter quarter they could look like a leak."""
 
 
 class Program:
-    """What a server does all day, with a client for threads and one for asyncio."""
+    """A typical long-running server, with one threaded client and one asyncio client."""
 
     def __init__(self, client: Client, async_client: redpaxos.asyncio.Client, seed: int) -> None:
         self._client = client
@@ -56,7 +56,7 @@ class Program:
         assert self._held.acquire()
 
     async def do_round(self, number: int) -> None:
-        """Use each thing once, under names that are new where a program's would be."""
+        """Use each feature once, with fresh names wherever a real program would use them."""
         self._lock_on_threads(number)
         await self._lock_in_tasks(number)
         await self._watch(number)
@@ -64,7 +64,7 @@ class Program:
         assert not self._held.lost.is_set()
 
     def _lock_on_threads(self, number: int) -> None:
-        # Each `ttl` has a session of its own.
+        # Each `ttl` has its own session.
         ttl = _TTL_SECONDS + self._random.randrange(1000)
         lock = self._client.lock(f"order/{number}", ttl=ttl, on_lost=list)
 
@@ -78,7 +78,7 @@ class Program:
         waiter.join()
 
     async def _lock_in_tasks(self, number: int) -> None:
-        # This task lives for ever, and each of these calls gives it the values of another context.
+        # This task lives forever, and each of these calls gives it the values of another context.
         assert await sync_to_async(self._permits.acquire)()
         await sync_to_async(self._permits.release)()
         async with self._async_client.lock(f"request/{number}", ttl=_TTL_SECONDS):
@@ -107,7 +107,7 @@ class Program:
 
 
 def measure(client: Client) -> dict[str, int]:
-    """Return what this process has now, and how many sessions the cluster keeps for it."""
+    """Return this process's current resource usage, and the number of sessions that the cluster keeps for it."""
     sessions = max(report.get("sessions") or 0 for report in client.status(timeout=_TIMEOUT_SECONDS))
     gc.collect()
     resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
@@ -121,7 +121,7 @@ def measure(client: Client) -> dict[str, int]:
 
 
 def judge(samples: Mapping[str, Sequence[int]]) -> Ended:
-    """Compare the least values of the second and the last quarter, because a leak raises even those."""
+    """Compare the minimums of the second and the last quarter, because a leak raises even the minimum."""
     said = []
     is_wrong = False
     for what, values in samples.items():
@@ -160,7 +160,7 @@ async def _sample(url: str, minutes: float, seed: int) -> dict[str, Sequence[int
 
 
 def last(minutes: float, seed: int) -> Ended:
-    """Run the program for so long on a new cluster, and say whether its process has grown."""
+    """Run the program for `minutes` on a new cluster, and report whether its process has grown."""
     with TemporaryDirectory() as directory, RedisServer() as server, Cluster(server, Path(directory)) as cluster:
         with cluster.client() as client:
             cluster.start_and_settle(client)

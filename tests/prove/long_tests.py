@@ -1,6 +1,6 @@
 """`python -m tests.prove.long_tests 1000 FILE SEED`: run the tests marked `prove`.
 
-Stopped, it goes on with those that FILE does not name.
+After an interruption, it resumes with the tests that are not listed in FILE.
 """
 
 import os
@@ -14,7 +14,7 @@ from tests.parts import REPEAT
 
 
 class LongTests:
-    """A plugin that leaves out what has passed before, and prints the command that repeats a failure."""
+    """A pytest plugin that skips tests that have already passed, and prints the command that reproduces a failure."""
 
     def __init__(self, count: int | None, kept: Path, options: list[str], variables: dict[str, str]) -> None:
         self._count = count
@@ -42,7 +42,7 @@ class LongTests:
 
 
 def run_tests(marks: str, kept: Path, seed: int, tests: list[str], count: int | None = None, **variables: str) -> int:
-    """Run the first `count` tests with these marks one after the other, since many take all cores; 1 if any failed."""
+    """Run the first `count` tests with these marks sequentially, since many use all cores. Return 1 on failure."""
     os.environ.update(variables)
     options = ["-m", marks, "--timeout=7200", f"--hypothesis-seed={seed}"]
     code = pytest.main(["-v", *options, *tests], plugins=[LongTests(count, kept, options, variables)])

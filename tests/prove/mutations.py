@@ -1,6 +1,4 @@
-"""`python -m tests.prove.mutations 97 FILE`: the general engines still find the planted mistakes that the
-ledger names.
-"""
+"""`python -m tests.prove.mutations 97 FILE`: checks that the general engines still catch the ledger's mutants."""
 
 from argparse import ArgumentParser
 from functools import partial
@@ -12,12 +10,12 @@ from tests.mutations.ledger import read
 from tests.parts import Ended, parse_arguments, work_off
 
 PATIENT_SHARES = (*SHARES, 4.0)
-"""At last an engine gets four times its budget, because seeds mean other runs when the code changes."""
+"""The last attempt gets four times the budget, because a seed produces a different run when the code changes."""
 
 
 def find_again(name: str, *engines: str) -> Ended:
-    """Let the engines that found a mistake look for it, until one finds it."""
-    # Small budgets let the engines take turns. A single engine would only repeat its first seeds.
+    """Run the engines that previously caught a mutant, until one catches it."""
+    # Small budgets let the engines alternate. A single engine would only repeat its first seeds.
     shares = PATIENT_SHARES if len(engines) > 1 else PATIENT_SHARES[-1:]
     for share in shares:
         for engine in engines:
@@ -27,7 +25,7 @@ def find_again(name: str, *engines: str) -> Ended:
 
 
 def main() -> int:
-    """Plant the first mistakes. Return 1 if one was overlooked, or if the ledger has too few."""
+    """Test the first mutants. Return 1 if one survived, or if the ledger has too few."""
     ledger = read()
     given = parse_arguments(ArgumentParser(prog="python -m tests.prove.mutations", description=__doc__), len(ledger))
     wrong_count = work_off(

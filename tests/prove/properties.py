@@ -1,6 +1,6 @@
-"""`python -m tests.prove.properties 500 FILE SEED`: run the tests with hypothesis on so many examples each.
+"""`python -m tests.prove.properties 500 FILE SEED`: runs each hypothesis test with this many examples.
 
-A test that sets its own number keeps it. Stopped, it goes on with the tests that FILE does not name.
+A test that sets its own number keeps it. After an interruption, it resumes with the tests that are not listed in FILE.
 """
 
 import sys

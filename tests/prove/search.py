@@ -1,7 +1,7 @@
-"""`python -m tests.prove.search 1000000 FILE`: so many states of a decree with the real roles, and of a log of two
-slots, side by side.
+"""`python -m tests.prove.search 1000000 FILE`: explores this many states of two cases, in parallel.
 
-Stopped, it goes on with the case that has not ended; FILE has what came of the other.
+The cases are a decree and a log of two slots, both with the real roles. After an interruption, it resumes with the
+unfinished case. FILE holds the result of the other.
 """
 
 import sys
@@ -18,7 +18,7 @@ CASES = {"a decree": DECREE, "a log of two slots": LOG_OF_TWO}
 
 
 def look(name: str, state_count: int) -> Ended:
-    """Search one case; a counterexample is told with the ladder of what leads there."""
+    """Search one case. A counterexample is reported with its sequence diagram."""
     result = search(
         CASES[name], states=state_count, saw=lambda count: click.echo(f"{name}: {count:,} of {state_count:,} states")
     )
@@ -26,7 +26,7 @@ def look(name: str, state_count: int) -> Ended:
 
 
 def main() -> int:
-    """Search, say what was seen, and fail if a promise was broken."""
+    """Run the search, print the results, and fail if an invariant was violated."""
     state_count, kept = int(sys.argv[1]), Path(sys.argv[2])
     return int(
         work_off({f"{name}, {state_count:,} states": partial(look, name, state_count) for name in CASES}, kept) > 0

@@ -1,4 +1,4 @@
-"""How far an engine is, for whoever watches: on a terminal one line that changes, elsewhere a line now and then."""
+"""Displays an engine's progress: one updating line on a terminal, and occasional lines otherwise."""
 
 import re
 import time
@@ -22,7 +22,7 @@ _SHARE = re.compile(r"([\d,]+) of ([\d,]+)")
 
 
 def last_line(log: Path, first_byte: int = 0) -> str:
-    """What was said last in a log, from this byte on, commands left out; empty if nothing was."""
+    """Return the last line of a log after `first_byte`, ignoring commands, or an empty string."""
     with log.open("rb") as file:
         end = file.seek(0, 2)
         file.seek(max(first_byte, end - _LONGEST_LINE_BYTES))
@@ -31,7 +31,7 @@ def last_line(log: Path, first_byte: int = 0) -> str:
 
 
 def share(said: str) -> str:
-    """`12 of 48` as a percentage; empty where a line says nothing of the kind."""
+    """Convert progress such as `12 of 48` to a percentage. Return an empty string for other lines."""
     if (found := _SHARE.search(said)) is None:
         return ""
     done, goal = (int(number.replace(",", "") or 0) for number in found.groups())
@@ -40,7 +40,7 @@ def share(said: str) -> str:
 
 @contextmanager
 def shown() -> Iterator[Tell]:
-    """Call what it yields as often as you like with what an engine said last."""
+    """Yield a function that displays an engine's latest output. It may be called at any rate."""
     began = time.monotonic()
     console = Console()
 

@@ -1,6 +1,4 @@
-"""The long proof, cut short: engines run, can be watched and stopped, go on where they were, and what they said is
-kept.
-"""
+"""A shortened verification run: engines run, show progress, can be stopped and resumed, and log their output."""
 
 import os
 import sys
@@ -24,7 +22,7 @@ SEED = 1
 
 
 def engine_of(program: str) -> Engine:
-    """An engine that is a few lines of Python."""
+    """Return an engine that runs a few lines of Python."""
     return replace(ENGINES[0], command=lambda count, directory, seed: [sys.executable, "-u", "-c", program, str(seed)])
 
 
@@ -46,7 +44,7 @@ def test_each_large_count_is_that_of_an_engine_and_above_its_default() -> None:
     assert [name for name, count in LARGE_COUNTS.items() if count <= defaults[name]] == []
 
 
-def test_each_proof_draws_from_a_seed_of_its_own_and_keeps_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_each_run_has_its_own_seed_and_keeps_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(prove, "ENGINES", [engine_of("import sys; print(sys.argv[1])")])
     seeds = []
     for directory in ("one", "one", "other"):
@@ -64,7 +62,7 @@ def test_each_proof_draws_from_a_seed_of_its_own_and_keeps_it(tmp_path: Path, mo
     ],
     ids=["the engine says how", "the engine does it again"],
 )
-def test_what_an_engine_finds_is_printed_with_the_commands_that_repeat_it(
+def test_findings_are_printed_with_the_commands_that_reproduce_them(
     program: str, repeat: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(prove, "ENGINES", [engine_of(f"{program}; raise SystemExit(1)")])
@@ -93,7 +91,7 @@ def test_a_long_test_that_passed_is_not_run_again_and_one_that_failed_is(tmp_pat
     assert all(one.repeat[0].endswith("--hypothesis-seed=1 test_two.py::test_ill") for one in ended)
 
 
-def test_how_far_an_engine_is_can_be_watched_while_it_runs(tmp_path: Path) -> None:
+def test_an_engine_reports_progress_while_it_runs(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "seen")
 
     def watch(said: str) -> None:
@@ -107,11 +105,11 @@ def test_how_far_an_engine_is_can_be_watched_while_it_runs(tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("said", "told"), [("1,200 of 4,800 states", "25%"), ("kills: 41 of 40; round 1 of 9", "100%"), ("ready", "")]
 )
-def test_how_far_it_is_is_read_off_what_it_says(said: str, told: str) -> None:
+def test_progress_is_parsed_from_the_output(said: str, told: str) -> None:
     assert share(said) == told
 
 
-def test_whoever_interrupts_the_proof_stops_the_engine_in_good_order(tmp_path: Path) -> None:
+def test_an_interrupt_stops_the_engine_cleanly(tmp_path: Path) -> None:
     def interrupt(said: str) -> None:
         if said == "begun":
             raise KeyboardInterrupt
@@ -122,7 +120,7 @@ def test_whoever_interrupts_the_proof_stops_the_engine_in_good_order(tmp_path: P
     assert (tmp_path / f"{ENGINES[0].name}.log").read_text() == "begun\nput away\n"
 
 
-def test_an_engine_does_not_run_twice_at_once(tmp_path: Path) -> None:
+def test_an_engine_does_not_run_twice_concurrently(tmp_path: Path) -> None:
     def run_another(said: str) -> None:
         prove.run_engine(engine_of(""), 1, tmp_path, SEED)
 
@@ -130,7 +128,7 @@ def test_an_engine_does_not_run_twice_at_once(tmp_path: Path) -> None:
         prove.run_engine(engine_of("import signal; signal.pause()"), 1, tmp_path, SEED, run_another)
 
 
-def test_a_counterexample_of_the_search_is_told_with_a_ladder_that_people_can_read() -> None:
+def test_a_counterexample_is_reported_with_a_readable_sequence_diagram() -> None:
     with mutated(BY_NAME["an acceptor keeps its promise in memory only"]):
         ended = look("a decree", 1_000)
     assert ended.is_wrong
@@ -141,16 +139,16 @@ def test_a_counterexample_of_the_search_is_told_with_a_ladder_that_people_can_re
 
 
 @pytest.mark.slow
-def test_a_mistake_that_no_engine_finds_any_more_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As a change is that breaks nothing."""
+def test_a_mutant_that_no_engine_catches_any_more_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Uses a harmless change as the mutant."""
     monkeypatch.setitem(BY_NAME, "harmless", EQUIVALENT[0])
     monkeypatch.setattr("tests.prove.mutations.PATIENT_SHARES", (0.005,))
     assert find_again("harmless", "simulation").is_wrong
 
 
 @pytest.mark.parametrize("what", ALLOWED_GROWTH)
-def test_a_process_that_goes_on_growing_is_told_and_one_that_warms_up_is_not(what: str) -> None:
-    """Each round leaks two kB, or one of anything else."""
+def test_a_process_that_keeps_growing_is_reported_but_one_that_warms_up_is_not(what: str) -> None:
+    """Each round leaks two kB, or one unit of any other resource."""
     step = 2 if what == "kB" else 1
     growing = [step * number for number in range(3600)]
     assert judge({what: growing}).is_wrong

@@ -1,4 +1,4 @@
-"""What the body of a replicated class holds besides its state: constants, and objects without an annotation."""
+"""Handles the attributes of a class body that are not replicated state: constants and unannotated objects."""
 
 import sys
 from array import array
@@ -27,15 +27,15 @@ from redpaxos.paxos.machines.classes.values import (
     parts_of,
 )
 
-# A larger table with an upper-case name is not compared if a method only looks things up, because that is slow.
+# Comparing is slow, so a larger table with an upper-case name is skipped if a method only reads from it.
 _CONSTANT_ITEM_COUNT = 100
-# A larger table that calls were allowed to change is not compared again, for the same reason.
+# For the same reason, a larger table is not compared again once changes to it have been tolerated.
 _TOLERATED_ITEM_COUNT = 1000
 _BUFFERS = (StringIO, BytesIO)
 _REFILLABLE = (dict, set, list, deque, bytearray, array, *_BUFFERS)
 _ADVICE = "its type to replicate it, or ClassVar to keep it in one process"
 _CLASS_ADVICE = "change a field of the instance to replicate it, or annotate it as ClassVar to keep it in one process"
-# From Python 3.14 on, an annotation may name what is imported only for type checkers. 3 is `Format.FORWARDREF`.
+# Since Python 3.14, an annotation may use names that are imported only for type checkers. 3 is `Format.FORWARDREF`.
 _HINT_OPTIONS: dict[str, Any] = {"format": 3} if sys.version_info >= (3, 14) else {}
 
 
@@ -55,21 +55,22 @@ def field_hints(kind: type) -> dict[str, Any]:
 
 
 class Constants:
-    """The fields that are `Final` or upper-case, have a literal in the body, and are assigned by no method."""
+    """The fields that are `Final` or upper-case, are initialized with a literal, and are never assigned by a method."""
 
     def __init__(self, instance: object) -> None:
         kind: type = type(instance)
         hints = field_hints(kind)
         final = {name for name, hint in hints.items() if get_origin(hint) is Final}
         named = {name for name in hints if name in final or name.isupper()}
-        # A value that `__init__` has set is state.
+        # A value set by `__init__` is state.
         named = {name for name in named if getattr(kind, name, ...) == getattr(instance, name)}
-        # So is a computed one, such as a random salt, which the next process would not have.
+        # So is a computed value, such as a random salt, which would differ in the next process.
         named = {name for name in named if is_literal(kind, name)}
         assigned = (assigned_names(kind, method) for method in dir(kind) if named and not method.startswith("_"))
-        # These follow the code until a call changes them: `rows: Final[dict] = {}` is state after all.
+        # These take their value from the code until a call mutates them: `rows: Final[dict] = {}` turns out to be
+        # state.
         self.presumed = named.difference(*assigned)
-        # These follow the code whatever is stored.
+        # These always take their value from the code, regardless of what is stored.
         self.certain = {
             name
             for name in self.presumed & final
@@ -78,22 +79,25 @@ class Constants:
 
 
 class BodyChange(NamedTuple):
-    """A call's change to an attribute of a class, which is not stored. It may be lost state, or a harmless table."""
+    """A change that a call made to a class attribute.
+
+    It is not stored, so it is either lost state or a harmless cache.
+    """
 
     # Names the attribute and the remedy.
     reason: str
     undo: Callable[[], None] = lambda: None
     has_advanced_iterator: bool = False
     has_overwritten: bool = False
-    # Whether mere lookups may have made the change, as they do in a defaultdict. This runs the user's factory.
+    # Whether lookups alone may have caused the change, as in a defaultdict. This runs the user's factory.
     may_be_lookup: Callable[[], bool] = lambda: False
-    # The class and name of a plain dict that has only got new, immutable entries, as a memo table does.
+    # The class and name of a plain dict that only gained new, immutable entries, as a memo table does.
     filled_table: tuple[type, str] | None = None
 
     def is_lost(self, *, has_stored: bool, returns_none: bool) -> bool:
-        """Return whether state is lost, given whether the call has changed a field and what it returns.
+        """Return whether state is lost, given whether the call changed a field and whether it returned None.
 
-        For a `filled_table`, that is certain only if a repetition of the call confirms it (repeats.py).
+        For a `filled_table`, the loss is certain only if repeating the call confirms it (repeats.py).
         """
         if self.has_advanced_iterator or has_stored:
             return self.has_advanced_iterator
@@ -101,11 +105,11 @@ class BodyChange(NamedTuple):
 
 
 Comparison = Callable[[], BodyChange | None]
-"""Returns how an attribute has changed since the comparison was made."""
+"""Returns how an attribute has changed since the comparison was created."""
 
 
 class BodyWatch:
-    """Finds a change to an attribute of the class or of a row's class. Only this process would have that change."""
+    """Detects changes to attributes of the class or of a row's class, which would exist only in this process."""
 
     def __init__(self, kind: type) -> None:
         self._kind = kind
@@ -135,7 +139,10 @@ class BodyWatch:
         ]
 
     def before(self, method: str, tolerated: Container[str] = ()) -> list[Comparison]:
-        """Return comparisons to call after a method. `tolerated` has the reasons of changes that were let pass."""
+        """Return the comparisons to run after a method.
+
+        `tolerated` holds the reasons of previously tolerated changes.
+        """
         if method not in self._by_method:
             self._by_method[method] = list(self._watched(method))
         return [
@@ -144,7 +151,7 @@ class BodyWatch:
         ]
 
     def _watched(self, method: str) -> Iterator[tuple[type, str, str]]:
-        """Yield the class and name of each attribute that a method may change, with why that is not stored."""
+        """Yield the class and name of each attribute that a method may change, and the reason why it is not stored."""
         classes = _with_row_classes(self._kind)
         codes = code_of_call(list(classes), method)
         mentioned = {name for code in codes for name in code.co_names}
@@ -155,7 +162,7 @@ class BodyWatch:
             return name in written or lookups.may_change(name, getattr(kind, name))
 
         for name in self._names:
-            # A buffer that the method does not mention may belong to a logger.
+            # A buffer that the method does not reference may belong to a logger.
             is_always_watched = not name.isupper() and not isinstance(getattr(self._kind, name), _BUFFERS)
             if may_change(self._kind, name) if name in self._large else is_always_watched or name in mentioned:
                 yield self._kind, name, f"field {name!r} needs an annotation in the body of the class: {_ADVICE}"
@@ -174,7 +181,7 @@ def _why_not_stored(kind: type, name: str) -> str:
 
 
 def _with_row_classes(kind: type) -> dict[type, dict[str, Any]]:
-    """Return the annotations of a class, of the records that they lead to, and of those records' subclasses."""
+    """Return the annotations of a class, of the record types reachable from them, and of their subclasses."""
     classes = {kind: class_hints(kind)}
     waiting = list(field_hints(kind).values())
     for hint in waiting:
@@ -216,14 +223,14 @@ def _is_huge(kind: type, name: str) -> bool:
 
 
 def _size_comparison(kind: type, name: str, reason: str) -> Comparison:
-    """Return a comparison that sees only whether a table has grown or shrunk, and never finds that certainly lost."""
+    """Return a comparison that only checks a table's size, and never reports a change as definitely lost."""
     table = getattr(kind, name)
     size = len(table)
     return lambda: None if len(table) == size else BodyChange(reason, may_be_lookup=lambda: True)
 
 
 def _comparison(kind: type, name: str, reason: str) -> Comparison:
-    """Return a comparison of a class attribute with its present value."""
+    """Return a function that compares a class attribute with the value that it has now."""
     value = getattr(kind, name)
     described = [value]
     copies: list[tuple[Any, Any]] = []
@@ -233,7 +240,7 @@ def _comparison(kind: type, name: str, reason: str) -> Comparison:
         if any(type(one) is tuple and len(one) == 2 and _is_iterator(one[0]) for one in described):
             iterators = [(one, describe(one, kind)) for one in _iterators_in(value, kind)]
         holders = [vars(value)] if hasattr(value, "__dict__") and not isinstance(value, Enum) else []
-        # msgspec may not understand the annotations of a record that is no field. A closed buffer has no copy.
+        # msgspec may not understand the annotations of a record outside the fields. A closed buffer cannot be copied.
         with suppress(NameError, TypeError, ValueError):
             parts = parts_of([value, holders])
             parts += [getattr(part, "__dict__", None) for part in parts if is_record(part.__class__)]
@@ -252,7 +259,7 @@ def _comparison(kind: type, name: str, reason: str) -> Comparison:
             # A logger, client or compiled pattern was created on first use.
             return None
         is_rebound = current is not value
-        # A table may be replaced by a larger one, or be filled at its first use.
+        # A table may be replaced by a larger one, or filled on first use.
         pairs = [(current, value)] if is_rebound and isinstance(value, _REFILLABLE) else copies
         is_replaced = is_rebound and not isinstance(value, _REFILLABLE) and not _is_placeholder(value)
         return BodyChange(
@@ -283,12 +290,12 @@ def _iterators_in(value: object, owner: type) -> list[object]:
 
 
 def _is_placeholder(value: object) -> bool:
-    """Return whether a value may stand for one that is computed at its first use."""
+    """Return whether a value may be a placeholder for lazy initialization."""
     return value is None or value is False or (isinstance(value, tuple | frozenset | dict | list | set) and not value)
 
 
 def _has_overwritten(container: Any, former: Any, owner: type) -> bool:
-    """Return whether an entry has got another value. Adding, evicting and reordering entries is what caches do."""
+    """Return whether an entry was overwritten. Adding, evicting and reordering entries is normal for a cache."""
     if isinstance(former, dict) and isinstance(container, dict):
         pairs = [(container[key], entry) for key, entry in former.items() if key in container]
     elif isinstance(former, list | bytearray | array) and type(container) is type(former):
@@ -305,7 +312,7 @@ def _has_overwritten(container: Any, former: Any, owner: type) -> bool:
 
 
 def _is_only_filled(table: object, described: list[Any], owner: type) -> bool:
-    """Return whether a plain dict differs from its former description only by new entries without mutable data."""
+    """Return whether the only change to a plain dict is new entries without mutable data."""
     if type(table) is not dict:
         return False
     # The description begins with the type and the number of keys and values.
@@ -329,7 +336,7 @@ def _has_only_defaults_added(copies: list[tuple[Any, Any]], owner: type) -> bool
 
 def _refill(container: Any, former: Any) -> None:
     if isinstance(former, _BUFFERS):
-        # A buffer cannot be opened again.
+        # A closed buffer cannot be reopened.
         with suppress(ValueError):
             container.__setstate__(former.__getstate__())
     elif isinstance(former, array):

@@ -1,4 +1,4 @@
-"""Finds the names that the user's functions mention and assign, without running them."""
+"""Statically finds the names that the user's functions reference and assign."""
 
 import dis
 from collections import defaultdict
@@ -18,13 +18,13 @@ _WRITING_METHODS = {
 
 @cache
 def mentioned_names(kind: type, method: str) -> frozenset[str]:
-    """Return the names in a method, and in what it calls of its class and its module."""
+    """Return the names used by a method and by the functions that it calls in its class and module."""
     return frozenset(name for code in _reachable_code([kind], method) for name in code.co_names)
 
 
 @cache
 def assigned_names(kind: type, method: str) -> frozenset[str]:
-    """Return the attributes that a method assigns, or what it calls of its class and its module."""
+    """Return the attributes assigned by a method and by the functions that it calls in its class and module."""
     steps = [step for code in _reachable_code([kind], method) for step, _ in with_expressions(code)]
     assigned = [step.argval for step in steps if step.opname == "STORE_ATTR"]
     if mentioned_names(kind, method) & {"setattr", "__setattr__"}:
@@ -35,7 +35,7 @@ def assigned_names(kind: type, method: str) -> frozenset[str]:
 
 
 def code_of_call(kinds: list[type], method: str) -> list[CodeType]:
-    """Return the code that a method of the first class may run, with the constructors of the others that it names."""
+    """Return the code that a method of the first class may run, including other classes' constructors."""
     codes = list(_reachable_code(kinds, method))
     for kind in kinds[1:]:
         if any(kind.__name__ in code.co_names + code.co_freevars for code in codes):
@@ -74,7 +74,7 @@ def with_expressions(code: CodeType) -> list[tuple[dis.Instruction, list[str]]]:
         start = step.positions or dis.Positions()
         names = expressions[start.lineno, start.col_offset]
         steps.append((step, names))
-        # Python 3.13 fuses two accesses to variables. The second belongs to the next instruction's expression.
+        # Python 3.13 fuses two variable accesses. The second belongs to the next instruction's expression.
         own = _names_in(step)
         names += [*fused, *own[:1]]
         fused = list(own[1:])

@@ -1,6 +1,7 @@
-"""Finds a change to the value of a row's `cached_property`, which is not stored.
+"""Detects changes to the value of a row's `cached_property`, which is not stored.
 
-A value that differs from a newly computed one may only be stale. So the property itself reports what it hands out.
+A value that differs from a recomputed one may merely be stale, so the property itself records the values that it
+returns.
 """
 
 from collections.abc import Container
@@ -13,11 +14,11 @@ from typing import Any
 from redpaxos.paxos.machines.classes.values import SCALARS, describe, held_by, holds_data, is_data
 
 USES: ContextVar[dict[tuple[int, str], "CacheUse"] | None] = ContextVar("cache_uses", default=None)
-"""The cached values that the running call has used, by the row's id and their name; None outside a call."""
+"""The cached values used by the current call, by row id and property name. None outside a call."""
 
 
 class CacheUse:
-    """A cached value as it was when a call first used it."""
+    """A snapshot of a cached value, taken when a call first used it."""
 
     def __init__(self, row: object, cache: "WatchedProperty") -> None:
         self._row = row
@@ -32,7 +33,7 @@ class CacheUse:
                 waiting += held
 
     def why_lost(self, stored: Container[int]) -> str:
-        """Return why a change would be lost; empty if none would. `stored` has the ids of the stored objects."""
+        """Return why a change would be lost, or an empty string. `stored` holds the ids of the stored objects."""
         kind = type(self._row)
         value = vars(self._row).get(self._cache.name, ...)
         unstored = (content for number, content in self._contents.items() if number not in stored)
@@ -48,7 +49,7 @@ class CacheUse:
 
 
 class WatchedProperty(cached_property[Any]):
-    """Replaces a `cached_property` in a row's class. It behaves the same, and notes its uses during a call."""
+    """A replacement for a `cached_property` in a row's class that also records its uses during a call."""
 
     def __init__(self, original: cached_property[Any], name: str) -> None:
         vars(self).update(vars(original))

@@ -1,7 +1,7 @@
-"""The state of a replicated class as bytes, and the changes to it that the log carries.
+"""The encoded state of a replicated class, and the changes to it that are written to the log.
 
-A replica edits tables without knowing what they mean. A change holds the version on which its call ran, and does
-nothing on any other.
+A replica edits tables without interpreting them. A change records the version on which its call ran, and has no effect
+on any other version.
 """
 
 import zlib
@@ -14,7 +14,7 @@ from msgspec.msgpack import encode
 from redpaxos.paxos.machines.raised import Raised
 
 CHANGE_BYTES = 7 * 1024 * 1024
-"""The largest change, with its result. A frame has room for it, its call and a page of other slots."""
+"""The maximum size of a change, including its result. It fits in a frame with its call and a page of other slots."""
 
 FIRST_VERSION = zlib.crc32(encode([]))
 """The version of a class that was never called. It is also the digest of such a class in every release."""
@@ -25,16 +25,16 @@ Tables = dict[str, Table]
 
 
 class Edit(Struct, frozen=True, array_like=True, gc=False):
-    """What a call has changed in one table. The removals come first, and a new key goes to the end."""
+    """A call's changes to one table. Removals are applied first, and new keys are appended."""
 
     field: str
     removed: list[bytes]
     written: Table
-    # Whether the table loses all of its former entries.
+    # Whether all previous entries of the table are removed.
     is_replaced: bool = False
 
     def apply_to(self, table: Table) -> None:
-        """Change the table."""
+        """Apply this edit to a table."""
         if self.is_replaced:
             table.clear()
         for key in self.removed:
@@ -43,11 +43,11 @@ class Edit(Struct, frozen=True, array_like=True, gc=False):
 
 
 class CallOutcome(Struct, frozen=True, array_like=True, gc=False):
-    """What a call has led to. It is the content of a `ClassChange` in the log."""
+    """The outcome of a call, which is the payload of a `ClassChange` in the log."""
 
     # The version on which the call ran.
     base: int
-    # The encoded list of edits; empty if the call has changed nothing.
+    # The encoded list of edits; empty if the call changed nothing.
     edits: bytes
     result: bytes | Raised
 
@@ -67,14 +67,14 @@ def next_version(base: int, edits: bytes) -> int:
 
 
 def edit_between(field: str, old: Table, new: Table) -> Edit | None:
-    """Return the edit that turns one table into another, in its order; None if they are the same."""
+    """Return the edit that turns one table into another, including its order. Return None if they are equal."""
     kept = [key for key in old if key in new]
-    # An edit can add keys only at the end, so any other order needs a whole new table.
+    # An edit can only append keys, so any other order requires replacing the table.
     if kept != list(new)[: len(kept)]:
         return Edit(field, [], new, is_replaced=True)
     removed = [key for key in old if key not in new]
     written = {key: value for key, value in new.items() if old.get(key) != value}
-    # The whole table has fewer keys than the list of removals.
+    # The new table is shorter than the list of removals.
     if len(removed) > len(new):
         return Edit(field, [], new, is_replaced=True)
     return Edit(field, removed, written) if removed or written else None

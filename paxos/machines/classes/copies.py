@@ -1,7 +1,7 @@
-"""Passes the attributes that another version has stored in a record (records.py) on to the copies that a call makes.
+"""Preserves the attributes that another version stored in a record (records.py) when a call copies the record.
 
-A record from `replace(row)` keeps them, and one from `Row(...)` must not get them. The two look alike afterwards, so a
-profile function watches the call. That happens only while the state has such attributes.
+The result of `replace(row)` keeps them, but the result of `Row(...)` must not inherit them. The two are
+indistinguishable afterwards, so a profile function traces the call, but only while the state has such attributes.
 """
 
 import sys
@@ -32,7 +32,7 @@ def replace_struct(struct: Any, /, **changes: Any) -> Any:
 
 
 def _expose_struct_copies(names: tuple[str, ...], namespace: dict[str, Any]) -> None:
-    """Make a function that mentions these names call replace_struct() in place of msgspec's own."""
+    """Make a function that uses these names call replace_struct() instead of msgspec's own."""
     for name in names:
         value = namespace.get(name)
         if value is _built_in_replace and namespace is not globals():
@@ -42,7 +42,7 @@ def _expose_struct_copies(names: tuple[str, ...], namespace: dict[str, Any]) -> 
 
 
 class CopyWatch:
-    """Gives each copy that a method makes of a record the undeclared attributes of its original."""
+    """Propagates a record's undeclared attributes to each copy that a method makes."""
 
     def __init__(self, unknown: Unknown) -> None:
         self._unknown = unknown
@@ -51,18 +51,18 @@ class CopyWatch:
         self._originals: set[int] = set()
 
     def run(self, method: Callable[[], object]) -> object:
-        """Call a method."""
+        """Call a method with the profile function installed."""
         former: Any = sys.getprofile()
         sys.setprofile(self.note)
         try:
             return method()
         finally:
             sys.setprofile(former if callable(former) else None)
-            # Before Python 3.12, cProfile's object takes the place of a function.
+            # Before Python 3.12, cProfile installs an object instead of a function.
             getattr(former, "enable", bool)()
 
     def note(self, frame: FrameType, event: str, result: object) -> None:
-        """Take an event, as the profile function."""
+        """Handle a profiling event."""
         if event == "return" and frame.f_code.co_name in _FUNCTION_NAMES:
             package = frame.f_globals.get("__name__", "").partition(".")[0]
             variable = _ORIGINALS.get((package, frame.f_code.co_name), "")
@@ -78,7 +78,7 @@ class CopyWatch:
             self._originals.add(id(original))
 
     def forget_unstored(self, before: Iterable[int], after: Iterable[int]) -> None:
-        """Forget the copies and originals that are not in the state, given the ids in the places that a call used."""
+        """Forget the copies and originals that are not in the state, given the ids in the places that the call used."""
         for number in (self._copies | self._originals.intersection(before)).difference(after):
             self._unknown.pop(number, None)
         self._copies.clear()

@@ -1,11 +1,11 @@
-"""Encodes the values in a replicated class's state so that they come back exactly as they were.
+"""Encodes the values in a replicated class's state so that they round-trip exactly.
 
-Most values are *plain*: msgspec encodes them, and decodes them by their annotation. A value that would come back as
-another is *tagged* with its type instead: a `defaultdict`, a `datetime` with a zone, a number beyond 64 bits, or one
-that its annotation does not describe. Each part of a tagged value is again plain or tagged.
+Most values are *plain*: msgspec encodes them, and decodes them by their annotation. A value that would not round-trip
+is *tagged* with its type instead: a `defaultdict`, a `datetime` with a time zone, an integer beyond 64 bits, or a value
+that does not match its annotation. Each part of a tagged value is again plain or tagged.
 
-A record with a hook is tagged too, because only that encoding has room for the attributes that the hook derives. So is
-a record with attributes that only another version of the class declares.
+A record with a hook is also tagged, because only that encoding can hold the attributes that the hook derives. So is a
+record with attributes that only another version of the class declares.
 """
 
 import sys
@@ -45,19 +45,19 @@ from redpaxos.paxos.machines.classes.values import (
     transient_attributes,
 )
 
-# No MessagePack begins with this byte.
+# This byte is never used in MessagePack.
 _TAGGED = b"\xc1"
 _BUILT_IN: dict[str, type] = {kind.__name__: kind for kind in STORABLE}
-# Among a record's added attributes: the `absent` of build_record(), unless it is empty. Release 5 ignores it.
+# The key, among a record's added attributes, of a non-empty `absent` for build_record(). Release 5 ignores it.
 _ABSENT = "__absent__"
 _NIL = encode(None)
 
 EXTRA_COLLECTIONS = (defaultdict, deque, Counter, OrderedDict)
-"""The collections that a field may have in its annotation, although msgspec does not know them."""
+"""The collections that are allowed in a field's annotation although msgspec does not support them."""
 
 
 class ValueCodec:
-    """Encodes and decodes the values of one annotation. Its methods may raise any exception of the user's code."""
+    """Encodes and decodes the values of one annotation. Any exception from user code may propagate."""
 
     def __init__(self, hint: Any) -> None:
         self._decode = Decoder(hint).decode
@@ -70,15 +70,15 @@ class ValueCodec:
         self.has_records = any(map(is_record, inner))
         self._has_typed_dict = any(map(is_typeddict, inner))
         self._runs_code = any(map(runs_code, inner))
-        # The types whose values always come back from their plain encoding.
+        # The types whose plain encoding always round-trips.
         exact = (str, bytes, bool, int, float, NoneType)
         self._exact = {kind for kind in exact if hint in (kind, Any)}
         self._tags: dict[object, str] = {}
 
     def dump(self, value: Any, unknown: Unknown, parts: list[Any] | None = None) -> bytes:
-        """Return the value's encoding, or raise if no encoding would bring the same value back.
+        """Return the value's encoding, or raise if no encoding round-trips.
 
-        A caller that has the value's `parts` passes them.
+        Pass `parts` if they are already known.
         """
         if type(value) is Unreadable:
             return stored_bytes(value, self)
@@ -87,13 +87,16 @@ class ValueCodec:
         transient = _transient_in(parts_of(value) if parts is None else parts)
         if not transient:
             return self.dump_part(value, unknown)
-        # Release 5 derives attributes only from a plain encoding, so that is the first choice.
+        # Release 5 derives attributes only from a plain encoding, so prefer that.
         encoded = self._plain_by_parts(value, unknown) or self.dump_part(value, unknown, has_transient=True)
         _require_derived(transient, _transient_in(parts_of(self.load(encoded, {}))))
         return encoded
 
     def dump_part(self, value: Any, unknown: Unknown, has_transient: bool = False) -> bytes:
-        """Encode a part of a value. `has_transient` if that value has transient attributes, which dump() checks."""
+        """Encode a part of a value.
+
+        `has_transient` means that the value has transient attributes, which dump() checks.
+        """
         kind = value.__class__
         if kind in self._exact and (kind is not int or value.bit_length() < 64):
             return encode(value)
@@ -112,13 +115,13 @@ class ValueCodec:
         try:
             return self._tagged(value, unknown, has_transient)
         except TypeError:
-            # The class of a record may have no name by which it is found.
+            # It may be impossible to look up a record's class by name.
             if plain := self._plain_by_parts(value, unknown):
                 return plain
             raise
 
     def _plain_by_parts(self, value: object, unknown: Unknown) -> bytes:
-        """Return the plain encoding if load_plain() brings the value back from it, and else nothing."""
+        """Return the plain encoding if it round-trips through load_plain(), and empty bytes otherwise."""
         with suppress(Exception):
             plain = encode(value)
             if not _has_undeclared(value, unknown) and is_same(value, load_plain(self._info, plain, {})):
@@ -129,14 +132,14 @@ class ValueCodec:
         kind = value.__class__
         content = self._content(value, unknown, has_transient)
         tagged = _TAGGED + encode((self._tag_of(kind), content))
-        # The parts were checked one by one, and these types are no more than their parts.
+        # The parts were checked individually, and these types consist only of their parts.
         is_checked = is_record(kind) or kind in (list, tuple, deque)
         if not is_checked and not is_same(value, self.load(tagged, {})):
             raise TypeError(f"a value of the type {kind.__name__} would come back as another")
         return tagged
 
     def _tag_of(self, kind: type) -> str:
-        """Return the name under which a type is stored. The annotation's only record has no module in its name."""
+        """Return the name under which a type is stored. The module is omitted for the annotation's only record type."""
         if kind not in self._tags:
             name = f":{kind.__qualname__}" if self._records == [kind] else _name_of(kind)
             if self.type_named(name) is not kind:
@@ -145,18 +148,18 @@ class ValueCodec:
         return self._tags[kind]
 
     def load(self, encoded: bytes, unknown: Unknown) -> Any:
-        """Return a new value, and add the mismatches of its records to `unknown`."""
+        """Decode a value, and add the mismatches of its records to `unknown`."""
         if encoded.startswith(_TAGGED):
             name, content = decode(encoded[1:])
             return self._build(self.type_named(name), content, unknown)
         if self._extra and encoded != _NIL:
-            # An earlier version has annotated a list or a dict here.
+            # An earlier version annotated this as a list or a dict.
             split = items_of if self._extra is deque else entries_of
             return self._build(self._extra, (None, split(encoded)), unknown)
         if not self._runs_code:
             with suppress(msgspec.ValidationError):
                 value = self._decode(encoded)
-                # If msgspec has dropped or added an attribute, the value encodes to other bytes.
+                # If msgspec dropped or added an attribute, the value encodes to different bytes.
                 if not (self.has_records or self._has_typed_dict) or encode(value) == encoded:
                     return value
         return load_plain(self._info, encoded, unknown)
@@ -180,16 +183,16 @@ class ValueCodec:
         return _codec_of(arguments[0] if len(arguments) == 1 else Any)
 
     def _arguments(self, *, is_mapping: bool) -> tuple[Any, ...]:
-        """Return what stands in the brackets of the annotation's mapping, or of its other collection."""
+        """Return the type arguments of the annotation's mapping, or of its non-mapping collection."""
         for option in self._options:
             origin = get_origin(option)
-            # Any collection can be iterated, and only a mapping has keys.
+            # Every collection is iterable, but only a mapping has keys.
             if hasattr(origin, "__iter__") and hasattr(origin, "keys") is is_mapping:
                 return get_args(option)
         return ()
 
     def _content(self, value: Any, unknown: Unknown, has_transient: bool) -> object:
-        """Return what _build() needs besides the type to make this value again."""
+        """Return the data that _build() needs, besides the type, to reconstruct this value."""
         kind = value.__class__
         if is_record(kind):
             return _dump_attributes(value, unknown, has_transient)
@@ -206,10 +209,10 @@ class ValueCodec:
                 self.items.dump_part(item, unknown, has_transient) for item in value
             ]
         if kind in (datetime, time):
-            # `fold` tells apart the two moments that have the same time of day when clocks are set back.
+            # `fold` disambiguates the repeated times when clocks are set back.
             return value.replace(tzinfo=None).isoformat(), value.fold, _describe_zone(value.tzinfo)
         if kind is int:
-            # MessagePack has no number beyond 64 bits.
+            # MessagePack integers are limited to 64 bits.
             return hex(value)
         if issubclass(kind, Enum):
             return _codec_of(Any).dump(value.value, unknown)
@@ -221,12 +224,12 @@ class ValueCodec:
         """Raise TypeError if a tagged encoding could change the type of a key that only another version declares."""
         for kind in filter(is_typeddict, self._kinds):
             for key in mapping.keys() - class_hints(kind).keys():
-                # To that version, this text may be a date, and this list a set.
+                # That version may treat a string as a date, or a list as a set.
                 if isinstance(mapping[key], str | list | dict):
                     raise TypeError(f"{kind.__name__} does not declare the key {key!r}, so its type is not known")
 
     def _build(self, kind: Any, content: Any, unknown: Unknown) -> object:
-        """Return the value of this type that has this content."""
+        """Reconstruct a value from its type and content."""
         if is_record(kind):
             return _build_record(kind, content, unknown)
         if kind in MAPPINGS:
@@ -246,7 +249,7 @@ class ValueCodec:
         return decode(content, type=kind)
 
     def type_named(self, name: str) -> Any:
-        """Return the type of this name in the annotation or in its module. Imports nothing.
+        """Look up a type by name in the annotation or in its module, without importing anything.
 
         A later version may have moved the type to another module, or renamed the annotation's only record.
         """
@@ -272,7 +275,7 @@ class ValueCodec:
 def _codec_of(hint: Any) -> ValueCodec:
     with suppress(TypeError):
         return _shared_codec(hint)
-    # The annotation cannot be hashed, or msgspec does not know it. Tags then say what it would have said.
+    # The annotation is unhashable, or msgspec does not support it. Tags then carry the type information.
     return _shared_codec(Any)
 
 
@@ -310,7 +313,7 @@ def _collection(kind: Any, items: list[object], maxlen: int | None) -> object:
 
 
 def _describe_zone(zone: object) -> object:
-    """Return a zone's key, or the microseconds of a fixed offset with its name if it was given one."""
+    """Return a time zone's key, or a fixed offset in microseconds with its name, if any."""
     if zone is None:
         return None
     if isinstance(zone, ZoneInfo) and zone.key:
@@ -355,7 +358,7 @@ def _transient_in(parts: list[Any]) -> list[tuple[type, str, object]]:
 
 
 def _require_derived(transient: list[tuple[type, str, object]], derived: list[tuple[type, str, object]]) -> None:
-    """Raise TypeError unless the transient attributes of a value are those that loading it has derived."""
+    """Raise TypeError unless a value's transient attributes equal those derived by loading it."""
     loaded: dict[tuple[type, str], list[object]] = {}
     for kind, name, value in derived:
         loaded.setdefault((kind, name), []).append(describe(value, kind))
@@ -404,5 +407,5 @@ def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
     def load(unknown: Unknown) -> dict[str, object]:
         return {name: codec.load(encoded, unknown) for name, (codec, encoded) in stored.items()}
 
-    # What is left of the stored attributes is not declared by this version.
+    # The remaining stored attributes are not declared by this version.
     return build_record(kind, load, declared, absent, unknown)

@@ -1,8 +1,8 @@
-"""The details of an exception that a method of a replicated class has raised, for the caller's copy of it.
+"""Serializes an exception raised by a method of a replicated class, so that the caller can reconstruct it.
 
-The details are the exception's classes, its `args`, its attributes and, for a group, its members. Each value travels
-like an argument (paxos/machines/classes/passing.py), by the annotation of that name in the class or its `__init__`. A
-value that would not arrive as it is stays behind, and the details say so.
+The details are the exception's classes, its `args`, its attributes and, for a group, its members. Each value is encoded
+like an argument (paxos/machines/classes/passing.py), using the annotation of the same name in the class or its
+`__init__`. A value that would not round-trip is omitted, and marked as such in the details.
 """
 
 from contextlib import suppress
@@ -17,21 +17,21 @@ from redpaxos.paxos.machines.classes.passing import Passed
 from redpaxos.paxos.machines.raised import Raised
 
 VALUE_BYTES = 16 * 1024
-"""A larger attribute stays behind."""
+"""Larger attributes are omitted."""
 
 DETAILS_BYTES = 256 * 1024
-"""An exception with larger details travels without any."""
+"""If the details are larger, the exception is sent without them."""
 
 ARGUMENTS = Passed("the arguments of an exception", tuple[Any, ...], is_exact=True)
 
 
 class Details(Struct, frozen=True, array_like=True):
-    """All that travels of one exception."""
+    """The serialized form of an exception."""
 
     raised: Raised
-    # The module and the qualified name of its class, and of each base in Python's order.
+    # The module and qualified name of each class in its MRO.
     classes: list[tuple[str, str]]
-    # Its encoded `args` and attributes. None stands for a value that stays behind.
+    # Its encoded `args` and attributes. None marks an omitted value.
     arguments: bytes | None
     attributes: dict[str, bytes | None]
     members: list["Details"]
@@ -39,7 +39,7 @@ class Details(Struct, frozen=True, array_like=True):
 
 def details_of(error: BaseException) -> Details | None:
     """Return the details of any exception, or None if they are too large or cannot be read."""
-    # An exception's properties are a user's code, which may raise anything.
+    # An exception's properties are user code, which may raise anything.
     with suppress(BaseException):
         details = _details(error)
         if len(encode(details)) <= DETAILS_BYTES:
@@ -49,7 +49,7 @@ def details_of(error: BaseException) -> Details | None:
 
 @lru_cache(maxsize=1024)
 def attribute_of(kind: type, name: str) -> Passed:
-    """Return the annotation of an exception's attribute, which is `Any` unless the class has one that msgspec knows."""
+    """Return the annotation of an exception's attribute, or `Any` if it has none that msgspec supports."""
     what = f"attribute {name!r}"
     # The annotations in the body of the class come first, then those of each `__init__`.
     for place in (kind, *(vars(base).get("__init__") for base in kind.__mro__)):
@@ -72,19 +72,19 @@ def _details(error: BaseException) -> Details:
 
 
 def _attributes(error: BaseException) -> dict[str, object]:
-    """Return an exception's attributes, also those in slots, such as the `errno` and `filename` of an OSError."""
+    """Return an exception's attributes, including those in slots, such as the `errno` and `filename` of an OSError."""
     members = [item for base in type(error).__mro__ for item in vars(base).items()]
     slots = [name for name, member in members if isinstance(member, MemberDescriptorType)]
-    # Of Python's own attributes, only the notes of add_note() travel.
+    # The notes from add_note() are the only dunder attribute that is sent.
     names = [name for name in (*slots, *vars(error)) if name == "__notes__" or not name.startswith("__")]
     if isinstance(error, BaseExceptionGroup):
-        # These two are given when a group is made.
+        # These two are passed to the group's constructor.
         names = [name for name in names if name not in ("message", "exceptions")]
     return {name: getattr(error, name) for name in names if hasattr(error, name)}
 
 
 def _encoded(annotation: Passed, value: object) -> bytes | None:
-    """Return a value's bytes, or None if it has to stay behind."""
+    """Return a value's encoding, or None if it must be omitted."""
     try:
         encoded = annotation.encode(value)
     except TypeError:

@@ -1,4 +1,4 @@
-"""The values of a replicated class: their encoding by annotations, and the checksums by which replicas compare them.
+"""Encodes the values of a replicated class by their annotations, and computes the checksums that replicas compare.
 
 The order of a dict is part of the state, since methods can see it. The order of a set is not, since it differs between
 processes.
@@ -26,14 +26,14 @@ from redpaxos.paxos.machines.classes.values import parts_of
 
 _SCALARS = frozenset({int, str, bytes, bool, type(None)})
 _BUILT_IN = _SCALARS | {float, list, dict, set, tuple}
-# A checksum covers values down to this depth, so that it never exceeds Python's limit of recursion.
+# A checksum covers values only down to this depth, to stay within Python's recursion limit.
 _DEPTH = 100
 
 
 class Annotation:
     """Encodes and decodes the values of one annotation.
 
-    Every method raises TypeError, which names `what`, for anything else.
+    For any other value, every method raises a TypeError that mentions `what`.
     """
 
     def __init__(self, what: str, hint: Any) -> None:
@@ -45,15 +45,15 @@ class Annotation:
         self._decode = msgspec.msgpack.Decoder(hint).decode
 
     def encode(self, value: object) -> bytes:
-        """Return the same bytes in every process, also if one has 1 where another has restored 1.0."""
+        """Return the same bytes in every process, even if one holds 1 where another has restored 1.0."""
         return encode(without_sets(self.copy(value)))
 
     def decode(self, encoded: bytes) -> Any:
-        """Return a new value."""
+        """Decode the bytes into a new value."""
         return self._checked(lambda: self._decode(encoded))
 
     def copy(self, value: object) -> Any:
-        """Return the value as another process would get it."""
+        """Return the value as another process would receive it."""
         return self._checked(lambda: self._decode(encode(without_sets(value))))
 
     def _checked(self, convert: Callable[[], Any]) -> Any:
@@ -64,7 +64,7 @@ class Annotation:
 
 
 class _ExactAnnotation(Annotation):
-    """The annotation of a field with a collection that msgspec does not know. Release 4 refused such a field."""
+    """The annotation of a field with a collection that msgspec does not support. Release 4 rejected such fields."""
 
     def __init__(self, what: str, hint: Any) -> None:
         self._what = what
@@ -88,16 +88,16 @@ def _annotation_of(name: str, hint: Any, first: object) -> Annotation:
 
 
 def _custom_types(hint: Any) -> set[type]:
-    """Return the classes in an annotation that msgspec does not know."""
+    """Return the classes in an annotation that msgspec does not support."""
     custom = {info.cls for info in types_in(type_info(hint)) if isinstance(info, CustomType)}
     arguments = get_args(hint) if get_origin(hint) in EXTRA_COLLECTIONS else ()
     return custom.union(*map(_custom_types, arguments))
 
 
 class Fields:
-    """The annotated attributes of one object, which are all of its state.
+    """The annotated attributes of an object, which make up its entire state.
 
-    Making this raises TypeError if the object has other state.
+    The constructor raises TypeError if the object has any other state.
     """
 
     def __init__(self, owner: object) -> None:
@@ -107,15 +107,15 @@ class Fields:
         self._annotations = {
             name: _annotation_of(name, hint, getattr(owner, name, None)) for name, hint in field_hints(kind).items()
         }
-        # Data in the body of the class is state too, so it needs an annotation like the object's own attributes.
+        # Data in the class body is also state, so it needs an annotation like the instance attributes.
         shared = [name for base in kind.__mro__ for name, value in vars(base).items() if _looks_like_field(name, value)]
         if unknown := [name for name in (*self._values(), *shared) if name not in hints]:
             raise TypeError(f"field {unknown[0]!r} needs an annotation in the body of the class")
         if missing := [name for name in self._annotations if not hasattr(owner, name)]:
             raise TypeError(f"field {missing[0]!r} needs a first value")
         for name, annotation in self._annotations.items():
-            # With a copy, the nodes of one process do not share a default in the body of the class. The copy is the
-            # one that a snapshot would bring back, unless a method could tell that from the first value.
+            # Copy the value, so that nodes in one process do not share a default in the class body. Use the value that
+            # a snapshot would restore, unless a method could distinguish it from the initial value.
             first = getattr(owner, name)
             restored = annotation.copy(first)
             is_same = _shape(restored, set()) == _shape(first, set())
@@ -123,22 +123,22 @@ class Fields:
         self._first_checksums = self._checksums()
 
     def digest(self) -> int:
-        """Return a checksum of the fields that have left their first values.
+        """Return a checksum of the fields that differ from their initial values.
 
-        So a field that a later version adds does not change it.
+        A field added by a later version therefore does not affect it.
         """
         return zlib.crc32(encode(sorted(self._checksums().items() - self._first_checksums.items())))
 
     def save(self) -> dict[str, bytes | None]:
-        """Return each field's encoding, or None if it has none.
+        """Return each field's encoding, or None if it cannot be encoded.
 
-        A node goes on with such a field, but cannot use its snapshots.
+        A node with such a field keeps running, but cannot use its snapshots.
         """
         exact = {name: one.encode for name, one in self._annotations.items() if isinstance(one, _ExactAnnotation)}
         return {name: _encoded(value, exact.get(name, encode)) for name, value in self._values().items()}
 
     def load(self, saved: dict[str, bytes | None]) -> None:
-        """Set the saved fields, and keep the others. Raises TypeError if one does not fit the class."""
+        """Set the saved fields, and leave the others unchanged. Raise TypeError if a field does not match the class."""
         for name, encoded in saved.items():
             if name not in self._annotations:
                 raise TypeError(f"field {name!r} needs an annotation in the body of the class")
@@ -147,7 +147,7 @@ class Fields:
             setattr(self._owner, name, self._annotations[name].decode(encoded))
 
     def undo(self, saved: dict[str, bytes | None]) -> list[str]:
-        """Set back the fields that have changed since they were saved, and return their names."""
+        """Revert the fields that have changed since they were saved, and return their names."""
         # No encoding is empty, so an attribute that was added since counts as changed.
         changed = [name for name, encoded in self.save().items() if encoded != saved.get(name, b"")]
         for name in changed:
@@ -168,7 +168,7 @@ class Fields:
 
 
 def _looks_like_field(name: str, value: object) -> bool:
-    """Return whether an attribute of a class is data, and neither a constant nor Python's own."""
+    """Return whether a class attribute is data, as opposed to a constant or an attribute internal to Python."""
     # `typing.Protocol` gives its subclasses flags whose names begin with `_is_`.
     return type(value) in _BUILT_IN and not (name.isupper() or name.startswith(("__", "_is_")))
 
@@ -187,14 +187,14 @@ def _is_record(kind: type) -> bool:
 
 @cache
 def _defaults(record: type) -> dict[str, bytes | None]:
-    """Return the fields of a record by name, each with the shape of its default if every process has the same one."""
+    """Return a record's fields by name, each with the shape of its default if that is the same in every process."""
     defaults: dict[str, bytes | None] = {}
     fields: Iterable[Field] = ()
-    # A record that no annotation names may be one that msgspec cannot describe, and a digest must not raise.
+    # msgspec may be unable to describe a record that appears in no annotation, and a digest must not raise.
     with suppress(NameError, TypeError):
         fields = getattr(type_info(record), "fields", ())
     for field in sorted(fields, key=lambda field: field.name):
-        # Another factory, such as `date.today`, may give each process another value.
+        # Any other factory, such as `date.today`, may return a different value in each process.
         is_plain_factory = field.default_factory in (list, dict, set, frozenset, tuple)
         default = field.default_factory() if is_plain_factory else field.default
         defaults[field.name] = None if default is msgspec.NODEFAULT else _shape(default, set())
@@ -217,7 +217,7 @@ def _attributes(record: Any) -> dict[str, bytes | None]:
 
 
 def without_sets(value: Any) -> Any:
-    """Return a value that decodes as this one does, with a sorted tuple for each set."""
+    """Return a value that decodes to the same result, with each set replaced by a sorted tuple."""
     if isinstance(value, set | frozenset):
         return tuple(sorted(map(without_sets, value), key=encode))
     if isinstance(value, list | tuple):
@@ -234,18 +234,18 @@ def without_sets(value: Any) -> Any:
 
 
 def _shape(value: Any, seen: set[int], depth: int = 0) -> bytes:
-    """Return a value's *shape*: bytes that describe all that a method can tell of the value.
+    """Return a value's *shape*: bytes that describe everything that a method can observe about the value.
 
-    The shape includes the types, and whether a mutable object was `seen` in another place. A snapshot loses both. The
-    restored state then has another digest, so the node does not use that snapshot.
+    The shape includes the types, and whether a mutable object was `seen` elsewhere. A snapshot loses both. The restored
+    state then has a different digest, so the node does not use that snapshot.
     """
     kind = value.__class__
     if kind in _SCALARS:
         return _encoded(value) or b""
     if kind is float:
-        # A field of floats may hold 1, which comes back as 1.0.
+        # A float field may hold 1, which is restored as 1.0.
         return encode(int(value) if value.is_integer() and abs(value) < 2**63 else value)
-    # A type counts as mutable if it has no hash, or only the hash by identity.
+    # A type counts as mutable if it is unhashable, or hashed by identity.
     is_mutable = kind.__hash__ in (None, object.__hash__)
     is_shared = is_mutable and id(value) in seen
     if is_shared or depth > _DEPTH:
@@ -272,6 +272,6 @@ def _content(value: Any, seen: set[int], depth: int) -> object:
     if isinstance(value, set | frozenset):
         return sorted(_shape(one, seen, depth) for one in value)
     if isinstance(value, datetime):
-        # The encoding has only the moment, which comes back in UTC.
+        # The encoding preserves only the instant, which is decoded in UTC.
         return _encoded(value), str(value.tzinfo)
     return _encoded(value)

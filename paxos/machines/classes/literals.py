@@ -1,8 +1,8 @@
-"""Tells whether a class attribute is a literal, and so is the same in every process that runs this version.
+"""Determines whether a class attribute is a literal, and thus equal in every process that runs this version.
 
-A *literal* is an expression whose names all lead to other literals, or to pure parts of the standard library. The value
-does not show that: `10` and `randrange(100)` look alike. Python keeps no code of a class body, so the assignment is
-looked up in the class's file. In doubt, an attribute is no literal.
+A *literal* is an expression whose names all refer to other literals, or to pure parts of the standard library. The
+value alone does not reveal this: the results of `10` and `randrange(100)` look alike. Python discards the code of a
+class body, so the assignment is looked up in the source file. When in doubt, an attribute is not considered a literal.
 """
 
 import ast
@@ -31,15 +31,15 @@ _PURE_CALLABLES = (
     *(Counter, Decimal, OrderedDict, UUID, date, datetime, defaultdict, deque, time, timedelta, timezone),
 )
 _PURE_MODULES = frozenset({"errno", "math", "string"})
-# By name, because this package imports nothing that has files.
+# Listed by name, because this package imports no module that accesses files.
 _PURE_NAMES = frozenset({"datetime.UTC", "sys.maxsize", "zoneinfo.ZoneInfo"})
 _CLOCK_METHODS = frozenset({"now", "today", "utcnow"})
-# Without source code, a smaller integer is taken for a literal. Salts, ids and timestamps are larger.
+# Without source code, smaller integers are assumed to be literals. Salts, ids and timestamps are larger.
 _SMALL_INTEGER = 100_000
 
 
 def is_literal(kind: type, name: str) -> bool:
-    """Return whether an attribute is written like `10`, `60 * 60`, `Decimal("0.2")` or `Mode.OPEN`, or names such."""
+    """Return whether an attribute evaluates to a literal, such as `10`, `60 * 60`, `Decimal("0.2")` or `Mode.OPEN`."""
     # The source may not parse, and names may refer to each other in a cycle.
     with suppress(Exception):
         return _is_literal_attribute(kind, name, getattr(kind, name))
@@ -58,12 +58,12 @@ class _Scope:
         self._owner = owner
         self._module = sys.modules.get(owner.__module__) if isinstance(owner, type) else owner
         self._variables = {**getattr(self._module, "__dict__", {}), **vars(owner)}
-        # A notebook has no file, but the source of its functions is known.
+        # A notebook has no file, but the source of its functions is available.
         self._places = places or [self._module, *(one for one in vars(owner).values() if _is_defined_in(one, owner))]
         self._bodies = _bodies_of(owner, self._places)
 
     def has_literal(self, name: str, value: object) -> bool:
-        """Return whether the body gives a variable this value, and gives it only literals."""
+        """Return whether the body assigns this value to the variable, and assigns only literals to it."""
         if _is_pure(value) or self._is_pure_constant(name):
             return True
         if not self._bodies:
@@ -87,13 +87,13 @@ class _Scope:
         return _Scope(sys.modules[path]).has_literal(original, value)
 
     def _without_field(self, node: ast.expr) -> ast.expr:
-        """Return the default in `dataclasses.field(default=...)`, and any other expression as it is."""
+        """Return the default of `dataclasses.field(default=...)`, or any other expression unchanged."""
         if isinstance(node, ast.Call) and _is_path(node.func) and self._evaluate(node.func) is dataclasses.field:
             return next(keyword.value for keyword in node.keywords if keyword.arg == "default")
         return node
 
     def _is_fixed(self, node: ast.AST, target: str, bound: set[str]) -> bool:
-        """Return whether a part of the expression for `target` is a literal. Comprehensions have `bound` variables."""
+        """Return whether a subexpression of `target` is a literal. `bound` holds the comprehension variables."""
         match node:
             case ast.Name(name) if name not in bound:
                 # In a class, `LIMIT = LIMIT` reads the module's variable.
@@ -165,7 +165,7 @@ def _is_path(node: ast.expr) -> bool:
 
 
 def _sources_of(body: ast.Module | ast.ClassDef, name: str) -> list[ast.AST]:
-    """Return what a body assigns to a name. For an import or any other assignment, return its whole statement."""
+    """Return the expressions that a body assigns to a name, or the whole statement for imports and other bindings."""
     sources: list[ast.AST] = []
     for statement in body.body:
         match statement:

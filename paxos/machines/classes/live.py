@@ -1,11 +1,11 @@
-"""Keeps one field of the user's object in step with its table, and finds what a call has changed in it.
+"""Keeps one field of the user's object in sync with its table, and detects the changes that a call made.
 
 A table begins with its *head*. For a dict, list or set the head is the empty collection, and each entry or item
-follows under a key of its own. Any other value is whole in the head.
+follows under its own key. Any other value is stored entirely in the head.
 
-Of a dict, only the entries that the method has used are compared. Any other field is compared if the method has reached
-it, and then whole, because functions such as `heappop` reach into a list unnoticed. Only a value that no longer matches
-its fingerprint is encoded.
+For a dict, only the entries that the method used are compared. Any other field is compared in full if the method
+accessed it, because functions such as `heappop` mutate a list without being tracked. Only a value that no longer
+matches its fingerprint is encoded.
 
 A method may change a part of the state through an alias, so an entry or a field is compared after every call while it
 has one.
@@ -16,8 +16,8 @@ again (exact.py).
 
 An entry, item or field that this version cannot load gets a placeholder (unreadable.py), and its bytes are kept.
 
-A field's dict is a `NotingDict`, whose methods note each key as used by the user's method. So this file reaches into it
-with the methods of `dict` itself.
+A field's dict is a `NotingDict`, whose methods record each key as used by the user's method. This module therefore
+accesses it through the methods of `dict` itself.
 """
 
 from collections import OrderedDict, defaultdict
@@ -49,7 +49,7 @@ from redpaxos.paxos.machines.raised import Raised
 _HEAD = b""
 _ABSENT = object()
 _INDISTINCT = "two of its keys or items cannot be told apart"
-# A *place* is a key of the field's dict, a position in its list, or this, which stands for the whole field.
+# A *place* is a key of the field's dict, a position in its list, or this sentinel, which denotes the whole field.
 _WHOLE = object()
 # A mutable object without an alias has one reference from its holder, one from `_mutable`, and three from its
 # fingerprint. The outermost object of a place has one of those three from `_items`, `_used` or `value` instead.
@@ -59,14 +59,14 @@ _COLLECTION_REFERENCE_COUNT = 3
 
 
 class Shared:
-    """What the fields of one object have in common, because a method may move a value from one to another."""
+    """State shared by all fields of an object, because a method may move a value from one field to another."""
 
     def __init__(self) -> None:
         self.places = Places()
         self.unknown: Unknown = {}
-        # Why each placeholder that the method has used could not be loaded.
+        # The load error of each placeholder that the method has used.
         self.unreadable_uses: list[str] = []
-        # Whether the method is a read. The private attributes that a read changes are caches, and no change.
+        # Whether the method is a read. Private attributes that a read modifies are caches, and do not count as changes.
         self.is_read = False
         self.has_read_caches = False
 
@@ -86,11 +86,11 @@ class LiveField:
         self._has_placeholders = False
         # By stored key: the fingerprint of each key of a dict, or item of a set, that may change in place.
         self._key_fingerprints: dict[bytes, Fingerprint] = {}
-        # Whether another version has stored a key. Then frozen keys are watched too, since one may replace that key.
+        # Whether another version has stored a key. If so, frozen keys are also watched, since they may replace it.
         self._has_mismatched_key = False
-        # The keys of a dict that could not be loaded. Loading one again would give another placeholder.
+        # The dict keys that could not be loaded. Loading a key again would create a different placeholder.
         self._unreadable_keys: dict[bytes, object] = {}
-        # Whether the value is a NotingDict, and its factory if it stands in for a defaultdict.
+        # Whether the value is a NotingDict, and its factory if it replaces a defaultdict.
         self._is_dict = False
         self._default_factory: object = None
         self.table: Table = {}
@@ -100,23 +100,23 @@ class LiveField:
         self._is_split = False
         # The key in the table for each key of a dict or item of a set.
         self._stored_keys: dict[object, bytes] = {}
-        # The items of a list, as the table has them.
+        # The items of a list, as stored in the table.
         self._items: list[object] = []
-        # By place: the fingerprint of what is there, and its mutable objects. A dict's entry has none until it is used.
+        # The fingerprint and the mutable objects of each place. A dict entry has neither until it is used.
         self._fingerprints: dict[Any, Fingerprint] = {}
         self._mutable: dict[object, list[object]] = {}
-        # The keys of a dict that this call has used, each with its value before; and the keys that it has removed.
+        # The dict keys that this call has used, with their previous values, and the keys that it has removed.
         self._used: dict[object, object] = {}
         self._removed: set[object] = set()
         # The keys of a dict whose entries were compared or written since the last search for aliases.
         self._compared: list[object] = []
-        # Whether a field that is no dict has an alias; None if it was loaded or compared since the last search.
+        # Whether a non-dict field has an alias; None if it was loaded or compared since the last search.
         self._has_alias: bool | None = None
 
     # ---- from the table to the value ---------------------------------------------------------------------------------
 
     def load(self, table: Table) -> None:
-        """Make the value of this table, which the field keeps."""
+        """Build the value from this table. The field retains the table."""
         self.table = table
         self._key_fingerprints = {}
         self._unreadable_keys = {}
@@ -129,7 +129,7 @@ class LiveField:
             self.problem = problem
 
     def why_unusable(self) -> str:
-        """Return why the field, or every one of its rows, cannot be loaded; empty if anything can."""
+        """Return why neither the field nor any of its rows can be loaded, or an empty string if something can."""
         reason = self.problem
         for row in dict.values(self.value) if self._has_placeholders and self._is_dict else self._items:
             if type(row) is not Unreadable:
@@ -138,7 +138,7 @@ class LiveField:
         return reason
 
     def _load_part(self, codec: ValueCodec, encoded: bytes, key: object = _ABSENT) -> object:
-        """Return a key, an item or the entry of a key, or a placeholder if it cannot be loaded."""
+        """Decode a key, a value or an item. Return a placeholder if it cannot be loaded."""
         try:
             return codec.load(encoded, self._unknown)
         except Exception as error:
@@ -175,8 +175,8 @@ class LiveField:
             load = self._load_key if isinstance(value, set | frozenset) else self._load_part
             items = [load(self._codec.items, item or key) for key, item in entries.items()]
             value = type(value)(items)
-            # Only a list's entries have values. If the table has the layout of the other kind, single items cannot be
-            # edited, and the next change writes the whole field.
+            # Only the entries of a list have values. If the table has the other collection's layout, individual items
+            # cannot be edited, and the next change rewrites the whole field.
             was_list = all(entries.values())
             if was_list != isinstance(value, list):
                 self._is_split = False
@@ -191,7 +191,7 @@ class LiveField:
     def follow(self, edit: Edit) -> None:
         """Apply another node's edit to the table and the value."""
         keeps_head = not edit.is_replaced and _HEAD not in edit.written
-        # Another version of the class may have made a set of the list, whose entries have no values.
+        # Another version of the class may have changed the list to a set, whose entries have no values.
         is_list = self._is_split and type(self.value) is list and all(edit.written.values())
         if keeps_head and self._is_dict:
             self._follow_entries(edit)
@@ -207,8 +207,8 @@ class LiveField:
         former_first = self._first_position()
         edit.apply_to(self.table)
         removed = set(map(decode, edit.removed))
-        # An item keeps its position in the table when those before it leave. So the removed positions that follow on
-        # from the former first one are the front, and the others are the back.
+        # An item keeps its position in the table when earlier items are removed. So the removed positions that are
+        # contiguous with the previous first position are at the front, and the others are at the back.
         front_count = 0
         while former_first + front_count in removed:
             front_count += 1
@@ -226,7 +226,7 @@ class LiveField:
             self._remember(position, item)
 
     def _replace_items(self, index: int, item_count: int, items: list[object]) -> None:
-        """Put these items in the place of so many, from this index on."""
+        """Replace `item_count` items, starting at `index`."""
         replaced = slice(index, index + item_count)
         self._drop_unknown(self._items[replaced])
         self._items[replaced] = items
@@ -245,7 +245,7 @@ class LiveField:
         self._write_entries(self.value, edit.written)
 
     def _write_entries(self, mapping: dict[object, object], entries: Table) -> None:
-        """Decode these entries into the dict, and forget what was noted of the values that they replace."""
+        """Decode these entries into the dict, and drop the tracking data of the values that they replace."""
         write: Any = OrderedDict.__setitem__ if type(mapping) is OrderedDict else dict.__setitem__
         for stored_key, encoded in entries.items():
             key = self._load_key(self._codec.keys, stored_key)
@@ -266,11 +266,11 @@ class LiveField:
             self._unknown.pop(id(part), None)
 
     def _begin_with(self, value: Any, first_position: int) -> None:
-        """Take this value as the one that the table stores. A dict gets a stand-in that notes the keys in use."""
+        """Adopt this value as the one that the table stores. A dict is replaced by a NotingDict."""
         for place in list(self._mutable):
             self._forget(place)
         if self._is_dict:
-            # The program may have kept the former stand-in, which is no longer the field.
+            # The program may still hold the previous NotingDict, which is no longer the field.
             self.value.note = ignore
             self.value.note_removal = ignore
         self._used = {}
@@ -294,16 +294,16 @@ class LiveField:
             self._default_factory = getattr(value, "default_factory", None)
             self.value.note = self._note
             self.value.note_removal = self._removed.add
-            # The replaced dict counts too, in case the method has also put it in another place.
+            # Count the replaced dict too, in case the method also stored it elsewhere.
             self._count_collection([value, self.value])
 
     def _count_collection(self, objects: list[object]) -> None:
-        """Count the field's list or dict itself, whose items and entries are places of their own."""
+        """Count the field's list or dict itself. Its items and entries are separate places."""
         self._forget(_WHOLE)
         self._mutable[_WHOLE] = self._places.add(self.name, objects)
 
     def _note(self, key: object) -> None:
-        """Remember an entry of the dict as it is before the method uses it."""
+        """Record the state of a dict entry before the method uses it."""
         if key in self._used:
             return
         value = dict.get(self.value, key, _ABSENT)
@@ -314,7 +314,7 @@ class LiveField:
             self._remember(key, value)
 
     def _remember(self, place: object, value: object) -> list[object]:
-        """Remember what is in a place now, count its mutable objects, and return its parts."""
+        """Record the current value of a place, count its mutable objects, and return its parts."""
         self._forget(place)
         parts = parts_of(value)
         if parts:
@@ -333,14 +333,14 @@ class LiveField:
 
     @property
     def is_compared_whole(self) -> bool:
-        """Whether the value has parts that are all compared, if a method has reached the field."""
+        """Whether the value has parts that are all compared whenever a method accesses the field."""
         return bool(self._fingerprints or self._items) and not self._is_dict
 
     def edit_for(self, value: Any, *, is_reached: bool) -> Edit | None:
-        """Return how the table has to change for the field's value after a call; None if it has that value.
+        """Return the edit that makes the table match the field's value after a call, or None if it already does.
 
-        `is_reached` if the method may have got the field from the object. The caller applies the edit. If it does not,
-        or if this raises, the field has to be loaded again.
+        `is_reached` means that the method may have accessed the field. The caller applies the edit. If it does not, or
+        if this raises, the field must be reloaded.
         """
         if value is self.value and self._is_dict:
             has_new_factory = getattr(value, "default_factory", None) is not self._default_factory
@@ -363,16 +363,16 @@ class LiveField:
         return {key for key, fingerprint in self._key_fingerprints.items() if not fingerprint.matches()}
 
     def is_used(self, value: object, *, is_reached: bool) -> bool:
-        """Return whether the method may have used or replaced the field, which now has this value."""
+        """Return whether the method may have used or replaced the field, whose current value is `value`."""
         return is_reached or value is not self.value or self._is_dict or self._has_alias is not False
 
     def used_fingerprints(self) -> list[Fingerprint]:
-        """Return the fingerprints of the places that the method may have used: old ones until edit_for(), then new."""
+        """Return the fingerprints of the places that the method may have used. edit_for() updates them."""
         places = [*self._used, *self._compared] if self._is_dict else self._fingerprints
         return [*filter(None, map(self._fingerprints.get, places)), *self._key_fingerprints.values()]
 
     def find_aliases(self) -> None:
-        """After a call, note which of the places that it has compared must be compared after the next call too."""
+        """After a call, record which of the compared places must also be compared after the next call."""
         if self._is_dict:
             self._note_entries_with_alias()
         elif self._has_alias is None:
@@ -381,13 +381,13 @@ class LiveField:
             self._has_alias = has_list_alias or self._has_part_alias(chain.from_iterable(self._mutable.values()))
 
     def _note_entries_with_alias(self) -> None:
-        """Count each compared entry that has an alias as used already, so that it is compared after the next call."""
+        """Mark each compared entry that has an alias as used, so that it is compared after the next call."""
         if len(self._mutable[_WHOLE]) > 1:
-            # The dict that the stand-in has replaced would look like an alias of each entry.
+            # The dict that the NotingDict replaced would look like an alias of every entry.
             self._count_collection([self.value])
         if not self._compared:
             return
-        # An alias of the dict may be a view, which hands out the values unnoticed.
+        # An alias of the dict may be a view, which exposes the values without tracking.
         has_dict_alias = has_alias(self._mutable[_WHOLE], _COLLECTION_REFERENCE_COUNT)
         while self._compared:
             key = self._compared.pop()
@@ -396,11 +396,11 @@ class LiveField:
                 del self._used[key]
 
     def _has_part_alias(self, mutable: Iterable[object]) -> bool:
-        """Return whether one of these objects has more references than the state and this field's notes hold."""
+        """Return whether any of these objects is referenced from outside the state and this field's bookkeeping."""
         parts = list(mutable)
         if has_alias_of_vars(parts):
             return True
-        # This list is one more reference. So is each list below, and the note of a record's unknown attributes.
+        # This list adds one reference. So does each list below, and a record's entry in `_unknown`.
         own_count = _PART_REFERENCE_COUNT + 1
         if not self._unknown:
             return has_alias(parts, own_count)
@@ -447,7 +447,7 @@ class LiveField:
         return Edit(self.name, list(removed), written) if removed or written else None
 
     def _edit_set(self) -> Edit | None:
-        """Return the items that the set has lost and gained; None if there are none."""
+        """Return the edit for the items added to or removed from the set, or None if there are none."""
         altered = self._altered_keys()
         # Items are compared by identity, because an equal item may have other attributes, or be 1.0 in place of 1.
         former = dict(zip(map(id, self._stored_keys), self._stored_keys.values(), strict=True))
@@ -473,18 +473,18 @@ class LiveField:
         return stored_key
 
     def _edit_items(self, items: list[object]) -> Edit | None:
-        """Compare a list by position. The items of a queue keep their positions when the first ones leave."""
+        """Compare a list by position. The items of a queue keep their positions when the first ones are removed."""
         former = self._items
         former_first = self._first_position()
         former_end = former_first + len(former)
-        # So many items have left the front: those before the one that is first now. If that one is new, none have.
+        # The items before the current first item were removed from the front. If that item is new, none were.
         dropped_count = next((index for index, item in enumerate(former) if item is items[0]), 0) if items else 0
         first = former_first + dropped_count
         end = first + len(items)
         removed = [*range(former_first, first), *range(end, former_end)]
         for position in removed:
             self._forget(position)
-        # The positions that hold another object now, and those whose object was changed in place.
+        # The positions that now hold a different object, and those whose object was mutated in place.
         replaced = compress(count(first), map(is_not, former[dropped_count:], items))
         altered = [position for position, fingerprint in self._fingerprints.items() if not fingerprint.matches()]
         written = {}
@@ -500,7 +500,7 @@ class LiveField:
         return Edit(self.name, list(map(encode, removed)), written) if removed or written else None
 
     def _edit_whole(self, value: Any) -> Edit | None:
-        """Encode the whole value, and return what differs from the table."""
+        """Encode the whole value, and return the difference from the table."""
         self._is_split = _is_collection(value)
         self._key_fingerprints = {}
         head = _emptied(value) if self._is_split else value
@@ -510,7 +510,7 @@ class LiveField:
             _require_distinct(len(table) - 1, len(value))
         self._begin_with(value, first_position=0)
         if self._is_dict:
-            # The method may have kept an alias of any entry of the new dict, so all are searched for one.
+            # The method may have kept an alias of any entry of the new dict, so check them all.
             self._compared = [key for key, entry in pairs_of(value) if type(entry) is not Unreadable]
             for key, entry in pairs_of(value):
                 self._remember(key, entry)
@@ -536,18 +536,21 @@ class LiveField:
         return 0 if key is None else decode(key, type=int)
 
     def _dump(self, codec: ValueCodec, value: Any, stored: bytes | None, parts: list[object] | None = None) -> bytes:
-        """Return the value's encoding. It is the stored one if that has the same value, whoever wrote it."""
+        """Return the value's encoding.
+
+        Reuse the stored bytes if they decode to the same value, whichever version wrote them.
+        """
         if self._shared.is_read and stored and is_record(value.__class__) and transient_attributes(value):
             _drop_transient_caches(value, codec.load(stored, {}))
         encoded = codec.dump(value, self._unknown, parts)
         if not stored or encoded == stored:
             return encoded
         is_read = self._shared.is_read
-        # Only the order of a set makes one version encode the same value in two ways.
+        # Within one version, only set order can give the same value two encodings.
         if not is_read and parts is not None and {set, frozenset}.isdisjoint(map(type, parts)):
             return encoded
-        # The stored bytes may be of another kind of collection, and fail to load. They may also have the unknown
-        # attributes of an equal item that was in this place before.
+        # The stored bytes may hold another kind of collection, and fail to load. They may also include the unknown
+        # attributes of an equal item that was previously in this place.
         with suppress(Exception):
             unknown: Unknown = {}
             former = codec.load(stored, unknown)
@@ -560,7 +563,7 @@ class LiveField:
 
 
 def _drop_transient_caches(record: object, loaded: object) -> None:
-    """Set back the attributes in which a read has cached what cannot be stored, which saves loading the whole state."""
+    """Revert the attributes in which a read cached unstorable values, to avoid reloading the whole state."""
     for name in transient_attributes(record).keys() - transient_attributes(loaded).keys():
         remove_attribute(record, name)
         if name in own_attributes(loaded):

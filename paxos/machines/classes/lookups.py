@@ -1,7 +1,7 @@
-"""Finds whether code only looks things up in a table, so that the table need not be compared after a call.
+"""Determines whether code only reads from a table, so that the table need not be compared after a call.
 
-Each use is followed through the bytecode, with the mutable parts of the table that the expression may evaluate to. It
-is harmless once no such part is left. An unknown instruction counts as a write, which only costs a comparison.
+Each use is traced through the bytecode, along with the mutable parts of the table that the expression may evaluate to.
+A use is harmless once no such part remains. An unknown instruction counts as a write, which only costs a comparison.
 """
 
 import dis
@@ -17,7 +17,7 @@ _TESTS = ("CONTAINS_OP", "COMPARE_OP", "IS_OP", "POP_", "TO_BOOL", "UNARY_NOT", 
 _ATTRIBUTE_LOADS = ("LOAD_ATTR", "LOAD_METHOD")
 # These functions and methods return no part of a table.
 _SEARCHES = {"len", "bisect", "bisect_left", "bisect_right", "keys", "index", "count", "str", "repr", "deepcopy"}
-# These leave a collection as it is, but hand out its items.
+# These do not modify a collection, but expose its items.
 _COPIES = {
     *("all", "any", "choice", "choices", "copy", "dict", "enumerate", "frozenset", "items", "join", "list"),
     *("max", "min", "reversed", "sample", "set", "sorted", "sum", "tuple", "values", "zip"),
@@ -61,7 +61,7 @@ class Lookups:
         return self._mutable(item for part in parts for item in held_by(part))
 
     def _consumer(self, index: int, above: int = 0) -> int:
-        """Return the step that uses the result of this one, which has `above` other values over it on the stack."""
+        """Return the step that consumes this step's result. `above` is the number of values above it on the stack."""
         while True:
             index += 1
             step = self._steps[index]
@@ -77,7 +77,7 @@ class Lookups:
             above += step.stack_effect
 
     def _escapes(self, source: int, parts: list[Any]) -> bool:
-        """Return whether the result of a step, which is one of these parts, may be changed."""
+        """Return whether the result of a step, which is one of these parts, may be mutated."""
         parts = self._mutable({id(part): part for part in parts}.values())
         visit = (source, *map(id, parts))
         if not parts or visit in self._followed:
@@ -114,18 +114,18 @@ class Lookups:
         return bool(self._items(parts)) if name in _COPIES else name not in _SEARCHES
 
     def _result_escapes(self, load: int, parts: list[Any]) -> bool:
-        """Return the same as _escapes() for the result of the method that this step loads."""
+        """Like _escapes(), but for the result of the method that this step loads."""
         step = self._steps[load]
         is_called = step.operation in _ATTRIBUTE_LOADS and step.stack_effect == 1
         return self._escapes(self._consumer(load, above=1), parts) if is_called else bool(parts)
 
 
 def _steps_of(code: CodeType) -> Iterator[_Step]:
-    """Yield the instructions of code in a form that is alike in all versions of Python."""
+    """Yield the instructions of a code object, normalized across Python versions."""
     for step, names in with_expressions(code):
         operation = "BINARY_SUBSCR" if step.argrepr == "[]" else step.opname
         single = [(operation, step.argval, dis.stack_effect(step.opcode, step.arg, jump=True))]
-        # Python 3.13 fuses two accesses to variables, as in STORE_FAST_LOAD_FAST.
+        # Python 3.13 fuses two variable accesses, as in STORE_FAST_LOAD_FAST.
         verbs = [word for word in operation.split("_") if word in ("LOAD", "STORE")]
         fused = zip(verbs, step.argval if len(verbs) == 2 else (), strict=False)
         halves = [(f"{verb}_FAST", name, 1 if verb == "LOAD" else -1) for verb, name in fused]

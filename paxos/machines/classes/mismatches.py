@@ -1,4 +1,4 @@
-"""Keeps a read from depending on an attribute of a record that is not stored yet (records.py)."""
+"""Prevents a read from depending on a record attribute that is not stored yet (records.py)."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -8,7 +8,7 @@ from redpaxos.paxos.machines.classes.unreadable import Unreadable
 
 
 def why_unstored(mismatch: Mismatch, name: str) -> str:
-    """Return why a read cannot have this attribute."""
+    """Return why a read cannot use this attribute."""
     return (
         f"the attribute {name!r} of a {type(mismatch.record).__name__} is not stored yet, and may differ at each load: "
         "first use the row in a method that is no read"
@@ -17,7 +17,7 @@ def why_unstored(mismatch: Mismatch, name: str) -> str:
 
 @contextmanager
 def hiding_unstored(used: list[Mismatch], uses: list[str]) -> Iterator[None]:
-    """Put placeholders in place of the attributes that are not stored yet."""
+    """Temporarily replace the attributes that are not stored yet with placeholders."""
     hidden = [(one, name, getattr(one.record, name)) for one in used for name in one.unstored]
     for mismatch, name, _ in hidden:
         set_attribute(mismatch.record, name, Unreadable(why_unstored(mismatch, name), uses))

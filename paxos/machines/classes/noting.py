@@ -1,10 +1,10 @@
-"""What the runner notes around a call, so that it need not encode the whole state afterwards.
+"""Tracks what a call touches, so that the runner need not encode the whole state afterwards.
 
-- A `FieldWatch` notes which fields a method reaches.
-- A `NotingDict` notes which keys a method uses.
-- A `Fingerprint` tells whether a method has changed a value in place.
-- `Places` tells whether a method has put one object into two places.
-- `has_alias` tells whether the program could change an object without reaching its field.
+- A `FieldWatch` records which fields a method accesses.
+- A `NotingDict` records which keys a method uses.
+- A `Fingerprint` detects whether a method mutated a value in place.
+- `Places` detects whether a method stored one object in two places.
+- `has_alias` detects whether the program could mutate an object without accessing its field.
 """
 
 from abc import ABCMeta
@@ -27,39 +27,39 @@ from redpaxos.paxos.machines.classes.values import (
 )
 
 Note = Callable[[Any], None]
-"""Is told a key before its entry is handed out, written or removed."""
+"""Called with a key before its entry is read, written or removed."""
 
 
 def ignore(key: object) -> None:
-    """Note nothing. A dict that is no field has this."""
+    """Do nothing. This is the callback of a dict that is not a field."""
 
 
 class FieldWatch:
-    """Notes which attributes of the user's object a method gets. Meanwhile the object has a subclass of its class."""
+    """Records which attributes of the user's object a method reads, by temporarily changing its class to a subclass."""
 
     def __init__(self, instance: object) -> None:
         self._instance = instance
         self._kind = type(instance)
-        # The names of the attributes that the last method has got from the object.
+        # The names of the attributes that the last method read from the object.
         self._names: set[str] = set()
         self._subclass = _noting_subclass(self._kind, self._names.add) if _allows_subclass(self._kind) else None
         self._subclass_names = set(vars(self._subclass)) if self._subclass else set()
-        # Whether the last method had no way to a field but by its name.
+        # Whether the last method could access fields only by name.
         self._is_complete = False
 
     def run(self, method: Callable[[], object], *, is_needed: bool) -> object:
-        """Call a method of the object. Unless the watch `is_needed`, every field counts as reached."""
+        """Call a method of the object. Unless the watch `is_needed`, every field counts as accessed."""
         self._is_complete = False
         if self._subclass is None or not is_needed:
             return method()
         self._names.clear()
-        # Through a kept `vars(self)`, a method reaches fields unnoticed.
+        # A retained `vars(self)` lets a method access fields without being tracked.
         has_kept_attributes = has_alias_of_vars([self._instance])
         object.__setattr__(self._instance, "__class__", self._subclass)
         try:
             return method()
         finally:
-            # The subclass ends the watch if the method gets all fields at once, and the object then has its own class.
+            # If the method reads all fields together, the subclass stops tracking and restores the original class.
             self._is_complete = type(self._instance) is self._subclass and not has_kept_attributes
             object.__setattr__(self._instance, "__class__", self._kind)
             if len(vars(self._subclass)) != len(self._subclass_names):
@@ -70,25 +70,25 @@ class FieldWatch:
                     delattr(self._subclass, name)
 
     def may_have_reached(self, field: str) -> bool:
-        """Return whether the last method may have got this field's value from the object."""
+        """Return whether the last method may have read this field from the object."""
         return field in self._names or not self._is_complete
 
 
 def _allows_subclass(kind: type) -> bool:
-    """Return whether a subclass would run no code of the user's, and see every access. That of a Struct would not."""
+    """Return whether a subclass would see every access without running user code. A Struct's subclass would not."""
     users_bases = [base for base in kind.__mro__ if base.__module__ != "typing" and base is not object]
     has_hook = any(vars(base).keys() & {"__init_subclass__", "__getattribute__", "__class__"} for base in users_bases)
     return type(kind) in (type, ABCMeta) and not has_hook
 
 
 def _noting_subclass(kind: type, note: Callable[[str], None]) -> type:
-    """Return a subclass of the same name, whose objects tell `note` the name of each attribute that is got."""
+    """Return a subclass of the same name that passes the name of every accessed attribute to the callback."""
 
     def get_attribute(instance: object, name: str) -> object:
         if name == "__class__":
             return kind
         if name.startswith("__"):
-            # `vars`, `copy` and `pickle` get all fields at once. They find an ordinary object, and the watch ends.
+            # `vars`, `copy` and `pickle` read all fields together. They get an ordinary object, and tracking stops.
             object.__setattr__(instance, "__class__", kind)
         note(name)
         return object.__getattribute__(instance, name)
@@ -98,7 +98,7 @@ def _noting_subclass(kind: type, note: Callable[[str], None]) -> type:
 
 
 def has_alias(objects: list[Any], own_count: int) -> bool:
-    """Return whether one of these objects has a weak reference, or more references than the caller knows of."""
+    """Return whether any of these objects has a weak reference, or more than `own_count` references."""
     if not objects:
         return False
     # `getrefcount` also counts its own argument.
@@ -106,22 +106,22 @@ def has_alias(objects: list[Any], own_count: int) -> bool:
 
 
 def has_alias_of_vars(objects: list[Any]) -> bool:
-    """Return whether the program has kept what `vars` returns for one of these objects."""
+    """Return whether the program has retained the result of `vars` for any of these objects."""
     attributes = [vars(one) for one in objects if hasattr(one, "__dict__")]
     # Each dict is held by its object and by this list.
     return has_alias(attributes, own_count=2)
 
 
 class NotingDict(dict[Any, Any]):
-    """Stands in for the dict in a field."""
+    """Replaces the dict in a field, and reports every key that is used."""
 
     note: Note = staticmethod(ignore)
-    # Is told a key after `note`, if the entry is removed.
+    # Called after the first callback if the entry is removed.
     note_removal: Note = staticmethod(ignore)
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
-        # So that the user's methods and the codecs take the stand-in for an ordinary dict.
+        # Makes the user's methods and the codecs treat this object as an ordinary dict.
         return dict
 
     def _note_all(self) -> None:
@@ -166,56 +166,56 @@ class NotingDict(dict[Any, Any]):
         return repr(self.copy())
 
     def get(self, key: Any, default: Any = None, /) -> Any:
-        """As for any dict."""
+        """Track the key, and behave like `dict.get`."""
         self.note(key)
         return super().get(key, default)
 
     def setdefault(self, key: Any, default: Any = None, /) -> Any:
-        """As for any dict."""
+        """Track the key, and behave like `dict.setdefault`."""
         self.note(key)
         return super().setdefault(key, default)
 
     def pop(self, key: Any, /, *default: Any) -> Any:
-        """As for any dict."""
+        """Track the removal, and behave like `dict.pop`."""
         self.note(key)
         self.note_removal(key)
         return super().pop(key, *default)
 
     def popitem(self) -> tuple[Any, Any]:
-        """As for any dict."""
+        """Track the removal, and behave like `dict.popitem`."""
         if not self:
             return super().popitem()
         key = next(reversed(self))
         return key, self.pop(key)
 
     def clear(self) -> None:
-        """As for any dict."""
+        """Remove all entries, and track each removal."""
         for key in list(self):
             self.pop(key)
 
     def update(self, /, *others: Any, **named: Any) -> None:
-        """As for any dict."""
+        """Track the keys, and behave like `dict.update`."""
         for key, value in dict(*others, **named).items():
             self[key] = value
 
     def values(self) -> Any:
-        """As for any dict. This uses every entry."""
+        """Return the values. This marks every entry as used."""
         self._note_all()
         return super().values()
 
     def items(self) -> Any:
-        """As for any dict. This uses every entry."""
+        """Return the items. This marks every entry as used."""
         self._note_all()
         return super().items()
 
     def copy(self) -> dict[Any, Any]:
-        """Return an ordinary dict. This uses every entry."""
+        """Return an ordinary dict. This marks every entry as used."""
         self._note_all()
         return self._plain()
 
 
 class NotingDefaultDict(NotingDict, defaultdict[Any, Any]):  # type: ignore[misc]
-    """Stands in for the defaultdict in a field."""
+    """Replaces the defaultdict in a field."""
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
@@ -229,21 +229,21 @@ class NotingDefaultDict(NotingDict, defaultdict[Any, Any]):  # type: ignore[misc
 
 
 def noting(mapping: dict[Any, Any]) -> NotingDict:
-    """Return a stand-in with the entries of a dict or a defaultdict."""
+    """Return a NotingDict with the entries of a dict or a defaultdict."""
     if isinstance(mapping, defaultdict):
         return NotingDefaultDict(mapping.default_factory, dict.items(mapping))
     return NotingDict(dict.items(mapping))
 
 
 class Fingerprint:
-    """The objects that each part of a value holds. A part that holds an equal object in place of one has changed."""
+    """The objects held by each part of a value. They are compared by identity, so an equal replacement is a change."""
 
     __slots__ = ("_contents", "_parts", "_transient")
 
     def __init__(self, parts: list[Any]) -> None:
         self._parts = [(part, read) for part in parts if (read := _reader_of(part.__class__))]
         self._contents = self._read()
-        # Transient attributes are no parts, so a change inside one shows only in its description.
+        # Transient attributes are not parts, so a change inside one shows only in its description.
         self._transient = []
         for part in parts:
             kind = part.__class__
@@ -259,17 +259,17 @@ class Fingerprint:
         return not self._transient or all(describe(one, kind) == former for one, kind, former in self._transient)
 
     def parts(self) -> list[object]:
-        """Return the records and collections that the value had."""
+        """Return the records and collections that the value contained."""
         return [part for part, _ in self._parts]
 
     def invalidate(self) -> None:
-        """Match no more, so that the value is encoded again."""
+        """Stop matching, so that the value is encoded again."""
         self._contents = []
 
     def _read(self) -> list[object]:
         contents: list[object] = []
         for part, read in self._parts:
-            # The part itself shows where its contents begin.
+            # The part itself marks where its contents begin.
             contents.append(part)
             contents += read(part)
         return contents
@@ -284,13 +284,13 @@ def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
     if issubclass(kind, defaultdict):
         return lambda mapping: [mapping.default_factory, *dict.keys(mapping), *dict.values(mapping)]
     if issubclass(kind, dict):
-        # The methods of `dict` itself do not make a NotingDict note its keys.
+        # The methods of `dict` itself bypass the tracking of a NotingDict.
         return lambda mapping: [*dict.keys(mapping), *dict.values(mapping)]
     if issubclass(kind, tuple) and kind.__dictoffset__:
         return lambda items: [*items, *vars(items), *vars(items).values()]
     if not is_record(kind):
         return iter if issubclass(kind, list | tuple | set | frozenset | deque | bytearray) else None
-    # Without slots, a record has all attributes in its `__dict__`, which is the quickest to read.
+    # Without slots, all attributes of a record are in its `__dict__`, which is fastest to read.
     if kind.__dictoffset__ and not any(getattr(base, "__slots__", ()) for base in kind.__mro__):
         return lambda record: [type(record), *vars(record), *vars(record).values()]
     names = [*declared_fields(kind), *undeclared_slots(kind)]
@@ -302,16 +302,16 @@ def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
 
 
 class Places:
-    """Counts in how many places of the state each mutable object is. Bytes cannot bring one back in two places."""
+    """Counts the places in the state that hold each mutable object. Encoding cannot preserve a shared object."""
 
     def __init__(self) -> None:
-        # By the id() of each mutable object, the number of places that have it.
+        # The number of places that hold each mutable object, by id().
         self._counts: dict[int, int] = {}
-        # The objects that were counted twice since the last check, each with the field that got it last.
+        # The objects counted twice since the last check, each with the field that received it last.
         self._suspects: dict[int, str] = {}
 
     def add(self, field: str, parts: list[Any]) -> list[object]:
-        """Count the mutable ones of these objects, and return them. The caller keeps them until it removes them."""
+        """Count and return the mutable objects among `parts`. The caller must keep them alive until it removes them."""
         mutable = [part for part in parts if is_mutable(part.__class__) or _holds_mutable(part)]
         for part in mutable:
             count = self._counts.get(id(part), 0) + 1
@@ -321,24 +321,24 @@ class Places:
         return mutable
 
     def remove(self, mutable: list[object]) -> None:
-        """Stop counting what add() has returned."""
+        """Stop counting the objects that add() returned."""
         for part in mutable:
             count = self._counts.pop(id(part))
             if count > 1:
                 self._counts[id(part)] = count - 1
 
     def field_that_shares(self) -> str:
-        """Return a field that has got an object which is also in another place; empty if there is none."""
+        """Return a field that received an object that is also in another place, or an empty string."""
         if not self._suspects:
             return ""
-        # An object that has only moved was counted twice for a moment, so its count is looked at again.
+        # An object that merely moved was briefly counted twice, so check its count again.
         suspects = self._suspects
         self._suspects = {}
         return next((field for number, field in suspects.items() if self._counts.get(number, 0) > 1), "")
 
 
 def _holds_mutable(value: Any) -> bool:
-    """Return whether a value that is not mutable itself, such as a tuple, leads to one that is."""
+    """Return whether an immutable value, such as a tuple, contains a mutable one."""
     has_parts = _reader_of(value.__class__) is not None
     parts: list[Any] = parts_of(value) if has_parts else []
     return any(is_mutable(part.__class__) for part in parts)

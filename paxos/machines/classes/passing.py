@@ -1,13 +1,13 @@
-"""Arguments and results of a replicated class, which arrive with all their data or are refused.
+"""Checks that the arguments and results of a replicated class arrive with all their data, and rejects them otherwise.
 
-msgspec builds a value from its annotation. So a subclass would arrive as its base, and a `__post_init__` would run
-once more. The sender therefore decodes its own bytes, and compares.
+msgspec builds a value from its annotation, so a subclass would arrive as its base class, and `__post_init__` would run
+again. The sender therefore decodes its own bytes, and compares the result with the original.
 
-Where the annotation names a type, a value may become that type if it loses nothing: a tuple becomes a list, 1 becomes
-1.0, and a dict becomes a dataclass. A `datetime` keeps its zone (zones.py).
+If the annotation specifies a type, a value may be converted to it losslessly: a tuple becomes a list, 1 becomes 1.0,
+and a dict becomes a dataclass. A `datetime` keeps its time zone (zones.py).
 
-A value may also arrive in the form that msgspec encodes it in, as a date under `Any` arrives as text. Programs written
-for release 4 rely on that. Only an *exact* annotation refuses it.
+A value may also arrive in its msgspec representation: under `Any`, a date arrives as a string. Programs written for
+release 4 rely on this. Only an *exact* annotation rejects it.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -42,17 +42,17 @@ class Passed(Annotation):
         super().__init__(what, hint)
         self._declared = types.type_info(hint)
         self._is_exact = is_exact
-        # The text of a type has all its parts, even if it is recursive.
+        # The repr of a type includes all its parts, even if it is recursive.
         described = repr(self._declared)
         self._has_records = "fields=" in described
         self._has_defaults = "required=False" in described
-        # Most records are *flat*: dataclasses of numbers and texts. They have a fast path.
+        # Most records are *flat*: dataclasses of numbers and strings. They have a fast path.
         self._flat_names: frozenset[str] = frozenset()
         if isinstance(self._declared, types.DataclassType) and all(map(_is_plain, self._declared.fields)):
             self._flat_names = frozenset(field.name for field in self._declared.fields)
 
     def encode(self, value: object) -> bytes:
-        """Return the value's bytes. Raises TypeError if it does not fit, or would arrive as another value."""
+        """Encode a value. Raise TypeError if it does not match the annotation, or would not round-trip."""
         # Most values are plain, and need no comparison part by part.
         if (plain := self._encoded_if_plain(value)) is not None:
             return plain
@@ -70,11 +70,11 @@ class Passed(Annotation):
         except TypeError:
             raise
         except Exception as error:
-            # Decoding runs a program's `__post_init__`, and comparing runs its `__eq__`.
+            # Decoding runs the user's `__post_init__`, and comparing runs the user's `__eq__`.
             raise TypeError(f"{self._what} cannot be copied: {error!r}") from error
 
     def _encoded_if_plain(self, value: object) -> bytes | None:
-        """Return the bytes of a number, a text or the like that arrives as it is; None for any other value."""
+        """Return the encoding of a scalar that round-trips, or None for any other value."""
         if type(value) not in _PLAIN:
             return None
         try:
@@ -85,7 +85,7 @@ class Passed(Annotation):
         return encoded if type(arrived) is type(value) and arrived == value else None
 
     def _encoded_if_flat(self, value: object) -> bytes | None:
-        """Return the bytes of a dataclass of plain values that arrives as it is; None for any other value."""
+        """Return the encoding of a flat dataclass that round-trips, or None for any other value."""
         with suppress(Exception):
             encoded = encode(value)
             arrived = self._decode(encoded)
@@ -94,17 +94,17 @@ class Passed(Annotation):
         return None
 
     def decode(self, encoded: bytes) -> Any:
-        """Return a new value, with its time zones if the bytes have them."""
+        """Decode a value, including its time zones if they were encoded."""
         if is_zoned(encoded):
             return self._checked(lambda: decode_zoned(encoded, self._decode))
         return super().decode(encoded)
 
     def default_paths(self, encoded: bytes) -> list[str]:
-        """Return the paths of the attributes that a receiver may lack, because they have their defaults."""
+        """Return the paths of the attributes that have their default values, which a receiver need not declare."""
         return default_paths(without_zones(encoded), self._declared) if self._has_defaults else []
 
     def require_declared(self, encoded: bytes, defaults: Collection[str]) -> None:
-        """Raise ValueError if decoding a valid value drops an attribute other than those with their `defaults`."""
+        """Raise ValueError if decoding a valid value drops an attribute that is not listed in `defaults`."""
         if not self._has_records:
             return
         if self._flat_names and self._flat_names.issuperset(decode(without_zones(encoded))):
@@ -114,7 +114,10 @@ class Passed(Annotation):
             raise ValueError(f"{self._what} has the attribute {name!r}, which this node's version of the class lacks")
 
     def encode_unchecked(self, value: object) -> bytes:
-        """Return the bytes that release 4 makes of a result, which all replicas of a call in the log must agree on."""
+        """Encode a result as release 4 does.
+
+        All replicas that execute a call from the log must agree on these bytes.
+        """
         return super().encode(value)
 
 
@@ -128,7 +131,7 @@ class _Pair(NamedTuple):
 
 
 class _DifferenceError(Exception):
-    """Says how a part of a value would change, and where."""
+    """Describes where and how a part of a value would change."""
 
     def __init__(self, pair: _Pair, how: str) -> None:
         super().__init__(f"at {pair.place}, {how}" if pair.place else how)
@@ -164,19 +167,19 @@ def _compare(pair: _Pair, originals: Originals, *, is_exact: bool) -> None:
 
 
 def _may_convert(pair: _Pair) -> bool:
-    """Return whether a value may arrive as an instance of another class, provided that its parts stay."""
+    """Return whether a value may arrive as an instance of another class, provided that its parts are preserved."""
     kind: type = type(pair.sent)
     is_known = kind.__module__.partition(".")[0] in _KNOWN_PACKAGES
     if isinstance(pair.sent, dict):
-        # A program's own subclass of a container may hold more than its items, which would be lost.
+        # A user-defined container subclass may hold data besides its items, which would be lost.
         return is_known
     if _is_record(kind):
-        # A module that was loaded twice has two classes of each name. A subclass of the same name is no such twin.
+        # A module that was loaded twice has two classes of each name. A subclass with the same name does not count.
         return kind.__qualname__ == type(pair.arrived).__qualname__ and not isinstance(pair.sent, type(pair.arrived))
     if isinstance(pair.sent, _COLLECTIONS):
         is_same_family = isinstance(pair.sent, type(pair.arrived))
         return is_known and (is_same_family or _is_named(pair.declared))
-    # A plain value may be parsed into the annotation's type, as a text into a date or a member of an Enum.
+    # A plain value may be parsed into the annotated type, such as a string into a date or an Enum member.
     is_parsed = kind in _PLAIN and type(pair.arrived) not in _PLAIN
     return is_parsed or (_is_named(pair.declared) and pair.sent == pair.arrived)
 
@@ -209,23 +212,23 @@ def _converted_parts(pair: _Pair) -> Iterable[_Pair]:
 
 
 def _parts(pair: _Pair) -> Iterable[_Pair]:
-    """Return the parts of a value. Raise _DifferenceError if their number differs, or a value without parts does."""
+    """Return the parts of a value. Raise _DifferenceError if their number differs, or if a leaf value differs."""
     if _is_record(pair.arrived.__class__):
         return _attributes(pair)
     if isinstance(pair.sent, dict):
         return _entries(pair)
     if isinstance(pair.sent, _COLLECTIONS):
         return _items(pair)
-    # _may_convert() has judged a value that arrives as another type.
+    # _may_convert() has already checked a value that arrives as another type.
     is_converted = type(pair.sent) is not type(pair.arrived)
     if is_converted or _is_equal(pair.sent, pair.arrived):
         return ()
-    # The values stay out of the message, since they may be secret.
+    # Omit the values from the message, since they may be secret.
     raise _DifferenceError(pair, "the value would change, as by a __post_init__ that runs again")
 
 
 def _is_equal(sent: object, arrived: object) -> bool:
-    """Return whether two values without parts are the same. Only the encoding tells that of NaN."""
+    """Return whether two leaf values are equal. NaN can only be compared by its encoding."""
     with suppress(TypeError):
         return sent == arrived or encode(sent) == encode(arrived)
     return False
@@ -253,7 +256,7 @@ def _attributes(pair: _Pair) -> Iterator[_Pair]:
 
 
 def _public_attributes(record: object) -> list[str]:
-    """Return the names in a record's `__dict__`, without the private ones and cached properties, which are caches."""
+    """Return the names in a record's `__dict__`, except private names and cached properties, which are caches."""
     names = [name for name in getattr(record, "__dict__", ()) if not name.startswith("_")]
     return [name for name in names if not isinstance(getattr(type(record), name, None), cached_property)]
 
@@ -296,7 +299,7 @@ def _item_types(declared: types.Type) -> Iterable[types.Type]:
 
 
 def _member(declared: types.Type, kinds: Any) -> types.Type | None:
-    """Return the declared type if it is of these kinds, or the member of a union that is. msgspec allows only one."""
+    """Return the declared type or union member that is an instance of `kinds`. msgspec allows only one such member."""
     if isinstance(declared, types.Metadata):
         return _member(declared.type, kinds)
     if isinstance(declared, types.UnionType):
@@ -310,7 +313,7 @@ def _is_plain(field: types.Field) -> bool:
 
 
 def _is_named(declared: types.Type) -> bool:
-    """Return whether the annotation names a type, and is not `Any`."""
+    """Return whether the annotation is a specific type, not `Any`."""
     return _member(declared, types.AnyType) is None
 
 

@@ -1,4 +1,4 @@
-"""Decodes a plain encoding part by part, where msgspec would run a record's hook or drop what it does not know."""
+"""Decodes a plain encoding part by part, where msgspec would run a record's hook or drop unknown attributes."""
 
 from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
@@ -40,7 +40,7 @@ _COLLECTIONS: dict[type, Any] = {
 }
 _ARRAYS = (*_COLLECTIONS, types.TupleType, types.NamedTupleType)
 _MAPS = (types.DictType, types.TypedDictType, types.DataclassType, types.StructType)
-# By the first byte of a MessagePack map or array: the size of its header.
+# The header size of a MessagePack map or array, by its first byte.
 _MAP_HEADERS = dict.fromkeys(range(0x80, 0x90), 1) | {0xDE: 3, 0xDF: 5}
 _ARRAY_HEADERS = dict.fromkeys(range(0x90, 0xA0), 1) | {0xDC: 3, 0xDD: 5}
 
@@ -60,7 +60,7 @@ def types_in(info: types.Type) -> list[Any]:
 
 
 def class_of(info: Any) -> Any:
-    """Return the class that a description names, without type arguments; `object` if it names none."""
+    """Return the class in a type description, without type arguments, or `object` if it has none."""
     named = getattr(info, "cls", object)
     return get_origin(named) or named
 
@@ -80,7 +80,7 @@ def entries_of(plain: bytes) -> list[tuple[bytes, bytes]]:
 
 
 def load_plain(info: types.Type, plain: bytes, unknown: Unknown) -> Any:
-    """Return the value of this type, and add the mismatches of its records to `unknown`."""
+    """Decode a value of this type, and add the mismatches of its records to `unknown`."""
     leaves = []
     for option in _options(info):
         if isinstance(option, _ARRAYS) or getattr(option, "array_like", False):
@@ -109,7 +109,7 @@ def _options(info: types.Type) -> Iterator[Any]:
 
 
 def _has_tag(info: Any, plain: bytes) -> bool:
-    """Return whether an encoding names no other Struct than this one."""
+    """Return whether an encoding is untagged, or has the tag of this Struct."""
     if getattr(info, "tag", None) is None:
         return True
     tag = items_of(plain)[0] if info.array_like else decode(plain, type=dict[str, Raw]).get(info.tag_field)
@@ -124,7 +124,7 @@ def _load_array(info: Any, items: list[bytes], unknown: Unknown) -> object:
     if getattr(info, "tag", None) is not None:
         del items[0]
     if len(items) > len(info.fields):
-        # Without names, the further attributes could not be stored again.
+        # Without names, the extra attributes could not be stored again.
         raise TypeError(f"the stored {class_of(info).__name__} has more attributes than this version declares")
     pairs = list(zip(info.fields, items, strict=False))
     if isinstance(info, types.NamedTupleType):

@@ -1,6 +1,6 @@
-"""Builds a record from its stored attributes, without its constructor.
+"""Builds a record from its stored attributes, without calling its constructor.
 
-A record's *hook* is its `__post_init__`. It ran when the record was made, so it runs again only to derive attributes
+A record's *hook* is its `__post_init__`. It ran when the record was created, so it runs again only to derive attributes
 that were not stored. It never changes a stored value.
 """
 
@@ -31,7 +31,7 @@ class Mismatch(Struct):
     record: object
     # The encoded attributes that this version of the class does not declare.
     undeclared: dict[str, bytes]
-    # The attributes that are not stored yet, and that the next load may give another value, as `uuid4` does.
+    # The attributes that are not stored yet and may differ on the next load, as with `uuid4`.
     unstored: list[str]
 
 
@@ -47,7 +47,7 @@ def hook_of(kind: type) -> str:
 
 @cache
 def runs_code(kind: type) -> bool:
-    """Return whether msgspec would run code of the user's to decode a record."""
+    """Return whether msgspec would run user code to decode a record."""
     has_validator = any(field.validator for field in getattr(kind, "__attrs_attrs__", ()))
     return has_validator or bool(hook_of(kind)) or hasattr(kind, "__attrs_pre_init__")
 
@@ -95,7 +95,7 @@ def build_record(
 
 
 def set_attribute(record: Any, name: str, value: object) -> None:
-    """Set an attribute by force, because the record may be frozen or have a validator."""
+    """Force an attribute to a value, even if the record is frozen or has a validator."""
     if not isinstance(record, Struct):
         object.__setattr__(record, name, value)
     elif name in record.__struct_fields__:
@@ -105,7 +105,7 @@ def set_attribute(record: Any, name: str, value: object) -> None:
 
 
 def remove_attribute(record: Any, name: str) -> None:
-    """Remove an undeclared attribute by force, if the record has it."""
+    """Remove an undeclared attribute if it exists, even if the record is frozen."""
     getattr(record, "__dict__", {}).pop(name, None)
     if name in own_attributes(record):
         object.__delattr__(record, name)
@@ -119,7 +119,7 @@ def _with_defaults(kind: Any, stored: dict[str, object]) -> object:
         elif not field.required:
             attributes[name] = field.default if field.default_factory is NODEFAULT else field.default_factory()
     if issubclass(kind, Struct):
-        # A Struct cannot be made without a constructor, so it is made as a subclass that has no hook.
+        # A Struct cannot be created without its constructor, so instantiate a subclass that has no hook.
         record = _without_hook(kind)(**attributes)
         vars(object)["__class__"].__set__(record, kind)
     else:
@@ -135,11 +135,11 @@ def _without_hook(kind: Any) -> Any:
 
 
 def _derive(record: Any, load: Callable[[Unknown], dict[str, object]], unknown: Unknown) -> None:
-    """Run the hook, and then set back each stored attribute that it has changed."""
+    """Run the hook, then restore each stored attribute that it changed."""
     try:
         getattr(record, hook_of(record.__class__))()
     except Exception as error:
-        # A check that the record passed when it was made may fail by now. That matters only if something is missing.
+        # A check that passed when the record was created may fail now. That matters only if an attribute is missing.
         if lacking := underived(record):
             raise TypeError(f"the attribute {lacking[0]!r} was not stored, and cannot be derived: {error}") from None
     for name, value in load({}).items():
@@ -149,7 +149,7 @@ def _derive(record: Any, load: Callable[[Unknown], dict[str, object]], unknown: 
 
 
 def _is_repeatable(factory: Any) -> bool:
-    """Return whether a default factory certainly gives the same value at every call."""
+    """Return whether a default factory is guaranteed to return the same value on every call."""
     factory = get_origin(factory) or factory
     if isinstance(factory, type) and is_record(factory):
         fields = declared_fields(factory).values()

@@ -1,7 +1,8 @@
-"""Tells a memo table from a lost write, when a call has only added entries to a dict in the body of its class.
+"""Distinguishes a memo table from a lost write, when a call only added entries to a dict in the class body.
 
-`check(code)` may fill a memo table and return None, just like `put(key, value)` with its lost write. They differ once
-the entry is present: only the second writes it again. So the runner repeats such a call on a copy that notes writes.
+`check(code)` may fill a memo table and return None, just like a `put(key, value)` whose write is lost. They differ once
+the entry is present: only `put` writes it again. The runner therefore repeats such a call on a copy that records
+writes.
 """
 
 from collections.abc import Iterator
@@ -10,7 +11,7 @@ from typing import Any, Self
 
 
 class WriteNotingDict(dict[Any, Any]):
-    """A dict that notes an assignment even if the entry already has that value."""
+    """A dict that records an assignment even if the entry already has that value."""
 
     is_written = False
 
@@ -31,7 +32,7 @@ class WriteNotingDict(dict[Any, Any]):
 
 @contextmanager
 def noting_writes(kind: type, name: str) -> Iterator[WriteNotingDict]:
-    """Put a copy in place of a class's dict, and discard the copy afterwards."""
+    """Temporarily replace a dict in the class body with a copy that records writes."""
     owner = next(base for base in kind.__mro__ if name in vars(base))
     table = vars(owner)[name]
     stand_in = WriteNotingDict(table)

@@ -1,8 +1,8 @@
-"""A plain class with typed methods and fields, as a state machine.
+"""Runs a plain class with typed methods and fields as a state machine.
 
-A command or question is a method's name and its arguments by name. An answer is a result, an exception of a read, or
-the reason why the method was not called. All are MessagePack. A question that names no read only asks whether the node
-could call that method.
+A command or query consists of a method name and its arguments by name. The response is a result, an exception raised by
+a read, or the reason why the method was not called. All are encoded as MessagePack. A query for a method that is not a
+read only checks whether the node could call that method.
 """
 
 import inspect
@@ -32,14 +32,14 @@ class NoResult(Struct, frozen=True, array_like=True):
     reason: str
     raised: Raised | None = None
     details: Details | None = None
-    # Whether what the call has changed stays. Only a caller that has asked for details gets such an answer.
+    # Whether the call's changes were kept. Only a caller that requested details gets such a response.
     has_run: bool = False
 
 
 Answer = bytes | NoResult
 """A method's encoded result, or why it has none."""
 
-# Replicas may compare this text, so it has nothing that depends on the version of Python or msgspec.
+# Replicas may compare this text, so it must not depend on the version of Python or msgspec.
 NO_SUCH_METHOD = NoResult("the class that the nodes run has no such method, or it takes other arguments")
 
 _READ_FLAG = "__redpaxos_read__"
@@ -48,7 +48,7 @@ _READ_FLAG = "__redpaxos_read__"
 def read(method: F) -> F:
     """Declare that a method of a replicated class changes nothing.
 
-    One node answers it, without a write to the log::
+    One node serves it, without writing to the log::
 
         @read
         def balance(self) -> int:
@@ -64,23 +64,23 @@ class _Call(Struct, frozen=True, array_like=True):
 
 
 class _DetailedCall(_Call, frozen=True, array_like=True):
-    """A call with further fields. Replicas that run calls ignore them, as all nodes of release 4 do."""
+    """A call with additional fields. Replicas that execute calls ignore them, as do all nodes of release 4."""
 
-    # Whether the caller takes an exception as an answer, and a result with time zones.
+    # Whether the caller accepts an exception as a response, and time zones in a result.
     asks_for_details: bool = False
-    # The arguments that have time zones, once more with them.
+    # A second copy of each argument that has time zones, with the zones included.
     zoned_arguments: dict[str, bytes] = {}
     # For each argument, the attributes that have their defaults (undeclared.py).
     default_paths: dict[str, list[str]] = {}
 
 
 class _WarnableCall(_DetailedCall, frozen=True, array_like=True):
-    """A call whose caller takes warnings with the answer. Nodes before release 7 ignore the field."""
+    """A call whose caller accepts warnings in the response. Nodes before release 7 ignore the field."""
 
     asks_for_warnings: bool = False
 
 
-# An answer with warnings begins with this byte, with which no MessagePack begins.
+# A response with warnings starts with this byte, which is never used in MessagePack.
 _WITH_WARNINGS = b"\xc1"
 
 _decode_call = msgspec.msgpack.Decoder(_Call).decode
@@ -88,26 +88,26 @@ _decode_detailed_call = msgspec.msgpack.Decoder(_DetailedCall).decode
 
 
 def asking_for_details(command: bytes) -> bytes:
-    """Return the same command or question for a caller that wants time zones and the details of an exception."""
+    """Return the command or query with a request for time zones and exception details."""
     call = _decode_detailed_call(command)
     return encode(msgspec.structs.replace(call, asks_for_details=True))
 
 
 def asking_for_warnings(command: bytes) -> bytes:
-    """Return the same command for a caller that wants details, and passes the answer to split_warnings()."""
+    """Return the command with a request for details and warnings. Pass the response to split_warnings()."""
     call = msgspec.msgpack.decode(command, type=_WarnableCall)
     return encode(msgspec.structs.replace(call, asks_for_details=True, asks_for_warnings=True))
 
 
 def with_warnings(command: bytes, answer: bytes | Raised, warnings: list[str]) -> bytes | Raised:
-    """Return the encoded answer to a command with these warnings, if its caller has asked for them."""
+    """Add the warnings to the encoded response, if the caller requested them."""
     if warnings and msgspec.msgpack.decode(command, type=_WarnableCall).asks_for_warnings:
         return _WITH_WARNINGS + encode((answer, warnings))
     return answer
 
 
 def split_warnings(answer: bytes) -> tuple[bytes, list[str]]:
-    """Return an encoded answer without its warnings, and those."""
+    """Split an encoded response into the response itself and its warnings."""
     if answer.startswith(_WITH_WARNINGS):
         with suppress(msgspec.MsgspecError, UnicodeDecodeError):
             return msgspec.msgpack.decode(answer[1:], type=tuple[bytes, list[str]])
@@ -115,16 +115,16 @@ def split_warnings(answer: bytes) -> tuple[bytes, list[str]]:
 
 
 def result_for_caller(body: bytes, result: bytes) -> bytes:
-    """Return the encoded result of a command or question, without its time zones for a proxy of release 4."""
+    """Return the encoded result of a command or query. Time zones are removed for a proxy of release 4."""
     if is_zoned(result) and not _decode_detailed_call(body).asks_for_details:
         return without_zones(result)
     return result
 
 
 def result_of_exception(command: bytes, error: BaseException) -> bytes | Raised:
-    """Return the result of a command that has raised, in the form that its caller understands.
+    """Return the result of a command that raised, in a format that its caller understands.
 
-    A proxy of release 4 would take any NoResult for a call that was not done, so it gets only the type and the text.
+    A proxy of release 4 would treat any NoResult as a call that was not executed, so it gets only the type and message.
     """
     raised = Raised.of(error)
     if not _decode_detailed_call(command).asks_for_details:
@@ -133,9 +133,9 @@ def result_of_exception(command: bytes, error: BaseException) -> bytes | Raised:
 
 
 def describe_call(body: bytes) -> str | None:
-    """Return a command as a call for people to read, such as `add(cents=5)`.
+    """Format a command as a human-readable call, such as `add(cents=5)`.
 
-    Return None if the command is no call of a replicated class.
+    Return None if the command is not a call to a replicated class.
     """
     try:
         call = _decode_call(body)
@@ -148,7 +148,7 @@ def describe_call(body: bytes) -> str | None:
 class Method:
     """A public method of a replicated class.
 
-    Making this raises TypeError unless all its arguments and its result are annotated.
+    The constructor raises TypeError unless all arguments and the result are annotated.
     """
 
     def __init__(self, name: str, function: Callable[..., object]) -> None:
@@ -169,13 +169,13 @@ class Method:
         self._arguments = {
             one.name: Passed(f"argument {one.name!r} of {name}()", _hint(one, hints[one.name])) for one in parameters
         }
-        # Whether each argument may be given by position or by name. A call that gives them all needs no binding.
+        # Whether every parameter is positional-or-keyword. A call that passes them all then needs no binding.
         self._is_simple = all(one.kind is one.POSITIONAL_OR_KEYWORD for one in parameters)
 
     def encode(self, *args: object, **kwargs: object) -> bytes:
-        """Return the command or question, or raise TypeError if the arguments do not fit.
+        """Encode a command or query. Raise TypeError if the arguments do not match the signature.
 
-        An argument that the caller leaves out is not sent: the node that runs the method has its own default.
+        Omitted arguments are not sent: the node that runs the method uses its own defaults.
         """
         if self._is_simple and len(args) == len(self._arguments) and not kwargs:
             given = dict(zip(self._arguments, args, strict=True))
@@ -186,12 +186,12 @@ class Method:
         defaults = {name: paths for name in given if (paths := self._arguments[name].default_paths(arguments[name]))}
         if not zoned and not defaults:
             return encode(_Call(self.name, arguments))
-        # Nodes of release 4 read only the plain arguments, so those with zones travel twice.
+        # Nodes of release 4 read only the plain arguments, so arguments with time zones are sent twice.
         plain = {name: without_zones(encoded) for name, encoded in arguments.items()}
         return encode(_DetailedCall(self.name, plain, zoned_arguments=zoned, default_paths=defaults))
 
     def with_defaults(self, command: bytes) -> bytes:
-        """Return a command with all its defaults, for replicas that run it again after the defaults have changed."""
+        """Fill in a command's defaults, for replicas that replay it after the defaults have changed."""
         call = _decode_detailed_call(command)
         defaults = self._signature.bind_partial()
         defaults.apply_defaults()
@@ -200,19 +200,19 @@ class Method:
         return encode(msgspec.structs.replace(call, arguments=call.arguments | added))
 
     def decode(self, arguments: dict[str, bytes]) -> tuple[tuple[object, ...], dict[str, object]]:
-        """Return the positional and the named arguments of a call; TypeError if they do not fit."""
+        """Decode the positional and keyword arguments of a call. Raise TypeError if they do not match the signature."""
         if self._is_simple and arguments.keys() == self._arguments.keys():
             return tuple([passed.decode(arguments[name]) for name, passed in self._arguments.items()]), {}
         if unknown := [name for name in arguments if name not in self._arguments]:
             raise TypeError(f"{self.name}() has no argument {unknown[0]!r}")
         given = self._signature.bind_partial()
         given.arguments.update({name: self._arguments[name].decode(encoded) for name, encoded in arguments.items()})
-        # Binding them once more raises TypeError if a required argument is missing.
+        # Binding again raises TypeError if a required argument is missing.
         bound = self._signature.bind(*given.args, **given.kwargs)
         return bound.args, bound.kwargs
 
     def require_declared(self, call: _DetailedCall) -> None:
-        """Raise ValueError if an argument, which can be decoded, would lose an attribute."""
+        """Raise ValueError if a decodable argument would lose an attribute."""
         for name, encoded in call.arguments.items():
             self._arguments[name].require_declared(encoded, call.default_paths.get(name, ()))
 
@@ -240,10 +240,10 @@ def methods_of(kind: type) -> dict[str, Method]:
 def bind_call(
     instance: object, body: bytes, *, has_zones: bool, is_checked: bool = True
 ) -> tuple[Method, Callable[[], object]] | None:
-    """Return the method that a command or question names, and a function that calls it. None if nothing fits.
+    """Return the method of a command or query and a function that calls it, or None if no method matches.
 
-    Without `has_zones` each `datetime` arrives in UTC, as in the replicas of release 4. Those also drop the
-    attributes that an argument's class lacks, for which this raises ValueError if `is_checked`.
+    Without `has_zones`, every `datetime` arrives in UTC, as on replicas of release 4. Those replicas also drop
+    attributes that an argument's class does not declare. With `is_checked`, this raises ValueError instead.
     """
     kind: type = type(instance)
     try:
@@ -259,23 +259,23 @@ def bind_call(
 
 
 class ReplicatedClass:
-    """Runs the calls in the log on an object, as every replica does until the log carries changes (stored.py)."""
+    """Executes the logged calls on an object, as every replica does until the log carries changes (stored.py)."""
 
     def __init__(self, instance: object) -> None:
         self.instance = instance
         kind: type = type(instance)
         methods_of(kind)  # Raises TypeError if the methods cannot be replicated.
         self.fields = Fields(instance)
-        # Both take time in proportion to the state, so they are kept until it changes.
+        # The cost of both is proportional to the state size, so they are cached until the state changes.
         self._digest = cache(self.fields.digest)
         self._saved = cache(self.fields.save)
 
     def execute(self, command: bytes) -> bytes:
-        """Call a method. The result is encoded at once, so later commands cannot change it."""
+        """Call a method. The result is encoded immediately, so later commands cannot change it."""
         return self._answer(command, self._change)
 
     def query(self, question: bytes) -> bytes:
-        """Call a read, and undo what it changes, since only this replica would have that."""
+        """Call a read, and undo any changes, since they would exist only on this replica."""
         return self._answer(question, self._read)
 
     def digest(self) -> int:
@@ -288,12 +288,12 @@ class ReplicatedClass:
         return (whole[begin : begin + PART_BYTES] for begin in range(0, len(whole), PART_BYTES))
 
     def restore(self, parts: Iterable[bytes]) -> None:
-        """Load the fields. One that the snapshot lacks keeps its first value."""
+        """Load the fields. A field that is missing from the snapshot keeps its initial value."""
         self._forget()
         self.fields.load(msgspec.msgpack.decode(b"".join(parts), type=dict[str, bytes | None]))
 
     def _answer(self, body: bytes, run: Callable[[Method, Callable[[], object]], Answer]) -> bytes:
-        """Decode a call, have `run` make it, and return the encoded answer."""
+        """Decode a call, execute it with `run`, and return the encoded response."""
         bound = bind_call(self.instance, body, has_zones=False, is_checked=False)
         if bound is None:
             # A NoResult with only the fields of release 4, whose replicas compare these bytes too.
@@ -301,7 +301,7 @@ class ReplicatedClass:
         return encode(run(*bound))
 
     def _change(self, method: Method, call: Callable[[], object]) -> Answer:
-        """Make a call that may change the fields, and return its encoded result."""
+        """Execute a call that may change the fields, and return its encoded result."""
         self._forget()
         try:
             return method.result.encode_unchecked(call())
@@ -313,7 +313,7 @@ class ReplicatedClass:
             raise type(type(error).__name__, (Exception,), {})(str(error)) from error
 
     def _read(self, method: Method, call: Callable[[], object]) -> Answer:
-        """Make a call of a read, and undo what it has changed. For any other method, only answer that it exists."""
+        """Execute a read, and undo any changes. For any other method, only confirm that it exists."""
         if not method.is_read:
             return b""
         before = self._saved()
@@ -336,11 +336,11 @@ class ReplicatedClass:
 
 
 class MissingClass:
-    """Stands in for a user's machine that cannot be imported or made, or that is refused.
+    """A stub for a user's machine that cannot be imported or instantiated, or that is rejected.
 
-    A replica needs no code to apply the changes of a replicated class. So a node goes on with this class if its stores
-    have the state as tables (stored.py), and its runner rejects every call and read. Any other machine has to execute
-    the log, so the node does not start without it.
+    A replica needs no code to apply the changes of a replicated class. A node can therefore run with this stub if its
+    stores hold the state as tables (stored.py), and its runner then rejects every call and read. Any other machine must
+    execute the log, so the node does not start without it.
     """
 
     reason: ClassVar[str]
@@ -350,12 +350,12 @@ class MissingClass:
 
 
 def missing_class(reason: str) -> type[MissingClass]:
-    """Return the class that stands in for a machine which could not be loaded for this reason."""
+    """Return a stub class for a machine that failed to load for this reason."""
     return type("MissingClass", (MissingClass,), {"reason": reason})
 
 
 def why_missing(make: Callable[[], object]) -> str:
-    """Return why the machine that this function should make could not be loaded; empty if it could."""
+    """Return why this factory's machine failed to load, or an empty string if it loaded."""
     return make.reason if isinstance(make, type) and issubclass(make, MissingClass) else ""
 
 

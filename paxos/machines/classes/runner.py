@@ -1,7 +1,7 @@
-"""The runner: it has the user's object, calls its methods, and finds what they have changed.
+"""The runner, which owns the user's object, calls its methods, and detects their changes.
 
-The runner shares nothing with the replica. It gets a *job* with the replica's state and the waiting reads and calls,
-and returns bytes. So a node can run it on another thread, where a slow method delays only its own class.
+The runner shares nothing with the replica. It receives a *job* with the replica's state and the pending reads and
+calls, and returns bytes. A node can therefore run it on another thread, where a slow method delays only its own class.
 """
 
 from collections.abc import Callable
@@ -48,7 +48,7 @@ from redpaxos.paxos.machines.classes.values import is_same
 from redpaxos.paxos.machines.classes.zones import has_zones
 from redpaxos.paxos.machines.raised import Raised
 
-# After so many bytes of answers, the other reads wait for the next job.
+# Once the responses reach this size, the remaining reads wait for the next job.
 _ANSWER_BYTES = 512 * 1024
 _NONE = encode(None)
 _INCOMPARABLE = "the attributes of its class cannot be compared"
@@ -56,7 +56,7 @@ _UNFIT = "this node's version of the class does not fit the stored state: "
 
 
 class FieldError(Exception):
-    """A field, or else a result, cannot be stored or loaded."""
+    """A field or a result cannot be stored or loaded."""
 
     def __init__(self, field: str, why: str) -> None:
         super().__init__(f"field {field!r} {why}" if field else why)
@@ -64,10 +64,10 @@ class FieldError(Exception):
 
 
 class RunnerJob(Struct, frozen=True):
-    """Reads and calls for a runner, with what brings the runner to the replica's version."""
+    """Reads and calls for a runner, with the data that it needs to catch up to the replica's version."""
 
     version: int
-    # A copy of the replica's tables; None if the runner's own lack only the `missed` edits.
+    # A copy of the replica's tables, or None if the runner only needs the `missed` edits.
     tables: Tables | None
     missed: list[bytes]
     reads: list[bytes]
@@ -75,19 +75,19 @@ class RunnerJob(Struct, frozen=True):
 
 
 class Blueprint:
-    """The fields of a replicated class, and their first values."""
+    """The fields of a replicated class, and their initial values."""
 
     def __init__(self, instance: object) -> None:
         self.codecs = {name: ValueCodec(hint) for name, hint in field_hints(type(instance)).items()}
         self.constants = Constants(instance)
         self.body = BodyWatch(type(instance))
         self.instance = copy(instance)
-        # Why this node has no code of the class; empty if it has.
+        # Why this node could not load the class; empty if it could.
         self.why_missing = why_missing(type(instance))
         self.first_tables = {edit.field: edit.written for edit in self._all_fields(instance)}
 
     def whole_state(self, instance: object) -> list[Edit]:
-        """Return edits that write the state of an object, which stays as it is. Raises FieldError."""
+        """Return edits that write an object's entire state, without modifying the object. Raises FieldError."""
         constants = {name: self.first_tables[name] for name in self.constants.presumed}
         return [edit for edit in self._all_fields(instance) if edit.written != constants.get(edit.field)]
 
@@ -95,7 +95,7 @@ class Blueprint:
         shared = Shared()
         fields = [LiveField(name, codec, shared) for name, codec in self.codecs.items()]
         for field in fields:
-            # No value of the user's is this one, so the whole field differs.
+            # This differs from every user value, so the whole field is written.
             field.value = object()
         return _edits(instance, fields, shared.places, lambda _: True)
 
@@ -110,7 +110,7 @@ def _edits(instance: object, fields: list[LiveField], places: Places, is_reached
             raise FieldError(field.name, f"cannot be stored ({Raised.of(error)})") from None
         if edit is not None:
             edits.append(edit)
-    # The fields have counted their mutable objects in `places`. One that is in two places would be loaded as two.
+    # The fields have counted their mutable objects in `places`. A shared object would be loaded as two objects.
     if name := places.field_that_shares():
         raise FieldError(name, "cannot be stored: it has an object that is in two places; store a copy")
     if undeclared := getattr(instance, "__dict__", {}).keys() - {field.name for field in fields}:
@@ -124,7 +124,7 @@ def _used_parts(fields: list[LiveField]) -> dict[int, object]:
 
 
 class _LiveObject:
-    """The user's object, made from tables. A field without a table has its first value."""
+    """The user's object, built from tables. A field without a table has its initial value."""
 
     def __init__(self, blueprint: Blueprint, tables: Tables) -> None:
         try:
@@ -147,10 +147,10 @@ class _LiveObject:
         self._set_fields()
 
     def follow(self, edit: Edit) -> bool:
-        """Apply another node's edit to its table and the object. Return False if the object must be made again."""
+        """Apply another node's edit to its table and the object. Return False if the object must be rebuilt."""
         field = None if edit.field in self._constants.certain else self._fields.get(edit.field)
-        # A field that this version of the class lacks only needs its table. One that had no table holds its first
-        # value, which the edit does not build on, so the object is made again.
+        # If this version of the class lacks the field, only the table needs updating. A field without a table holds its
+        # initial value, on which the edit is not based, so the object is rebuilt.
         if field is None or edit.field not in self._tables:
             edit.apply_to(self._tables.setdefault(edit.field, {}))
             return field is None
@@ -158,19 +158,19 @@ class _LiveObject:
             field.follow(edit)
             self._set_fields()
         except BaseException:
-            # The table has the edit, and loading it tells what is wrong.
+            # The edit is already in the table, and reloading it will report the error.
             return False
         return True
 
     def run(self, method: Callable[[], object]) -> object:
-        """Call a method of the object, and note which fields it reaches if that saves comparing one."""
+        """Call a method of the object, and track which fields it accesses if that can save a comparison."""
         is_needed = any(field.is_compared_whole for field in self._fields.values())
         if self.shared.unknown and not self.shared.is_read:
             method = partial(self._copies.run, method)
         return self._watch.run(method, is_needed=is_needed)
 
     def find_aliases(self) -> None:
-        """Note what the next method could change without reaching its field."""
+        """Record what the next method could mutate without accessing its field."""
         for field in self._fields.values():
             field.find_aliases()
 
@@ -183,7 +183,7 @@ class _LiveObject:
         return ""
 
     def edits(self) -> list[Edit]:
-        """Return what the last method has changed. Unless these edits are kept, the object must be made again."""
+        """Return the last method's changes. Unless they are passed to keep(), the object must be rebuilt."""
         edits = _edits(self.instance, list(self._fields.values()), self.shared.places, self._watch.may_have_reached)
         for edit in edits:
             if edit.field in self._constants.certain:
@@ -192,7 +192,7 @@ class _LiveObject:
         return edits
 
     def edits_of_call(self) -> list[Edit]:
-        """Return edits() and the unstored attributes of the records in use."""
+        """Return edits(), including the unstored attributes of the records that were used."""
         unknown = self.shared.unknown
         if not unknown:
             return self.edits()
@@ -213,7 +213,7 @@ class _LiveObject:
         return edits
 
     def check_caches(self, uses: list[CacheUse]) -> None:
-        """After edits(), raise FieldError if the last method has kept state in a cached property."""
+        """After edits(), raise FieldError if the last method kept state in a cached property."""
         stored = _used_parts(self._used_fields())
         try:
             reasons = [reason for use in uses if (reason := use.why_lost(stored))]
@@ -238,9 +238,9 @@ class _LiveObject:
         ]
 
     def with_first_values(self, edits: list[Edit]) -> list[Edit]:
-        """Return the edits, after ones that write the fields that have no table yet.
+        """Return the edits, preceded by edits that write the fields that have no table yet.
 
-        So a first value stays what callers have seen, though another node or version may have another one.
+        This pins the initial values that callers have seen, even if another node or version has different ones.
         """
         lacking = [field for field in self._fields.values() if field.name not in self._tables]
         if not lacking:
@@ -252,11 +252,11 @@ class _LiveObject:
     def keep(self, edits: list[Edit]) -> None:
         """Apply the object's own edits to the tables."""
         for edit in edits:
-            # A field's first table is the one that its LiveField has, so that both go on with the same dict.
+            # A field's first table is taken from its LiveField, so that both share the same dict.
             edit.apply_to(self._tables.setdefault(edit.field, self._fields[edit.field].table))
 
     def _set_fields(self) -> None:
-        """Give the object its fields. Raises FieldError if the class refuses one, as a validator may."""
+        """Assign the fields to the object. Raises FieldError if the class rejects a value, as a validator may."""
         has_changed = False
         try:
             for name, field in self._fields.items():
@@ -265,7 +265,7 @@ class _LiveObject:
                     # A validator would use a placeholder.
                     assign = set_attribute if field.problem else setattr
                     assign(self.instance, name, field.value)
-            # A `__setattr__` may refuse a stored value, but must not change one.
+            # A `__setattr__` may reject a stored value, but must not change it.
             for name, field in self._fields.items() if has_changed else ():
                 set_attribute(self.instance, name, field.value)
         except BaseException as error:
@@ -280,26 +280,26 @@ class Runner:
         self._tables: Tables = {}
         # The version of the tables. After a job with calls it is ahead of the replica's.
         self.version = FIRST_VERSION
-        # None if the object has to be made from the tables before the next method.
+        # None if the object must be rebuilt from the tables before the next method.
         self._live: _LiveObject | None = None
-        # Why the class is missing, or the object could not be made in the last job that tried; empty if it could.
+        # Why the class is missing, or why the last attempt to build the object failed; empty otherwise.
         self._why_unloaded = blueprint.why_missing
-        # That, or else why a whole field could not be loaded, as of the last job. Other threads may read this.
+        # The same, or why a whole field could not be loaded, as of the last job. Other threads may read this.
         self.problem = blueprint.why_missing
         # The method that is running, if any. Other threads may read this.
         self.method = ""
-        # Why each change to a class attribute that was let pass is not stored. Other threads may read this.
+        # For each tolerated change to a class attribute, why it is not stored. Other threads may read this.
         self.warnings: tuple[str, ...] = ()
-        # The methods that were found to use a table as a memo table, each with the class and name of that table.
+        # The methods known to use a table for memoization, each with the class and name of that table.
         self._memo_uses: set[tuple[str, tuple[type, str]]] = set()
 
     def run(self, job: RunnerJob) -> tuple[list[bytes], list[bytes]]:
-        """Return the answers to the job's first reads, and the encoded outcomes of its first calls.
+        """Run a prefix of the job's reads and of its calls, and return the responses and the encoded outcomes.
 
-        The reads come first, because they must not see changes that the log does not have yet.
+        Reads run first, because they must not see changes that are not in the log yet.
         """
         self._catch_up(job)
-        # Each job tries to load the object anew, because the state may fit the class by now.
+        # Each job retries loading the object, because the state may match the class by now.
         self._why_unloaded = self._blueprint.why_missing
         live = self._load()
         self.problem = _UNFIT + live.problem if live and live.problem else self._why_unloaded
@@ -328,13 +328,13 @@ class Runner:
         return self._live.instance if self._live else None
 
     def unload(self) -> None:
-        """Drop the object, so that the next method gets one that is made from the tables."""
+        """Drop the object, so that it is rebuilt from the tables for the next method."""
         self._live = None
 
     def field_that_differs(self) -> str:
-        """Return a field of the object that is not what the tables have; empty if none is.
+        """Return a field of the object that differs from the tables, or an empty string.
 
-        This loads and compares the whole state, so only the simulator asks.
+        This loads and compares the whole state, so only the simulator calls it.
         """
         if self._live is None:
             return ""
@@ -369,7 +369,7 @@ class Runner:
         return self._live
 
     def _read(self, question: bytes) -> Answer:
-        """Call a read, and undo what it has changed. For any other method, only answer that it exists."""
+        """Call a read, and undo any changes. For any other method, only confirm that it exists."""
         live = self._load()
         if live is None:
             return NoResult(self._why_unloaded)
@@ -387,7 +387,7 @@ class Runner:
         if changed := self._changed_by_read(live):
             return NoResult(f"it is marked as a read, but changed field {changed!r}; the change was undone")
         if unstored:
-            # A read cannot store these attributes, so its answer counts only if it is the same without them.
+            # A read cannot store these attributes, so its result is valid only if it is the same without them.
             with hiding_unstored(unstored, live.shared.unreadable_uses):
                 is_independent = self._read_result(live, question, method, call) == result
             if not is_independent:
@@ -405,23 +405,23 @@ class Runner:
         return result
 
     def _changed_by_read(self, live: _LiveObject) -> str:
-        """Undo what a read has changed, and return the field; empty if it has at most filled caches."""
+        """Undo a read's changes, and return the changed field. It is empty if the read at most filled caches."""
         try:
             changed = [edit.field for edit in live.edits()]
         except FieldError as error:
             changed = [error.field]
         if not changed:
             return ""
-        # Dropping the object undoes the change, because the next method gets one that is made from the tables.
+        # Dropping the object undoes the change, because it is rebuilt from the tables for the next method.
         self._live = None
         with suppress(BaseException):
-            # A cache in a private attribute may be one that cannot be stored.
+            # A private attribute may hold a cache that cannot be stored.
             if changed[0] in self._blueprint.codecs:
                 return self._field_that_differs(live, with_private=False)
         return changed[0]
 
     def _call(self, command: bytes) -> CallOutcome:
-        """Call a method, and keep what it has changed if that can be stored."""
+        """Call a method, and keep its changes if they can be stored."""
         live = self._load()
         if live is None:
             return self._rejection(NoResult(self._why_unloaded))
@@ -436,7 +436,7 @@ class Runner:
         USES.reset(token)
         if isinstance(ending, NoResult):
             return self._undo(ending, changes)
-        # An exception is a result like any other: what the method has changed until then stays.
+        # An exception is a result like any other: the changes made before it are kept.
         result = result_of_exception(command, ending) if isinstance(ending, BaseException) else encode(ending)
         try:
             edits = live.edits_of_call()
@@ -463,7 +463,7 @@ class Runner:
     def _has_only_memoized(self, live: _LiveObject, command: bytes, method: Method, lost: list[BodyChange]) -> bool:
         """Return whether these changes, by a call that stored nothing and returned None, only filled memo tables.
 
-        A method that passes is not repeated for the same tables again, because it may have side effects.
+        A method that passes this check is never repeated for the same tables, because it may have side effects.
         """
         tables = [change.filled_table for change in lost if change.filled_table]
         if len(tables) < len(lost):
@@ -489,22 +489,22 @@ class Runner:
 
     def _undo(self, reason: NoResult, changes: list[BodyChange]) -> CallOutcome:
         """Undo a call, and return its rejection."""
-        # Dropping the object undoes the changes to its fields, since the tables are as before.
+        # Dropping the object undoes the changes to its fields, since the tables are unchanged.
         self._live = None
         for change in changes:
-            # A container or class of the user's may refuse.
+            # A user-defined container or class may raise.
             with suppress(BaseException):
                 change.undo()
         return self._rejection(reason)
 
     def _rejection(self, reason: NoResult) -> CallOutcome:
-        """Return the outcome of a call that has changed nothing. The log carries it too, so that it stays true."""
+        """Return the outcome of a call that changed nothing. It is logged too, which confirms that it is current."""
         return CallOutcome(self.version, b"", encode(reason))
 
     def _watched_result(
         self, live: _LiveObject, command: bytes, method: Method, call: Callable[[], object]
     ) -> tuple[Answer | BaseException, list[BodyChange]]:
-        """Return the same as _result(), and how the method has changed the attributes of its classes."""
+        """Like _result(), but also return the method's changes to class attributes."""
         try:
             body = self._blueprint.body
             comparisons = body.before(method.name, self.warnings)
@@ -520,7 +520,7 @@ class Runner:
     def _result(
         self, live: _LiveObject, body: bytes, method: Method, call: Callable[[], object]
     ) -> Answer | BaseException:
-        """Return a method's encoded result, why that cannot be sent, or whatever the method raises."""
+        """Return a method's encoded result, the reason why it cannot be sent, or the exception that it raised."""
         self.method = method.name
         uses = live.shared.unreadable_uses
         ending: Answer | BaseException
@@ -529,7 +529,7 @@ class Runner:
         except BaseException as error:
             # The frames of the traceback would look like aliases of what the method has used.
             ending = error.with_traceback(None)
-            # A function such as `str.join` refuses a placeholder by its type, without using it.
+            # A function such as `str.join` rejects a placeholder by its type, without using it.
             if type(error) is TypeError and Unreadable.__name__ in Raised.of(error).text:
                 uses.append(live.problem or "the method has used an item that cannot be loaded")
         finally:
@@ -537,13 +537,13 @@ class Runner:
         return NoResult(_UNFIT + uses[0]) if uses else ending
 
     def _find_aliases(self) -> None:
-        """Prepare for the next method. The last one's arguments must be gone, or they look like aliases."""
+        """Prepare for the next method. The previous arguments must be freed first, or they look like aliases."""
         if self._live is not None:
             self._live.find_aliases()
 
 
 def _encoded(body: bytes, method: Method, result: object, *, is_of_release_4: bool) -> Answer:
-    """Return a method's encoded result, or why it would not arrive as it is."""
+    """Return a method's encoded result, or the reason why it would not round-trip."""
     try:
         if is_of_release_4:
             return method.result.encode_unchecked(result)
@@ -553,7 +553,7 @@ def _encoded(body: bytes, method: Method, result: object, *, is_of_release_4: bo
 
 
 def _bound(instance: object, body: bytes, tables: Tables) -> tuple[Method, Callable[[], object]] | NoResult:
-    """Return a call's method and a function that calls it, or why there is none."""
+    """Return a call's method and a function that calls it, or the reason why it cannot be called."""
     try:
         return bind_call(instance, body, has_zones=has_zones(instance, tables)) or NO_SUCH_METHOD
     except BaseException as error:
@@ -562,7 +562,7 @@ def _bound(instance: object, body: bytes, tables: Tables) -> tuple[Method, Calla
 
 
 def _lost_changes(changes: list[BodyChange], *, has_stored: bool, returns_none: bool) -> list[BodyChange]:
-    """Return the changes with which a call has kept state in an attribute of a class. Raises FieldError."""
+    """Return the changes by which a call kept state in a class attribute. Raises FieldError."""
     try:
         return [change for change in changes if change.is_lost(has_stored=has_stored, returns_none=returns_none)]
     except BaseException as error:
@@ -570,7 +570,7 @@ def _lost_changes(changes: list[BodyChange], *, has_stored: bool, returns_none: 
 
 
 def _check_size(edits: list[Edit], edit_bytes: int, result_bytes: int) -> None:
-    """Raise FieldError if one slot cannot carry a call's edits and its result."""
+    """Raise FieldError if a call's edits and result do not fit in one slot."""
     size = edit_bytes + result_bytes
     if size <= CHANGE_BYTES:
         return

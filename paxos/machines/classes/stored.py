@@ -1,13 +1,14 @@
-"""The state machine of a replicated class: it stores the fields as bytes, and applies the changes in the log.
+"""The state machine of a replicated class, which stores the fields as bytes and applies the changes in the log.
 
-It runs no code of the class. The leader's runner does that (paxos/machines/classes/runner.py).
+It never runs the code of the class. The leader's runner does that (paxos/machines/classes/runner.py).
 
-Before the cluster turns to release 5, the log carries calls, and every replica runs them
-(paxos/machines/classes/replicated.py). What they have made is the *old state*. The leader ends it by the *conversion*:
-a change that carries all fields. An old state that cannot be stored stays, and its calls go on as before.
+Until the upgrade to release 5 is finalized, the log carries calls, and every replica executes them
+(paxos/machines/classes/replicated.py). The resulting state is the *old state*. The leader replaces it with the
+*conversion*: a change that carries all fields. An old state that cannot be stored is kept, and its calls are executed
+as before.
 
-An old state depends on the node's version of the class, so it never decides whether a change applies. The conversion is
-a change to the empty tables, and the executor tells by the slots whether an old call has outdated it.
+An old state depends on the node's version of the class, so it never determines whether a change applies. The conversion
+is a change to the empty tables, and the executor compares slots to detect whether an old call has made it stale.
 """
 
 import zlib
@@ -42,33 +43,33 @@ OLD_STATE_ADVICE = (
     "if a replicated class has changed since 0.4 ran it, start this node with the previous version of the class, and "
     "change it after its conversion (CHANGELOG.md)"
 )
-"""What a node says when its version of a class does not fit the old state or the old calls."""
+"""The advice shown when a node's version of a class does not match the old state or the old calls."""
 
-# The first part of a snapshot of tables begins with this byte, with which no MessagePack of an old state begins.
+# A snapshot of tables starts with this byte, which never starts the MessagePack of an old state.
 OF_TABLES = b"\xc1"
-# So much of the latest edits is kept. A runner that is further behind gets all tables.
+# The total size of the recent edits that are retained. A runner that is further behind gets all tables.
 _RECENT_BYTES = 4 * 1024 * 1024
-# About what a kept edit takes in memory besides its own bytes.
+# The approximate memory overhead of a retained edit.
 _EDIT_BYTES = 128
-# What an entry counts against the quota in addition to its own bytes. Replicas must agree on it.
+# The per-entry overhead that is charged against the quota. Replicas must agree on it.
 _OVERHEAD_BYTES = 256
 _NOT_HERE = encode(NoResult("a replica does not run the methods of this class"))
 
 
 class SharedQuota(Protocol):
-    """What a class needs of the cluster's quota, which the key-value store keeps (kv/quota.py)."""
+    """The interface through which a class uses the cluster's quota, which the key-value store owns (kv/quota.py)."""
 
     @property
     def rejection(self) -> str:
-        """What the caller of a rejected write is told."""
+        """The error message for a rejected write."""
         ...
 
     def has_room(self, growth_bytes: int) -> bool:
-        """Return whether the state may grow by so much."""
+        """Return whether the state may grow by this many bytes."""
         ...
 
     def count_class_bytes(self, growth_bytes: int) -> None:
-        """Note that the tables have grown by so much, which may be negative."""
+        """Record that the tables grew by this many bytes, which may be negative."""
         ...
 
 
@@ -81,7 +82,7 @@ def _conversion(old: ReplicatedClass, blueprint: Blueprint) -> bytes:
 
 
 def _counted_bytes(entries: Iterable[tuple[bytes, bytes]]) -> int:
-    """Return what entries of a table count against the quota."""
+    """Return the size that these table entries count against the quota."""
     # Most edits have one entry, for which a loop is faster than sum().
     size_bytes = 0
     for key, value in entries:
@@ -101,11 +102,11 @@ class StoredClass:
 
     def __init__(self, instance: object) -> None:
         """Raises TypeError if the object's class cannot be replicated."""
-        # Runs the calls in the log; None from the first change on.
+        # Executes the calls in the log; None once the first change has been applied.
         self._old: ReplicatedClass | None = ReplicatedClass(instance)
-        # Whether calls in the log, or a snapshot of them, have made the state.
+        # Whether the state was produced by calls in the log, or by a snapshot of them.
         self.has_old_state = False
-        # How many calls and reads have run on the old state since the start.
+        # The number of calls and reads executed on the old state since startup.
         self.old_use_count = 0
         try:
             self.blueprint = Blueprint(instance)
@@ -116,22 +117,22 @@ class StoredClass:
         self._version = FIRST_VERSION
         # The sum of the checksums of all entries.
         self._checksum = 0
-        # The latest encoded edits, each with the version before it, and their size.
+        # The most recent encoded edits, each with its base version, and their total size.
         self._recent: deque[tuple[int, bytes]] = deque()
         self._recent_bytes = 0
-        # How many changes the log has had for this machine since the start, also those that did nothing.
+        # The number of this machine's changes seen in the log since startup, including those without effect.
         self.met_count = 0
-        # The tables count against this. An executor sets it while they are still empty.
+        # The quota for the tables. The executor sets it while they are still empty.
         self.quota: SharedQuota | None = None
 
     @property
     def takes_calls(self) -> bool:
-        """Whether a call in the log is run. After the first change only a deposed leader can have proposed one."""
+        """Whether calls in the log are executed. After the first change, only a deposed leader can propose one."""
         return self._old is not None
 
     @property
     def needs_code(self) -> bool:
-        """Whether the log has run a call on this replica, or may do so. If not, changes alone have made the state."""
+        """Whether this replica has executed a call, or may do so. If not, the state was built from changes alone."""
         return self.takes_calls or self.old_use_count > 0
 
     @property
@@ -140,9 +141,9 @@ class StoredClass:
         return self._version
 
     def apply(self, content: bytes, *, is_conversion: bool = False) -> bytes | Raised | None:
-        """Apply the content of a change, and return its result; None if the change is *stale*: of another version.
+        """Apply a change and return its result, or None if it is *stale*, that is, based on another version.
 
-        A call that does not fit the quota changes nothing. A conversion always fits, since its state exists already.
+        A call that exceeds the quota changes nothing. A conversion is exempt, since its state already exists.
         """
         outcome = decode_outcome(content)
         if outcome.base != self.version:
@@ -156,9 +157,9 @@ class StoredClass:
         return outcome.result
 
     def _growth_bytes(self, edits: list[Edit]) -> int:
-        """Return how much more the tables would count against the quota after these edits."""
+        """Return the growth in quota usage that these edits would cause."""
         growth_bytes = 0
-        # A field may have two edits: its first values, and what the call has made of those. So later edits need these.
+        # A field may have two edits: its initial value, and the call's change to it, which is relative to this table.
         first_tables: Tables = {}
         for edit in edits:
             table = self._tables.get(edit.field) or first_tables.get(edit.field, {})
@@ -167,11 +168,11 @@ class StoredClass:
         return growth_bytes
 
     def _edit(self, outcome: CallOutcome, edits: list[Edit]) -> None:
-        """Apply a change's edits, keep them for runners that lag, and end the old state."""
+        """Apply a change's edits, retain them for lagging runners, and drop the old state."""
         for edit in edits:
             self._edit_table(edit)
         self._version = next_version(outcome.base, outcome.edits)
-        # The conversion is not kept: after it a runner gets all tables.
+        # The conversion is not retained: after it, a runner gets all tables.
         if not self.has_old_state:
             self._recent.append((outcome.base, outcome.edits))
             self._recent_bytes += len(outcome.edits) + _EDIT_BYTES
@@ -200,16 +201,16 @@ class StoredClass:
         self.has_old_state = False
 
     def converter(self) -> Callable[[], bytes]:
-        """Return a function that makes the content of the change that ends the old state, or raises FieldError.
+        """Return a function that encodes the conversion of the old state, or raises FieldError.
 
-        That takes seconds for a large state, so any thread may call it. What it returns or raises counts only if
-        `old_use_count` has not changed meanwhile.
+        That takes seconds for a large state, so any thread may call it. Its result or exception is valid only if
+        `old_use_count` has not changed in the meantime.
         """
         return partial(_conversion, cast(ReplicatedClass, self._old), self.blueprint)
 
     def job_for(self, runner_version: int, reads: list[bytes], calls: list[bytes]) -> RunnerJob:
-        """Return a job on the present state, which must be no old one, for a runner that has this version."""
-        # Go back through the latest edits to the runner's version. If they do not lead there, the job has all tables.
+        """Return a job on the current state for a runner at this version. There must be no old state."""
+        # Walk back through the recent edits to the runner's version. If it is not found, send all tables.
         missed: list[bytes] = []
         reached = self._version
         for base, edits in reversed(self._recent):
@@ -222,7 +223,7 @@ class StoredClass:
         return RunnerJob(self._version, self._copy_of_tables(), [], reads, calls)
 
     def verify(self) -> Iterator[int]:
-        """Return an iterator that verifies the present tables (paxos/machines/checksums.py)."""
+        """Return an iterator that verifies the current tables (paxos/machines/checksums.py)."""
         return self._verify(self._copy_of_tables())
 
     def _verify(self, tables: Tables) -> Iterator[int]:
@@ -232,10 +233,10 @@ class StoredClass:
     def _copy_of_tables(self) -> Tables:
         return {field: table.copy() for field, table in self._tables.items()}
 
-    # ---- the port of state machines ----------------------------------------------------------------------------------
+    # ---- the state machine interface ---------------------------------------------------------------------------------
 
     def turn_to(self, release: int) -> None:
-        """Note the cluster's release."""
+        """Record the cluster version."""
         self._release = release
 
     def execute(self, command: bytes) -> bytes:
@@ -247,7 +248,7 @@ class StoredClass:
         return self._old.execute(command)
 
     def query(self, question: bytes) -> bytes:
-        """Run a read on the caller's thread. A node does that only for an old state, and a checker for any."""
+        """Run a read on the caller's thread. A node does this only for an old state, and a checker for any state."""
         if self._old is not None:
             self.old_use_count += 1
             return self._old.query(question)
@@ -259,7 +260,7 @@ class StoredClass:
         return Runner(self.blueprint)
 
     def waiter(self, question: bytes) -> Callable[[], bytes]:
-        """Return a function that answers at once, since no method waits."""
+        """Return a function that responds immediately, since methods never wait."""
         # Only the runner may run a method, unless the replicas still run this class's calls.
         runs_here = self.has_old_state or self._release < CHANGES_RELEASE
         return lambda: self.query(question) if runs_here else _NOT_HERE
@@ -269,9 +270,9 @@ class StoredClass:
         return self._version ^ self._checksum if self._old is None else self._old.digest()
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state in parts. A class that was never called has none, so that any version of it fits."""
+        """Return the state in parts. A class that was never called has no parts, so any version can restore it."""
         if self._old is not None:
-            # Before the turn, the snapshot is the one that release 4 saves, also of a class that was never called.
+            # Before finalization, save the same snapshot as release 4, even for a class that was never called.
             is_needed = self.has_old_state or self._release < CHANGES_RELEASE
             return self._old.snapshot() if is_needed else iter(())
         tables = self._copy_of_tables()
@@ -286,7 +287,7 @@ class StoredClass:
             self._restore_tables(decode(first[1:], type=int), rest)
         elif first and self._old is not None:
             self._old.restore(chain([first], rest))
-            # An object with only its first values needs no conversion.
+            # An object with only its initial values needs no conversion.
             self.has_old_state = self._old.digest() != FIRST_VERSION
 
     def _restore_tables(self, version: int, parts: Iterable[bytes]) -> None:

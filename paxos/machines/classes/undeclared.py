@@ -1,8 +1,8 @@
 """Finds the attributes in an encoded argument that the receiver's version of a class does not declare.
 
-msgspec drops those silently. That is harmless only for an attribute that has its default, which the receiver cannot
-know. So the sender lists these by *path*: the attribute names that lead to one, such as `.lines.currency`. All items of
-a collection share a path. In a record that is encoded as an array, positions stand for names.
+msgspec silently drops them. That is harmless only for an attribute that has its default, which the receiver cannot
+know. The sender therefore lists such attributes by *path*: the chain of attribute names, such as `.lines.currency`. All
+items of a collection share a path. In a record that is encoded as an array, positions replace names.
 """
 
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ from msgspec.msgpack import Decoder, decode, encode
 
 from redpaxos.paxos.machines.classes.fields import without_sets
 
-# By the first byte of a MessagePack map or array: the size of its header.
+# The header size of a MessagePack map or array, by its first byte.
 _MAP_HEADER_BYTES = dict.fromkeys(range(0x80, 0x90), 1) | {0xDE: 3, 0xDF: 5}
 _ARRAY_HEADER_BYTES = dict.fromkeys(range(0x90, 0xA0), 1) | {0xDC: 3, 0xDD: 5}
 _RECORDS = (types.DataclassType, types.StructType, types.TypedDictType, types.NamedTupleType)
@@ -46,9 +46,9 @@ def _is_default(field: types.Field | None, value: Raw) -> bool:
     if field.default is None or type(field.default) in (str, bool):
         return encode(field.default) == bytes(value)
     with suppress(Exception):
-        # A factory that is a function, such as `date.today`, may give another value next time.
+        # A factory function, such as `date.today`, may return a different value next time.
         default = field.default_factory() if isinstance(field.default_factory, type) else field.default
-        # The second comparison finds the default 0 of a float.
+        # The second comparison matches a float field whose default is the integer 0.
         return default is not NODEFAULT and (encode(without_sets(default)) == bytes(value) or default == decode(value))
     return False
 
@@ -67,7 +67,7 @@ def _attributes(value: Raw, declared: types.Type, path: str) -> Iterator[_Attrib
 
 
 def _parts(value: Raw, declared: types.Type, *, is_map: bool) -> list[tuple[Raw, types.Type]]:
-    """Return the parts of a map or array with their types; none if this member of a union does not describe it."""
+    """Return the parts of a map or array with their types, or nothing if this union member does not match."""
     match declared:
         case types.Metadata():
             return [(value, declared.type)]
@@ -92,7 +92,7 @@ def _keys_and_values(encoded: bytes) -> list[Raw]:
 
 
 def _record_attributes(value: Raw, record: Any, path: str, *, is_map: bool) -> Iterator[_Attribute]:
-    """Yield the attributes in a record; none if the value belongs to another member of a union."""
+    """Yield the attributes of a record, or nothing if the value belongs to another union member."""
     is_array_like = getattr(record, "array_like", isinstance(record, types.NamedTupleType))
     if is_array_like == is_map:
         return

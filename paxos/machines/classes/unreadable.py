@@ -4,11 +4,11 @@ from typing import Any, NoReturn
 
 
 class UnreadableError(BaseException):
-    """Ends a method that has used a placeholder. `except Exception` does not catch it."""
+    """Aborts a method that used a placeholder. `except Exception` does not catch it."""
 
 
 class Unreadable:
-    """Holds the place of a value. Any use raises, and adds the reason to `uses` in case the method catches that."""
+    """A placeholder that raises on any use, and appends the reason to `uses` in case the method catches the error."""
 
     def __init__(self, reason: str, uses: list[str], codec: object = None, encoded: bytes = b"") -> None:
         _state(self).update(reason=reason, uses=uses, codec=codec, encoded=encoded)
@@ -22,7 +22,7 @@ def _state(placeholder: Unreadable) -> Any:
 
 
 def reject_use(placeholder: Unreadable, *_: object) -> NoReturn:
-    """Note that the placeholder was used, and raise."""
+    """Record that the placeholder was used, and raise."""
     state = _state(placeholder)
     state["uses"].append(state["reason"])
     raise UnreadableError(state["reason"])
@@ -34,7 +34,7 @@ def reason_of(placeholder: Unreadable) -> str:
 
 
 def stored_bytes(placeholder: Unreadable, codec: object) -> bytes:
-    """Return the value's encoding. It may move to another place only if that has the same codec."""
+    """Return the value's original encoding. It may move only to a place with the same codec."""
     state = _state(placeholder)
     if state["codec"] is not codec:
         reject_use(placeholder)

@@ -1,8 +1,9 @@
 """Lists and compares the parts of the values in a replicated class's state.
 
-A *record* is a dataclass, a Struct or a class of attrs. A *private* attribute is one that the record does not declare,
-and whose name begins with an underscore. It is *transient* if bytes cannot bring it back: a lock, a table of the
-module, or an index of the record's own items. A transient attribute is not stored, but derived again (records.py).
+A *record* is a dataclass, a Struct or an attrs class. A *private* attribute is one that the record does not declare,
+and whose name begins with an underscore. It is *transient* if it cannot be serialized faithfully: a lock, a
+module-level table, or an index of the record's own items. A transient attribute is not stored, but derived again
+(records.py).
 """
 
 import gc
@@ -36,7 +37,7 @@ SIMPLE = (str, bytes, bool, NoneType, float, bytearray, date, timedelta, Decimal
 STORABLE = frozenset({*COLLECTIONS, *MAPPINGS, *SIMPLE, int, datetime, time})
 WITHOUT_PARTS = SCALARS | {Unreadable}
 _ATOMS = SCALARS | {float, date, datetime, time, timedelta, Decimal, UUID}
-# By the name of a class or its module, because this package imports nothing that has files or threads.
+# Keyed by class or module name, because this package imports no module that uses files or threads.
 _STATE_READERS: dict[str, Callable[[Any], object]] = {
     **dict.fromkeys(("pathlib", "pathlib._local", "ipaddress", "builtins.range", "builtins.BaseException"), repr),
     **dict.fromkeys(("_io.StringIO", "_io.BytesIO"), lambda buffer: buffer.closed or buffer.getvalue()),
@@ -47,7 +48,7 @@ _STATE_READERS: dict[str, Callable[[Any], object]] = {
 
 @cache
 def is_record(kind: type) -> bool:
-    """Return whether this is a dataclass, a Struct or a class of attrs."""
+    """Return whether this is a dataclass, a Struct or an attrs class."""
     return issubclass(kind, Struct) or is_dataclass(kind) or hasattr(kind, "__attrs_attrs__")
 
 
@@ -58,7 +59,7 @@ def is_named_tuple(kind: type) -> bool:
 
 @cache
 def is_mutable(kind: Any) -> bool:
-    """Return whether objects of this type may change. A record may, though it has a hash, unless it is frozen."""
+    """Return whether objects of this type are mutable. A record is mutable unless frozen, even if it is hashable."""
     options = getattr(kind, "__dataclass_params__", None) or getattr(kind, "__struct_config__", None)
     if options:
         return not options.frozen
@@ -76,14 +77,14 @@ def declared_fields(record: type) -> dict[str, Field]:
 
 @cache
 def undeclared_slots(kind: type) -> tuple[str, ...]:
-    """Return the slots of a record that are no fields. Those that attrs adds are caches."""
+    """Return the slots of a record that are not fields. Slots added by attrs are caches, and are excluded."""
     bodies = [vars(base) for base in kind.__mro__ if "__slots__" in vars(base) and "__attrs_attrs__" not in vars(base)]
     slots = [name for body in bodies for name, value in body.items() if type(value) is MemberDescriptorType]
     return tuple(name for name in slots if name not in declared_fields(kind))
 
 
 def own_attributes(record: Any) -> dict[str, object]:
-    """Return what a record has in its `__dict__` and its undeclared slots."""
+    """Return the attributes in a record's `__dict__` and in its undeclared slots."""
     own: dict[str, object] = getattr(record, "__dict__", {})
     if slots := undeclared_slots(record.__class__):
         return own | {name: getattr(record, name) for name in slots if hasattr(record, name)}
@@ -158,7 +159,7 @@ def _is_storable(part: Any) -> bool:
 
 
 def _reachable(waiting: list[Any], without: object = None) -> dict[int, Any]:
-    """Return by id what these values hold, also in transient attributes."""
+    """Return the objects reachable from these values, by id, including through transient attributes."""
     parts: dict[int, Any] = {}
     while waiting:
         part = waiting.pop()
@@ -175,12 +176,12 @@ def _members(part: object) -> Iterable[object]:
 
 
 def pairs_of(mapping: dict[Any, Any]) -> Iterable[tuple[Any, Any]]:
-    """Return the entries of a mapping in its order. A dict that notes what is used does not notice this."""
+    """Return the entries of a mapping in order, bypassing the tracking of a NotingDict."""
     return mapping.items() if isinstance(mapping, OrderedDict) else dict.items(mapping)
 
 
 def parts_of(value: object) -> list[Any]:
-    """Return the value and all that it holds, without scalars. An object that is there twice is listed twice."""
+    """Return the value and all non-scalar objects that it contains. An object that occurs twice is listed twice."""
     parts: list[object] = []
     seen: set[int] = set()
     waiting = [value]
@@ -197,7 +198,7 @@ def parts_of(value: object) -> list[Any]:
 
 
 def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
-    """Return whether no method could tell two values apart, except by the order of a set or a transient attribute."""
+    """Return whether two values are indistinguishable to a method, apart from set order and transient attributes."""
     if type(one) is Unreadable or type(other) is Unreadable:
         return type(one) is type(other)
     kind = one.__class__
@@ -210,7 +211,7 @@ def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
         mine = attributes_of(one, with_private=with_private)
         theirs = attributes_of(other, with_private=with_private)
         if SCALARS.issuperset(map(type, mine.values())):
-            # Nearly every record has only scalars. Among them `True` is equal to 1.
+            # Nearly every record has only scalars. Compare their types too, because `True == 1`.
             return list(map(type, mine.values())) == list(map(type, map(theirs.get, mine))) and mine == theirs
         if mine.keys() != theirs.keys():
             return False
@@ -225,7 +226,7 @@ def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
     elif isinstance(one, COLLECTIONS):
         pairs = zip(one, other, strict=False)
     else:
-        # Equal values may differ in their zone or their digits, and NaN is not equal to itself.
+        # Equal values may differ in time zone or precision, and NaN is not equal to itself.
         return repr(one) == repr(other)
     if isinstance(one, COLLECTIONS) and len(one) != len(other):
         return False
@@ -235,7 +236,7 @@ def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
 
 
 def _has_same_extras(one: Any, other: Any, with_private: bool) -> bool:
-    """Compare what two collections of one type have besides their items."""
+    """Compare the properties of two collections of the same type, other than their items."""
     if with_private and isinstance(one, tuple) and hasattr(one, "__dict__"):
         kind: type = type(one)
         return describe(_uncached(one), kind) == describe(_uncached(other), kind)
@@ -248,7 +249,7 @@ def _uncached(part: Any) -> list[object]:
 
 
 def holds_data(value: Any, owner: type) -> bool:
-    """Return whether an object is data of the `owner`'s program, and no logger, lock or client of a library."""
+    """Return whether an object is data of the `owner`'s program, as opposed to a library's logger, lock or client."""
     kind: Any = type(value)
     if _state_reader(kind):
         return True
@@ -265,7 +266,7 @@ def is_data(value: object, owner: type) -> bool:
 
 
 def describe(value: object, owner: type) -> list[object]:
-    """Return a description of any object, also one that cannot be stored, which differs once its data has changed."""
+    """Return a description of any object, even an unstorable one, that changes whenever its data changes."""
     described: list[object] = []
     # Keeps the objects alive, so that no id is used twice.
     seen: dict[int, tuple[int, object]] = {}
@@ -289,13 +290,13 @@ def describe(value: object, owner: type) -> list[object]:
 
 @cache
 def _state_reader(kind: type) -> Callable[[Any], object] | None:
-    """Return what reads the state of a standard library type that cannot be stored; None for other types."""
+    """Return a function that reads the state of an unstorable standard library type, or None for other types."""
     keys = (key for base in kind.__mro__ for key in (f"{base.__module__}.{base.__name__}", base.__module__))
     return next((_STATE_READERS[key] for key in keys if key in _STATE_READERS), None)
 
 
 def held_by(part: Any) -> list[object]:
-    """Return what an object that holds data has directly inside it."""
+    """Return the direct children of an object that holds data."""
     if read := _state_reader(part.__class__):
         return [read(part)]
     if isinstance(part, dict):

@@ -1,10 +1,12 @@
-"""The time zones in an argument or a result of a replicated class.
+"""Preserves the time zones in the arguments and results of a replicated class.
 
-MessagePack has only the moment of a `datetime`, which is decoded in UTC, and release 4 knows no other form. So those
-*plain* bytes stay as they are, and a *zoned* encoding wraps them, with each `datetime` as it was by its place.
+MessagePack stores only the instant of a `datetime`, which is decoded in UTC, and release 4 supports no other format.
+These *plain* bytes are therefore left unchanged, and a *zoned* encoding wraps them with each original `datetime`, keyed
+by its path.
 
-A class that has run under release 4 may rely on UTC. Its conversion notes that in the state, as a table that belongs to
-no field. Release 5 keeps such a table too, in snapshots and backups, so the replicas agree without a release gate.
+A class that has run under release 4 may rely on UTC. Its conversion records this in the state, as a table that belongs
+to no field. Release 5 also preserves such a table in snapshots and backups, so the replicas agree without a release
+gate.
 """
 
 from collections.abc import Callable
@@ -22,12 +24,12 @@ from redpaxos.paxos.machines.classes.fields import without_sets
 from redpaxos.paxos.machines.classes.values import declared_fields, is_record
 
 Originals = dict[int, datetime]
-"""By the id of a decoded `datetime`: the same moment as it was sent, in another zone."""
+"""Maps the id of a decoded `datetime` to the original, which is the same instant in another time zone."""
 
 KEEP_UTC = Edit("/utc", [], {b"": b""}, is_replaced=True)
-"""Notes that a class was converted from release 4. The table has an entry, because snapshots omit an empty one."""
+"""Marks a class as converted from release 4. The table has an entry because snapshots omit empty tables."""
 
-# No MessagePack begins with this byte.
+# This byte is never used in MessagePack.
 _ZONED = b"\xc1"
 _EXACT = ValueCodec(datetime)
 
@@ -49,7 +51,7 @@ def is_zoned(encoded: bytes) -> bool:
 
 
 def with_zones(plain: bytes, decoded: object, originals: Originals) -> bytes:
-    """Return the zoned encoding of a value, from its plain bytes and what they are decoded as."""
+    """Return the zoned encoding of a value, given its plain bytes and their decoded value."""
     times = {}
 
     def note(place: bytes, moment: datetime) -> datetime:
@@ -57,7 +59,7 @@ def with_zones(plain: bytes, decoded: object, originals: Originals) -> bytes:
             times[place] = _EXACT.dump(_in_known_zone(originals[id(moment)]), {})
         return moment
 
-    # This walk replaces nothing. It finds the places by the same steps as the receiver's walk.
+    # This traversal replaces nothing. It only computes the same paths as the receiver's traversal.
     _with_times(decoded, b"", note)
     return _ZONED + encode(_Zoned(plain, times))
 
@@ -68,7 +70,7 @@ def without_zones(encoded: bytes) -> bytes:
 
 
 def decode_zoned(encoded: bytes, decode_plain: Callable[[bytes], object]) -> object:
-    """Return the value of a zoned encoding. Raises TypeError if this host does not know one of its zones."""
+    """Decode a zoned encoding. Raises TypeError if this host lacks one of its time zones."""
     zoned = _unwrapped(encoded)
 
     def original(place: bytes, moment: datetime) -> Any:
@@ -85,7 +87,7 @@ def _unwrapped(encoded: bytes) -> _Zoned:
 
 
 def _in_known_zone(moment: datetime) -> datetime:
-    """Return a plain `datetime`. A zone of another library, such as pytz or pydantic, becomes its offset."""
+    """Return a plain `datetime`. A third-party zone, such as pytz's or pydantic's, becomes a fixed offset."""
     zone = moment.tzinfo
     has_key = type(zone) is ZoneInfo and zone.key is not None
     offset = moment.utcoffset()
@@ -95,9 +97,9 @@ def _in_known_zone(moment: datetime) -> datetime:
 
 
 def _with_times(value: Any, place: bytes, replace: Callable[[bytes, datetime], datetime]) -> Any:
-    """Return a value that was just decoded, with each `datetime` replaced. Its records are changed in place.
+    """Return a freshly decoded value with each `datetime` replaced. Its records are modified in place.
 
-    `place` is the encoded path to the value. A set has no positions, so the step to one of its items is the item.
+    `place` is the encoded path to the value. A set has no positions, so each item serves as its own path step.
     """
 
     def part(step: object, item: object) -> object:

@@ -1,4 +1,4 @@
-"""Mistakes of an acceptor: it forgets, or it votes for what it has promised away."""
+"""Acceptor mutants: the acceptor forgets state, or votes against its promise."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes about stores that were just made: who takes part too soon may have forgotten what others count on."""
+"""Mutants for new stores: a node that participates too early may have lost state that others rely on."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""All mistakes, by name."""
+"""All mutants, by name."""
 
 from tests.mutations.catalogue import (
     acceptor,

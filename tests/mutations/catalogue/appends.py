@@ -1,4 +1,4 @@
-"""Mistakes with conditional, batched and ordered appends. The simulator's checkers find each of them."""
+"""Mutants for conditional, batched and ordered appends. The simulator's checkers catch all of them."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes of the decision broadcaster: it tells what was not decided at its ballot, or does not tell what was."""
+"""Broadcaster mutants: it announces a value that was not decided at its ballot, or omits one that was."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes between a caller and its client's thread: a claim outlives its caller, or goes to another."""
+"""Mutants between a caller and its client's thread: a claim outlives its caller, or goes to another caller."""
 
 from tests.mutations.mutant import Mutant
 

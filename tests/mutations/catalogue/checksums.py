@@ -1,4 +1,4 @@
-"""Mistakes in the running hash of the log, and in the checksums of keys and classes."""
+"""Mutants for the running hash of the log, and for the checksums of keys and classes."""
 
 from tests.mutations.mutant import Mutant
 

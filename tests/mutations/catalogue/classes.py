@@ -1,4 +1,4 @@
-"""Mistakes in logging what the calls of a replicated class have changed."""
+"""Mutants for logging the changes made by calls to a replicated class."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes in the cluster's id, and in founding a cluster."""
+"""Mutants for the cluster id and for bootstrapping a cluster."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes in the checks for lost writes and flipped bits. The simulator's checkers find each of them."""
+"""Mutants for the detection of lost writes and flipped bits. The simulator's checkers catch all of them."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes of an election: nobody leads, or whoever leads is disturbed."""
+"""Election mutants: no leader is elected, or a healthy leader is disrupted."""
 
 from tests.mutations.mutant import Mutant
 

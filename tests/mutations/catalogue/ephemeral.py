@@ -1,4 +1,4 @@
-"""Mistakes with ephemeral keys and locks: a key outlives its session, or a lock has two holders or none."""
+"""Mutants for ephemeral keys and locks: a key outlives its session, or a lock has two holders or none."""
 
 from tests.mutations.mutant import Mutant
 

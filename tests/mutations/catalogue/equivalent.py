@@ -1,4 +1,4 @@
-"""Changes that look like mistakes and are none: what each would break cannot happen, and why is said of it."""
+"""Equivalent mutants: changes that look like bugs but are harmless, each with the reason why."""
 
 from tests.mutations.mutant import Mutant
 

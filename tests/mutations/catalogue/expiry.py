@@ -1,4 +1,4 @@
-"""Mistakes with keys that have a time to live."""
+"""Mutants for keys with a TTL."""
 
 from tests.mutations.mutant import Mutant
 

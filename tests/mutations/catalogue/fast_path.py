@@ -1,4 +1,4 @@
-"""Mistakes on the fast paths. Only a caller that sends one operation after the other meets them."""
+"""Mutants for the fast paths. Only a caller that sends operations sequentially triggers them."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes with the one ballot that needs no phase 1: it is used twice, by two, or where something is below it."""
+"""Mutants for the ballot that skips phase 1: it is used twice, by two nodes, or although a lower ballot exists."""
 
 from tests.mutations.mutant import Mutant
 

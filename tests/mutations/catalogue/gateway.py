@@ -1,4 +1,4 @@
-"""Mistakes in the gateway that speaks the Redis protocol."""
+"""Mutants for the Redis protocol gateway."""
 
 from tests.mutations.mutant import Mutant
 

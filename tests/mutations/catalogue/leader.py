@@ -1,4 +1,4 @@
-"""Mistakes of a proposer that is refused, deposed, or asked to take something back."""
+"""Mutants for a proposer that is rejected, deposed, or asked to withdraw a request."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes of a learner: it believes too little evidence, or misses what it should ask for."""
+"""Learner mutants: it accepts insufficient evidence, or fails to fetch missing values."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes in what executes the log: twice, not at all, or not the same on every node."""
+"""Mutants for log execution: a command runs twice, not at all, or differently on different nodes."""
 
 from tests.mutations.mutant import Mutant
 

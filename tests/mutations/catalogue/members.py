@@ -1,4 +1,4 @@
-"""Mistakes about newcomers: who takes part in the place of another has to know what that one was needed for."""
+"""Mutants for new members: a replacement node must learn the state that its predecessor was responsible for."""
 
 from tests.mutations.mutant import Mutant
 

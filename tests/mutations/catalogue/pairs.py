@@ -1,4 +1,4 @@
-"""Mistakes that hide each other: two defences guard one thing, and either of them alone is enough."""
+"""Pairs of mutants that mask each other: two defences protect one property, and either alone is sufficient."""
 
 from tests.mutations.catalogue import learner, log, proposer, requests, shell
 from tests.mutations.mutant import Mutant, Pair

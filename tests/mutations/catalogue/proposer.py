@@ -1,4 +1,4 @@
-"""Mistakes of a proposer in phase 1 and phase 2: it does not keep what may have been chosen, or uses a ballot twice."""
+"""Proposer mutants in phases 1 and 2: it drops a value that may have been chosen, or reuses a ballot."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes with the quota, and with the compaction after a large removal."""
+"""Mutants for the quota, and for the compaction after a large deletion."""
 
 from tests.mutations.mutant import Mutant
 

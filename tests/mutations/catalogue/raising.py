@@ -1,4 +1,4 @@
-"""Mistakes around a command that raises: replicas differ, a node stops or goes on wrongly, or answers too early."""
+"""Mutants for commands that raise: replicas diverge, or a node wrongly stops, continues or responds too early."""
 
 from tests.mutations.mutant import Mutant
 

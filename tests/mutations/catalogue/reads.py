@@ -1,4 +1,4 @@
-"""Mistakes in linearizable reads and in operations: a read is stale, or a session is told what is not true."""
+"""Mutants for linearizable reads and operations: a read is stale, or a session gets a wrong result."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes in the lock and in the other recipes. The simulator finds each by an invariant of its recipe."""
+"""Mutants for the lock and the other recipes. The simulator catches each through an invariant of its recipe."""
 
 from tests.mutations.mutant import Mutant
 

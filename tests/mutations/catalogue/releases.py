@@ -1,4 +1,4 @@
-"""Mistakes in turning to a release, and in what release 2 may forget."""
+"""Mutants for finalizing an upgrade, and for what release 2 may forget."""
 
 from redpaxos.paxos.storage.formats import RELEASE
 from tests.mutations.mutant import Mutant

@@ -1,4 +1,4 @@
-"""Mistakes in the repair of damaged rows."""
+"""Mutants for the repair of damaged rows."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes about what became of a request: done, not done and unknown are confused, at a node or in its client."""
+"""Mutants for request outcomes: a node or client confuses done, not done and unknown."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes in the lineage of stores: old copies, clones, and the healthy nodes that must go on."""
+"""Mutants for rollback detection: stale stores, clones, and healthy nodes that must keep running."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes in sessions, their reads and snapshots: something is executed twice, kept for ever, or wrongly believed."""
+"""Mutants for sessions, their reads and snapshots: duplicate execution, leaked state, or misplaced trust."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes between the roles and the world: what is sent is not on disk, or what is heard was not said."""
+"""Mutants in the I/O layer: a message is sent before it is durable, or is received although it was never sent."""
 
 from tests.mutations.mutant import Mutant
 

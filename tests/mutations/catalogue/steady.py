@@ -1,4 +1,4 @@
-"""Mistakes on the short way of the steady state: something is put off for too long, or taken for checked."""
+"""Mutants for the steady-state fast path: work is deferred for too long, or wrongly assumed to be checked."""
 
 from tests.mutations.mutant import Mutant
 

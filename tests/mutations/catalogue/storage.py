@@ -1,4 +1,4 @@
-"""Mistakes of a store: it believes what is damaged, or forgets what it has acknowledged."""
+"""Store mutants: it trusts corrupt data, or loses acknowledged writes."""
 
 from tests.mutations.mutant import Mutant
 

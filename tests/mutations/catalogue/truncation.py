@@ -1,4 +1,4 @@
-"""Mistakes about what a log need not have any more, and who is given the state that it cannot make."""
+"""Mutants for log truncation, and for sending snapshots to nodes that cannot rebuild the state."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""Mistakes by which a node that waits does harm, or never stops waiting."""
+"""Mutants that make a waiting node do harm, or wait forever."""
 
 from tests.mutations.mutant import Mutant
 

@@ -1,4 +1,4 @@
-"""A replicated class with its stored state and a runner, as one node has them."""
+"""A replicated class with its stored state and a runner, as on a single node."""
 
 from msgspec.msgpack import decode
 
@@ -8,7 +8,7 @@ from redpaxos.paxos.machines.port import checked
 
 
 def stored(kind, parts=()):
-    """Return the machine of a class after the turn, restored from these parts."""
+    """Return the machine of a class after finalization, restored from these parts."""
     machine = checked("mine", kind())
     machine.turn_to(5)
     machine.restore(parts)

@@ -35,7 +35,7 @@ MODULES = ("deployed_shop", "renamed_shop")
 
 
 class Deploy(Host):
-    """A version of a class with this body, which takes over the state of the one `after` which it comes."""
+    """A version of a class with this body, which inherits the state of the version given as `after`."""
 
     def __init__(self, body, types="", after=None, module=MODULES[0], has_source=True):
         for name in MODULES:
@@ -66,7 +66,7 @@ class Deploy(Host):
         return shown
 
     def store_plain(self, field, value):
-        """Store a field as msgspec encodes it, as release 5 did also for a record with a hook."""
+        """Store a field in msgspec's plain encoding, as release 5 did even for records with a hook."""
         edits = encode([Edit(field, [], {b"": encode(value)}, is_replaced=True)])
         self.machine.apply(encode(CallOutcome(self.machine.version, edits, b"")))
         return self

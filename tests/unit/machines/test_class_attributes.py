@@ -1,4 +1,4 @@
-"""A call that changes only an attribute of a class is rejected, because one process alone would have it."""
+"""A call that changes only an attribute of a class is rejected, because the change would exist in only one process."""
 
 import pytest
 

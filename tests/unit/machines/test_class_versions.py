@@ -1,4 +1,4 @@
-"""Several versions of a class share one stored state, and lose nothing of each other's."""
+"""Several versions of a class share one stored state without losing each other's data."""
 
 import sys
 from dataclasses import dataclass, field, make_dataclass, replace
@@ -20,7 +20,7 @@ NOON = datetime(2030, 1, 1, 12, tzinfo=ZoneInfo("Europe/Berlin"))
 
 
 def version(names=(), **fields):
-    """Return a class with these fields, each given as its annotation and first value, whose code knows `names`."""
+    """Return a class with these fields, given as annotation and initial value, whose code can use `names`."""
     known = {"replace": replace, "NOON": NOON, **dict(names)}
 
     def do(self, code: str) -> None:
@@ -36,7 +36,7 @@ def version(names=(), **fields):
 
 
 def with_rows(*attributes):
-    """Return a class whose rows have these further attributes, in every kind of place."""
+    """Return a class whose rows have these extra attributes, in every kind of container."""
     row = make_dataclass("Row", [("count", int), *attributes])
     return version(
         {"Row": row},
@@ -51,7 +51,7 @@ OLD = with_rows()
 NEW = with_rows(("note", datetime | None, None), ("tags", list[str], field(default_factory=list)))
 
 
-def test_a_field_that_a_version_lacks_is_kept_and_a_first_value_stays():
+def test_a_field_that_a_version_lacks_and_an_initial_value_are_preserved():
     new = Host(version(cents=(int, 0), limit=(int, 3)))
     old = Host(version(cents=(int, 0)), new.machine)
     old.call("do", "self.cents = 1")
@@ -154,7 +154,7 @@ def test_a_version_that_cannot_load_the_state_rejects_calls_and_harms_nothing(un
     assert Host(with_rows(("needed", int)), old.machine).read("show", "self.rows") == "{}"
 
 
-def test_a_runner_that_could_not_load_goes_on_when_the_state_fits_again():
+def test_a_runner_that_could_not_load_recovers_when_the_state_matches_again():
     old = Host(OLD)
     strict = Host(with_rows(("needed", int)), old.machine)
     old.call("do", "self.rows[1] = Row(1)")
@@ -178,7 +178,7 @@ def test_a_deposed_leaders_second_change_is_stale_after_its_successors_first():
     assert successor.read("show", "self.total") == "10"
 
 
-def test_a_runner_forgets_a_change_that_the_log_never_got():
+def test_a_runner_discards_a_change_that_never_reached_the_log():
     host = Host(COUNTER)
     host.call("do", "self.total = 1")
     host.change("do", "self.total = 2")
@@ -194,7 +194,7 @@ def test_a_runner_that_is_far_behind_gets_all_tables():
     assert follower.read("show", "self.anything[0]") == "2"
 
 
-def test_a_snapshot_is_of_its_moment_and_needs_the_turn():
+def test_a_snapshot_is_point_in_time_and_requires_finalization():
     host = Host(COUNTER)
     host.call("do", "self.total = 1")
     parts = host.machine.snapshot()
@@ -210,7 +210,7 @@ def test_a_class_that_was_never_called_has_the_same_digest_and_no_parts_in_every
     assert (machine.digest(), list(machine.snapshot()), machine.has_old_state) == (FIRST_VERSION, [], False)
 
 
-def test_only_a_checker_gets_a_stored_class_to_run_a_method():
+def test_a_stored_class_runs_a_method_only_for_a_checker():
     host = Host(COUNTER)
     host.call("do", "self.total = 41")
     question = methods_of(COUNTER)["show"].encode("self.total + 1")
@@ -241,7 +241,7 @@ def test_an_old_state_that_cannot_be_stored_has_no_conversion(code):
         old_state(code).converter()()
 
 
-def test_a_first_value_that_cannot_be_stored_is_refused_at_the_start():
+def test_an_initial_value_that_cannot_be_stored_is_rejected_at_startup():
     with pytest.raises(ConfigurationError, match="field 'lists' cannot be stored"):
         checked("mine", version(lists=(list[list[int]], [[]] * 2))())
 

@@ -1,4 +1,4 @@
-"""A `Final` or upper-case field follows the code if it is a literal. Any other value is stored."""
+"""A `Final` or upper-case field takes its value from the code if it is a literal. Any other value is stored."""
 
 import sys
 

@@ -63,7 +63,7 @@ def test_the_profile_function_follows_attrs_and_exposes_msgspec():
     assert replace_struct(Mismatch(1, {}, []), record=2).record == 2
 
 
-def test_a_profiler_goes_on_after_the_call():
+def test_a_profiler_keeps_running_after_the_call():
     with cProfile.Profile():
         former = sys.getprofile()
         assert CopyWatch({}).run(lambda: structs.replace) is replace_struct

@@ -48,7 +48,7 @@ class FinalError(ValueError):
 
 
 def arrived(original, *, has_details=True):
-    """Return what the caller gets for an exception on a node."""
+    """Return the exception that the caller receives when a node raises this one."""
     raised = Raised.of(original)
     sent = msgspec.msgpack.encode(details_of(original) if has_details else None)
     details = msgspec.msgpack.decode(sent, type=Details | None)
@@ -85,14 +85,14 @@ def test_a_frozen_dataclass_arrives_with_its_annotated_fields():
 
 
 @pytest.mark.parametrize("reason", [threading.Lock(), date(2030, 1, 1), "x" * VALUE_BYTES], ids=type)
-def test_an_attribute_that_cannot_travel_says_so_and_shows_no_default(reason):
+def test_an_attribute_that_cannot_be_sent_is_reported_and_shows_no_default(reason):
     copy = arrived(BookedError("12", until=date(2030, 1, 1), reason=reason))
     assert copy.room == "12"
     with pytest.raises(AttributeError, match="arrived without an attribute 'reason'"):
         _ = copy.reason
 
 
-def test_arguments_that_cannot_travel_become_the_text():
+def test_arguments_that_cannot_be_sent_become_the_message():
     original = ValueError(threading.Lock())
     assert arrived(original).args == (str(original),)
 
@@ -106,14 +106,14 @@ def test_a_node_of_release_4_sends_only_the_name_and_the_text():
 
 
 @pytest.mark.parametrize("kind", [type("UnknownError", (ValueError,), {"__module__": "not_imported"}), FinalError])
-def test_an_exception_whose_class_the_caller_cannot_have_arrives_as_its_base(kind):
+def test_an_exception_whose_class_the_caller_lacks_arrives_as_its_base(kind):
     copy = arrived(kind("no"))
     assert isinstance(copy, ValueError)
     assert copy.args == ("no",)
 
 
 @pytest.mark.parametrize("original", [SystemExit(1), StopIteration(), NotDoneError("no")], ids=type)
-def test_an_exception_that_would_mislead_the_caller_is_only_an_error_of_redpaxos(original):
+def test_an_exception_that_would_mislead_the_caller_arrives_as_a_plain_redpaxos_error(original):
     assert type(arrived(original)) is CommandRaisedError
 
 
@@ -126,7 +126,7 @@ def test_a_group_arrives_with_its_members():
     assert rest.exceptions[0].args == ("a",)
 
 
-def test_a_group_that_is_too_large_or_too_deep_is_only_an_error_of_redpaxos():
+def test_a_group_that_is_too_large_or_too_deep_arrives_as_a_plain_redpaxos_error():
     deep = ValueError()
     for _ in range(2000):
         deep = ExceptionGroup("deep", [deep])
@@ -140,7 +140,7 @@ def test_a_traceback_has_the_notes_and_says_that_the_command_ran():
     assert traceback.format_exception_only(arrived(original)) == ["ValueError: no\n", "a note\n", "the command ran\n"]
 
 
-def test_only_a_caller_that_asks_for_details_gets_an_exception_as_an_answer():
+def test_only_a_caller_that_requests_details_gets_an_exception_as_a_response():
     command = methods_of(Hotel)["book"].encode()
     error = KeyError("spa")
     assert result_of_exception(command, error) == Raised.of(error)
@@ -148,6 +148,6 @@ def test_only_a_caller_that_asks_for_details_gets_an_exception_as_an_answer():
     assert (answer.has_run, answer.details) == (True, details_of(error))
 
 
-def test_another_process_gets_the_error_of_redpaxos():
+def test_another_process_gets_a_plain_redpaxos_error():
     unpickled = pickle.loads(pickle.dumps(arrived(BookedError("12", until=date(2030, 1, 1)))))  # noqa: S301
     assert (type(unpickled), unpickled.text) == (CommandRaisedError, "12 is booked")

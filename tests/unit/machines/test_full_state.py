@@ -1,4 +1,4 @@
-"""When the quota reports that it is rejecting writes."""
+"""Tests when the quota reports that it is rejecting writes."""
 
 import pytest
 

@@ -91,7 +91,7 @@ def test_loggers_and_caches_are_accepted(step):
     assert Deploy(BODY.format(step), TYPES).call("run") is None
 
 
-def test_deleting_an_empty_cache_raises_as_usual():
+def test_deleting_an_empty_cache_raises_normally():
     row = Deploy(BODY.format("pass"), TYPES).do("pass").runner.instance.rows[1]
     with pytest.raises(AttributeError, match="total"):
         del row.total

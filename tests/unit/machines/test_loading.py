@@ -1,4 +1,4 @@
-"""Users' machines leave one replica as images, and enter another through the log."""
+"""Users' machines are exported from one replica as images, and loaded into another through the log."""
 
 import msgspec
 import pytest
@@ -73,7 +73,7 @@ def restoring():
     return node
 
 
-def test_a_machine_of_the_backups_moment_is_loaded_once_across_restarts(image, restoring):
+def test_a_backed_up_machine_is_loaded_once_across_restarts(image, restoring):
     whole = encode(image)
     pieces = [
         LoadPiece("shop", 0, whole[:5], False),
@@ -86,7 +86,7 @@ def test_a_machine_of_the_backups_moment_is_loaded_once_across_restarts(image, r
     assert run(restoring.executor.machines["shop"], "names") == ["saved"]
 
 
-def test_the_loader_refuses_what_would_lose_or_falsify_state(image, restoring):
+def test_the_loader_rejects_pieces_that_would_lose_or_corrupt_state(image, restoring):
     piece = LoadPiece("shop", 0, encode(image), True)
     assert "no restore" in Node().call(LOADER, piece).text
     assert "no restore" in restoring.call(LOADER, LoadPiece("shop", 1, b"", True)).text
@@ -103,7 +103,7 @@ def test_the_leader_proposes_no_command_for_a_machine_during_a_restore(restoring
     )
 
 
-def test_what_a_machine_kept_for_a_session_ends_with_the_restore():
+def test_a_restore_removes_the_session_state_of_a_machine():
     node, store = Node(), KeyValue()
     node.call("store", Put("lock", b"", ephemeral=True))
     node.call("store", Put("kept", b""))
@@ -127,7 +127,7 @@ def test_a_backup_has_a_class_whose_changes_are_in_the_log_and_a_machine_that_kn
     assert "still" in images
 
 
-def test_a_backup_gets_no_machine_that_cannot_be_restored_and_none_before_the_turn():
+def test_a_backup_excludes_unrestorable_machines_and_all_machines_before_finalization():
     node = Node()
     node.call("shop", methods_of(Shop)["spoil"].encode("self.rate = 'high'"))
     assert (list(node.images()), Node(3).images()) == (["store"], {})

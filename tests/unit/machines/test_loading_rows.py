@@ -1,4 +1,4 @@
-"""Loading a row runs no constructor and guesses nothing, and a row that cannot be loaded harms no other."""
+"""Loading a row runs no constructor and guesses nothing, and a row that cannot be loaded does not affect other rows."""
 
 import pytest
 
@@ -127,7 +127,7 @@ def test_a_typed_dict_keeps_a_newer_key_with_its_type():
         row(hook="self.token = uuid4()"),
     ],
 )
-def test_a_drawn_default_is_stored_before_a_caller_sees_it(place, newer):
+def test_a_random_default_is_stored_before_a_caller_sees_it(place, newer):
     new = Deploy(PLACES, newer, Deploy(PLACES, row()).do(FILL))
     assert new.read("show", f"{place}.size") == "1"
     assert "'token'" in new.read("show", f"{place}.token").reason
@@ -136,7 +136,7 @@ def test_a_drawn_default_is_stored_before_a_caller_sees_it(place, newer):
 
 
 @pytest.mark.parametrize(("factory", "shown"), [("lambda: list('a')", "['a']"), ("Empty", "Empty()")])
-def test_a_default_that_is_always_the_same_can_be_read_at_once(factory, shown):
+def test_a_constant_default_can_be_read_immediately(factory, shown):
     newer = "@dataclass\nclass Empty: ...\n" + row(f"more: Any = field(default_factory={factory})")
     assert Deploy(ONE, newer, Deploy(ONE, row()).do("self.row = Row(1)")).show("self.row.more") == shown
 
@@ -160,7 +160,7 @@ def test_a_list_or_dict_may_become_another_collection_of_the_standard_library():
     assert second.show("self.queue, list(self.last)") == "(deque([0, 1]), [2, 1])"
 
 
-def test_keys_that_a_version_takes_for_one_are_not_merged():
+def test_keys_that_are_equal_in_one_version_are_not_merged():
     head = "@dataclass(frozen=True)\nclass Row"
     body = "rows: dict[Row, int] = {}"
     first = Deploy(body, row("more: int", head=head)).do("self.rows = {Row(1, 1): 1, Row(1, 2): 2}")
@@ -177,7 +177,7 @@ def rolled_back():
     return Deploy(STATES, "S = Literal['a']", Deploy(STATES, NEWER).do(fill))
 
 
-def test_an_unreadable_value_is_kept_while_other_calls_go_on(rolled_back):
+def test_an_unreadable_value_is_kept_while_other_calls_continue(rolled_back):
     rolled_back.do("del self.rows[1]; self.queue.reverse(); self.keys['a'] = 2; self.seen.add('a')")
     assert rolled_back.show("list(self.rows), self.queue[1]") == "([2], 'a')"
     shown = Deploy(STATES, NEWER, rolled_back).show("self.rows, self.queue, self.keys, sorted(self.seen), self.one")

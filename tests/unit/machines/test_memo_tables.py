@@ -55,7 +55,7 @@ def deploy(table, steps):
         ("{}", "if T.get(key) is None: T[key] = re.match('z', key)"),
     ],
 )
-def test_a_doubtful_change_succeeds_with_a_warning(table, steps):
+def test_an_ambiguous_change_succeeds_with_a_warning(table, steps):
     host = deploy(table, steps)
     before = host.show("Shop.TABLE")
     for key in ("a", "bb", "a"):
@@ -149,7 +149,7 @@ def test_only_a_caller_that_asks_gets_the_warning(asking, count):
     assert (decode(answer), len(warnings)) == (encode(1), count)
 
 
-def test_the_answer_of_another_machine_has_no_warnings():
+def test_the_response_of_another_machine_has_no_warnings():
     assert split_warnings(b"\xc1other") == (b"\xc1other", [])
 
 

@@ -1,4 +1,4 @@
-"""Arguments and results arrive with all their data, or are refused."""
+"""Arguments and results arrive with all their data, or are rejected."""
 
 import math
 import uuid
@@ -205,7 +205,7 @@ def test_a_value_becomes_the_annotated_type_if_it_loses_nothing(hint, value, exp
     assert repr(arrived(hint, value)) == repr(expected)
 
 
-def test_what_a_record_has_cached_does_not_count():
+def test_the_cached_values_of_a_record_are_ignored():
     address = Address("ann@example.org")
     assert address.token is address.token
     assert arrived(Address, address).user == "ann"
@@ -268,7 +268,7 @@ def test_a_value_that_only_changes_its_class_arrives_as_in_release_4_unless_it_m
         Passed("it", hint, is_exact=True).encode(value)
 
 
-def test_a_pydantic_model_is_no_annotation():
+def test_a_pydantic_model_is_not_a_valid_annotation():
     with pytest.raises(TypeError, match="msgspec cannot encode"):
         Passed("it", Model)
 

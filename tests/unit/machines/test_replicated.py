@@ -128,14 +128,14 @@ def test_a_time_zone_that_a_snapshot_would_lose_shows_in_the_digest(zone, is_kep
 
 
 @pytest.mark.parametrize("how", ["self.orders.clear()", "self.cache = 1", "self.orders['a'].tags.add('z'); 1 / 0"])
-def test_what_a_read_changes_is_undone(shop, how):
+def test_changes_made_by_a_read_are_undone(shop, how):
     run(shop, "add", "a")
     before = shop.digest()
     assert "is marked as a read, but changed field" in run(shop, "names", how).reason
     assert (shop.digest(), run(shop, "names")) == (before, ["a"])
 
 
-def test_a_cache_that_a_read_fills_in_a_dataclass_is_no_part_of_the_digest(shop):
+def test_a_cache_that_a_read_fills_in_a_dataclass_is_not_part_of_the_digest(shop):
     run(shop, "add", "a", "x")
     other = restored(shop)
     assert run(shop, "names", "self.orders['a']._year = self.orders['a'].year") == ["a"]
@@ -148,11 +148,11 @@ def test_a_command_is_described_as_a_call():
     assert describe_call(b"\xff") is describe_call(msgspec.msgpack.encode(["add", {"name": b"\xc1"}])) is None
 
 
-def test_the_exception_of_a_read_is_its_answer(shop):
+def test_the_exception_of_a_read_is_its_response(shop):
     assert run(shop, "names", "1 / 0").raised == Raised("ZeroDivisionError", "division by zero")
 
 
-def test_a_command_as_a_question_is_not_executed(shop):
+def test_a_command_sent_as_a_query_is_not_executed(shop):
     shop.query(methods_of(Shop)["add"].encode("a"))
     assert run(shop, "names") == []
 
@@ -182,13 +182,13 @@ def test_a_later_version_adds_fields_and_arguments(shop):
 @pytest.mark.parametrize(
     "call", [["gone", {}], ["_change", {}], ["add", {}], ["spoil", {"how": b"\x01"}], ["names", {"x": b""}], 7]
 )
-def test_a_call_that_does_not_fit_changes_nothing(shop, call):
+def test_a_mismatched_call_changes_nothing(shop, call):
     before = shop.digest()
     assert "no such method" in msgspec.msgpack.decode(shop.execute(msgspec.msgpack.encode(call)), type=Answer).reason
     assert shop.digest() == before
 
 
-def test_a_call_that_every_replica_runs_tells_the_methods_errors_from_the_systems(shop):
+def test_a_call_that_every_replica_runs_distinguishes_method_errors_from_system_errors(shop):
     execute, spoil = batch_executor(shop, 4), methods_of(Shop)["spoil"].encode
     assert execute([spoil("raise PermissionError('not yours')")]) == [Raised("PermissionError", "not yours")]
     with pytest.raises(OSError, match="full"):
@@ -250,11 +250,11 @@ async def coroutine(self) -> None: ...
         ),
     ],
 )
-def test_a_class_that_cannot_be_replicated_is_refused_at_the_start(members, hints, why):
+def test_a_class_that_cannot_be_replicated_is_rejected_at_startup(members, hints, why):
     with pytest.raises(ConfigurationError, match=why):
         checked("mine", type("Mine", (), {"add": method, "__annotations__": hints} | members)())
 
 
-def test_the_answer_to_a_call_that_does_not_fit_has_the_bytes_of_release_4(shop):
+def test_the_response_to_a_mismatched_call_has_the_bytes_of_release_4(shop):
     reason = "the class that the nodes run has no such method, or it takes other arguments"
     assert shop.execute(msgspec.msgpack.encode(["gone", {}])) == msgspec.msgpack.encode([reason, None])

@@ -1,4 +1,4 @@
-"""A row keeps its class, and stays without an attribute that a method has deleted."""
+"""A row keeps its class, and an attribute that a method has deleted stays deleted."""
 
 from dataclasses import dataclass
 

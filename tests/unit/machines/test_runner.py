@@ -1,4 +1,4 @@
-"""What a method does to its object is what every other host finds there, or the call is undone."""
+"""A method's changes to its object reach every other host, or the call is undone."""
 
 import copy
 import heapq
@@ -84,7 +84,7 @@ class Nowhere(tzinfo):
 
 
 class Fickle:
-    """An argument type is made of this, whose decoding fails on the node only."""
+    """Used to build an argument type whose decoding fails only on the node."""
 
     fails = False
 
@@ -231,7 +231,7 @@ def test_collections_can_be_emptied_and_filled_again():
         "[(1, 2)] * 2",
     ],
 )
-def test_a_value_comes_back_the_same(value):
+def test_a_value_round_trips(value):
     require_same_everywhere(f"self.anything = {value}", f"self.rows[1] = Row(at={value})", f"self.rate = {value}")
 
 
@@ -307,19 +307,19 @@ def test_a_row_may_replace_another_that_it_held():
     require_same_everywhere("self.rows[1] = Row(at=Row()); self.rows[2] = Row()", "self.rows[2] = self.rows.pop(1).at")
 
 
-def test_a_set_inside_a_row_is_no_change_in_another_order():
+def test_reordering_a_set_inside_a_row_is_not_a_change():
     host = Host(Shop)
     host.call("do", "self.anything = {1: {0, 8, 16}}; self.rows[1] = Row(at={0, 8, 16})")
     host.call("do", "self.rows[1].at = {16, 8, 0}")
     assert decode_outcome(host.last_change).edits == b""
 
 
-def test_a_result_that_no_slot_can_carry_is_rejected():
+def test_a_result_that_exceeds_a_slot_is_rejected():
     assert "its result is too large" in Host(Shop).call("large", CHANGE_BYTES).reason
 
 
 @pytest.mark.parametrize("error", ["OSError(28, 'full')", "MemoryError()", "SystemExit()", "KeyboardInterrupt()"])
-def test_any_exception_is_a_result_and_what_was_changed_stays(error):
+def test_any_exception_is_a_result_and_earlier_changes_are_kept(error):
     host = Host(Shop)
     result = host.call("do", f"self.seen.add(12345); raise {error}")
     assert isinstance(result, Raised)
@@ -330,7 +330,7 @@ def test_any_exception_is_a_result_and_what_was_changed_stays(error):
 @pytest.mark.parametrize(
     "step", ["self.rows[1].count = 9", "self.totals['new']", "self.queue.pop(); 1 / 0", "self.cache = 1"]
 )
-def test_what_a_read_changes_is_undone(step):
+def test_changes_made_by_a_read_are_undone(step):
     host = Host(Shop)
     host.call("do", FILL)
     before = host.read("look")
@@ -345,7 +345,7 @@ def test_a_read_may_fill_a_cache_and_may_raise():
     assert host.read("look", "1 / 0").raised == Raised("ZeroDivisionError", "division by zero")
 
 
-def test_a_call_that_does_not_fit_is_rejected_and_a_command_as_a_question_does_not_run(monkeypatch):
+def test_a_mismatched_call_is_rejected_and_a_command_sent_as_a_query_does_not_run(monkeypatch):
     host = Host(Shop)
     command = methods_of(Shop)["do"].encode("self.rate = 5.0")
     post = methods_of(Shop)["post"].encode(GroupMessage())
@@ -358,7 +358,7 @@ def test_a_call_that_does_not_fit_is_rejected_and_a_command_as_a_question_does_n
     assert host.read("look") == Host(Shop).read("look")
 
 
-def test_a_job_ends_early_when_its_answers_or_changes_are_large():
+def test_a_job_ends_early_when_its_responses_or_changes_are_large():
     host = Host(Shop)
     reads = [methods_of(Shop)["blob"].encode()] * 3
     calls = [methods_of(Shop)["large"].encode(CHANGE_BYTES // 2)] * 3

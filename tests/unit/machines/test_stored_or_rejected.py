@@ -1,4 +1,4 @@
-"""What a method changes is stored, or the call is rejected and names it."""
+"""A method's changes are stored, or the call is rejected with an error that names them."""
 
 import pytest
 
@@ -162,19 +162,19 @@ def test_a_nested_container_that_is_too_large_gets_advice():
     assert "flat dict with tuple keys" in reason
 
 
-def test_an_unloaded_runner_makes_its_object_again():
+def test_an_unloaded_runner_rebuilds_its_object():
     host = Deploy("total: int = 0").do("self.total = 1")
     host.runner.unload()
     assert host.runner.instance is None
     assert host.do("self.total += 1").runner.instance.total == 2
 
 
-def test_a_dict_whose_factory_would_come_back_as_another_is_rejected():
+def test_a_dict_whose_factory_would_not_round_trip_is_rejected():
     host = Deploy("all: Any = None", "def zero(): return 0\nformer = zero\ndef zero(): return 1")
     assert "would come back as another" in host.rejection("self.all = defaultdict(former)")
 
 
-def test_a_class_of_attrs_that_is_not_frozen_is_mutable_though_it_has_a_hash():
+def test_an_unfrozen_attrs_class_is_mutable_even_if_it_is_hashable():
     assert is_mutable(type("Row", (), {"__attrs_attrs__": (), "__hash__": lambda _: 1}))
 
 

@@ -1,4 +1,4 @@
-"""A field that a method has not reached costs nothing, and no other way to a field hides a change."""
+"""A field that a method does not access costs nothing, and indirect access does not hide a change."""
 
 import copy
 import dataclasses
@@ -84,7 +84,7 @@ def fill(count, row="Row"):
 
 
 def require_found(kind, *steps):
-    """After each step, the log has brought a follower and a restarted node to what an ordinary object shows."""
+    """After each step, check that a follower and a restarted node match an ordinary object."""
     plain = kind()
     expected = []
     for step in (fill(3), *steps):
@@ -195,7 +195,7 @@ def test_one_row_takes_the_same_steps_however_large_the_other_fields_are(writer,
     assert steps(10) == steps(200)
 
 
-def test_comparing_everything_finds_a_change_that_went_around_the_runner():
+def test_a_full_comparison_finds_a_change_that_bypassed_the_runner():
     host = Host(Book)
     assert host.runner.field_that_differs() == ""
     host.call("do", fill(3))

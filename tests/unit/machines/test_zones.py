@@ -1,4 +1,4 @@
-"""A `datetime` keeps its zone as an argument and as a result, and release 4 still gets its moment in UTC."""
+"""A `datetime` keeps its zone as an argument and as a result, and release 4 still gets the same instant in UTC."""
 
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, datetime, timedelta, timezone
@@ -77,7 +77,7 @@ def test_a_zone_of_another_library_arrives_as_its_offset():
     assert passed.decode(passed.encode(parsed)).isoformat() == "2030-07-01T00:30:00+02:00"
 
 
-def test_a_zone_finds_its_place_in_another_version_of_a_record():
+def test_a_zone_is_restored_in_another_version_of_a_record():
     earlier = make_dataclass("Flight", [("arrival", datetime)])
     flight = Passed("it", earlier).decode(Passed("it", Flight).encode(Flight(BERLIN, TOKYO)))
     assert repr(flight.arrival) == repr(TOKYO)
