@@ -40,7 +40,7 @@ QUICK = Plan(
 )
 
 
-def run_bench(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Run:
+def run_bench(plan: Plan, report_progress: Callable[[str], None], data_directory: Path | None = None) -> Run:
     """Start the systems, run the benchmark, and shut them down."""
     directory = Path(tempfile.mkdtemp(prefix="redpaxos-bench-", dir=data_directory))
     conditions = gather(directory) | {"rounds": f"{plan.round_count} of {plan.seconds} s a case, interleaved; medians"}
@@ -54,10 +54,10 @@ def run_bench(plan: Plan, note: Callable[[str], None], data_directory: Path | No
             for system in pair
         ]
         with opened([*systems, *pair]):
-            note("the floor: a hop and a sync")
+            report_progress("the floor: a hop and a sync")
             floors = _floors(systems, directory, plan)
             systems += pair
-            results = run_rounds(systems, cases, plan.round_count, note)
+            results = run_rounds(systems, cases, plan.round_count, report_progress)
             about = {system.name: dict(system.about()) for system in systems}
         conditions["load average after"] = load_average()
         if is_memory(directory):

@@ -65,7 +65,7 @@ class Load:
         self.done_count = 0
         self._plan = plan
         self._client = Client(open_transport(url), CLUSTER)
-        self._room = threading.Semaphore(plan.outstanding)
+        self._free_slots = threading.Semaphore(plan.outstanding)
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
 
@@ -88,13 +88,13 @@ class Load:
         value = b"x" * self._plan.value_bytes
         number = 0
         while not self._stop.is_set():
-            self._room.acquire()
+            self._free_slots.acquire()
             number += 1
             put = Put(f"key-{number % _KEY_COUNT:06}", value)
             self._client.kv.submit(put, timeout=_DEADLINE_SECONDS).add_done_callback(self._done)
 
     def _done(self, future: "Future[Any]") -> None:
-        self._room.release()
+        self._free_slots.release()
         self.done_count += future.exception() is None
 
 
@@ -104,7 +104,7 @@ class Stage(Struct):
     nodes: Cluster
     client: Client
     load: Load
-    note: Callable[[str], None]
+    report_progress: Callable[[str], None]
 
     def slots(self) -> dict[str, int]:
         """Return the slot count of each node."""
@@ -115,7 +115,7 @@ class Stage(Struct):
         }
 
 
-def run_catch_up(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
+def run_catch_up(plan: Plan, report_progress: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
     """Start a cluster, kill and restart a node under load, and shut down."""
     directory = Path(tempfile.mkdtemp(prefix="redpaxos-catch-up-", dir=data_directory))
     conditions = gather(directory) | {
@@ -124,14 +124,14 @@ def run_catch_up(plan: Plan, note: Callable[[str], None], data_directory: Path |
     }
     try:
         with running_cluster(directory) as (nodes, client), Load(nodes.url, plan) as load:
-            return _measure(plan, Stage(nodes, client, load, note), conditions)
+            return _measure(plan, Stage(nodes, client, load, report_progress), conditions)
     finally:
         shutil.rmtree(directory, ignore_errors=True)
 
 
 def _measure(plan: Plan, stage: Stage, conditions: dict[str, str]) -> Outcome:
     load, megabytes = stage.load, stage.nodes.resident_megabytes
-    stage.note("all three nodes")
+    stage.report_progress("all three nodes")
     wait_until(
         lambda: load.done_count > 0 and len(stage.slots()) == len(MEMBERS),
         "a steady load on all nodes",
@@ -146,15 +146,15 @@ def _measure(plan: Plan, stage: Stage, conditions: dict[str, str]) -> Outcome:
     without_it = load.rate(plan.steady_seconds)
     leader_before = megabytes(leader)
     begun_at, count = time.monotonic(), load.done_count
-    heard_at, behind_slots = _come_back(stage, away, leader)
+    received_at, behind_slots = _rejoin(stage, away, leader)
     ended_at = time.monotonic()
     while_catching_up = (load.done_count - count) / (ended_at - begun_at)
     after = load.rate(plan.steady_seconds)
     conditions["load average after"] = load_average()
     return Outcome(
         conditions,
-        heard_at - begun_at,
-        ended_at - heard_at,
+        received_at - begun_at,
+        ended_at - received_at,
         behind_slots,
         with_all,
         without_it,
@@ -170,26 +170,26 @@ def _miss(command_count: int, stage: Stage, away: str) -> None:
     stage.nodes.kill(away)
     wanted = stage.load.done_count + command_count
     while (left := wanted - stage.load.done_count) > 0:
-        stage.note(f"{away} is away: {left:,} commands to go")
+        stage.report_progress(f"{away} is away: {left:,} commands to go")
         time.sleep(_POLL_SECONDS)
 
 
-def _come_back(stage: Stage, away: str, leader: str) -> tuple[float, int]:
+def _rejoin(stage: Stage, away: str, leader: str) -> tuple[float, int]:
     """Restart the node and wait until it catches up. Return when it first responded, and its lag in slots then."""
     stage.nodes.start(away)
-    heard: list[tuple[float, int]] = []
+    received: list[tuple[float, int]] = []
 
     def follows() -> bool:
         slots = stage.slots()
         if away not in slots or leader not in slots:
             return False
         behind_slots = slots[leader] - slots[away]
-        heard.append((time.monotonic(), behind_slots))
-        stage.note(f"{away} is back, {behind_slots:,} slots behind")
+        received.append((time.monotonic(), behind_slots))
+        stage.report_progress(f"{away} is back, {behind_slots:,} slots behind")
         return behind_slots <= _FOLLOWS_SLOTS
 
     wait_until(follows, f"{away} to follow", _DEADLINE_SECONDS, _POLL_SECONDS)
-    return heard[0]
+    return received[0]
 
 
 def print_catch_up(outcome: Outcome, console: Console) -> None:

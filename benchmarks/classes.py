@@ -112,7 +112,10 @@ def _filled_cluster(checkout: Checkout, row_count: int, directory: Path) -> Iter
 
 
 def run_classes(
-    plan: Plan, checkouts: Mapping[str, Checkout], note: Callable[[str], None], data_directory: Path | None = None
+    plan: Plan,
+    checkouts: Mapping[str, Checkout],
+    report_progress: Callable[[str], None],
+    data_directory: Path | None = None,
 ) -> Outcome:
     """Start the clusters, measure each case on each checkout, and shut down."""
     rounds: dict[Case, dict[str, list[Round]]] = {case: {name: [] for name in checkouts} for case in plan.cases}
@@ -123,11 +126,11 @@ def run_classes(
         clusters = {}
         for row_count in sorted({case.row_count for case in plan.cases}):
             for name, checkout in checkouts.items():
-                note(f"filling {row_count:,} rows: {name}")
+                report_progress(f"filling {row_count:,} rows: {name}")
                 starting = _filled_cluster(checkout, row_count, directory / f"{name}-{row_count}")
                 clusters[name, row_count] = stack.enter_context(starting)
         for number in range(plan.round_count):
-            note(f"round {number + 1} of {plan.round_count}")
+            report_progress(f"round {number + 1} of {plan.round_count}")
             order = [(name, case) for name in checkouts for case in plan.cases]
             # Nodes keep working briefly after a load, so vary the order of the cases.
             for name, case in reversed(order) if number % 2 else order:

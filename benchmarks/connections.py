@@ -44,14 +44,14 @@ class Outcome(Struct, frozen=True):
 
 
 def run_connections(
-    round_count: int, seconds: float, note: Callable[[str], None], data_directory: Path | None
+    round_count: int, seconds: float, report_progress: Callable[[str], None], data_directory: Path | None
 ) -> Outcome:
     """Start both versions, and measure them. `report_progress` receives progress messages."""
 
     def compare(label: str, *sides: tuple[int, int, int]) -> Iterator[Row]:
         """Compare setups, each given as a TCP port, a task count and a connection count."""
         for commands, cycle in _CYCLES.items():
-            note(f"{label}, {commands}")
+            report_progress(f"{label}, {commands}")
             row = Row(label, commands, ([], []))
             for number in range(round_count + 1):
                 for side in (0, 1) if number % 2 else (1, 0):

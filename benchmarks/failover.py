@@ -102,7 +102,7 @@ def running_cluster(directory: Path) -> Iterator[tuple[Cluster, Client]]:
         yield nodes, client
 
 
-def run_failover(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
+def run_failover(plan: Plan, report_progress: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
     """Start a cluster, run the failovers, read all writes back, and shut down."""
     directory = Path(tempfile.mkdtemp(prefix="redpaxos-failover-", dir=data_directory))
     conditions = gather(directory) | {
@@ -114,9 +114,9 @@ def run_failover(plan: Plan, note: Callable[[str], None], data_directory: Path |
             with Load(nodes.url, plan.outstanding) as load:
                 gaps = []
                 for number in range(plan.round_count):
-                    note(f"round {number + 1} of {plan.round_count}")
+                    report_progress(f"round {number + 1} of {plan.round_count}")
                     gaps.append(_round(plan, nodes, client, load))
-                    note(f"round {number + 1} of {plan.round_count}: {gaps[-1] * 1000:.0f} ms")
+                    report_progress(f"round {number + 1} of {plan.round_count}: {gaps[-1] * 1000:.0f} ms")
             found = {key: read.value for key in load.acknowledged if (read := client.kv.get(key)) is not None}
         kept = sum(int(found.get(key, b"0")) >= number for key, number in load.acknowledged.items())
     finally:

@@ -86,7 +86,7 @@ class Outcome(Struct, frozen=True):
     resident_bytes: dict[int, int]
 
 
-def run_gateway(plan: Plan, note: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
+def run_gateway(plan: Plan, report_progress: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
     """Start the processes, and run the benchmark. `report_progress` receives progress messages."""
     with ExitStack() as stack:
         directory = Path(
@@ -105,25 +105,25 @@ def run_gateway(plan: Plan, note: Callable[[str], None], data_directory: Path | 
             NATIVE: (cluster.lock("free"), common),
             THROUGH_GATEWAY: (server.lock("free", timeout=10), common | of_gateway),
         }
-        rounds = _take_turns(plan, cases, note)
-        note("waiters poll one lock")
+        rounds = _run_rounds(plan, cases, report_progress)
+        report_progress("waiters poll one lock")
         pollings = [_hold(server, gateway.number, pause, plan.polling_seconds) for pause in _POLL_PAUSES_SECONDS]
-        note("idle connections")
-        return Outcome(conditions | dict(system.about()), rounds, pollings, _weigh_connections(gateway))
+        report_progress("idle connections")
+        return Outcome(conditions | dict(system.about()), rounds, pollings, _measure_connection_memory(gateway))
 
 
 # ---- a free lock -----------------------------------------------------------------------------------------------------
 
 
-def _take_turns(
-    plan: Plan, cases: Mapping[str, tuple[Any, Mapping[str, Sequence[int]]]], note: Callable[[str], None]
+def _run_rounds(
+    plan: Plan, cases: Mapping[str, tuple[Any, Mapping[str, Sequence[int]]]], report_progress: Callable[[str], None]
 ) -> dict[str, list[Round]]:
     """Measure each case once per round. A case is a lock and the processes that serve it."""
     for lock, processes in cases.values():
         _cycle(lock, processes, plan.round_seconds)  # Connects, and loads the script.
     rounds: dict[str, list[Round]] = {name: [] for name in cases}
     for number in range(plan.round_count):
-        note(f"a free lock, round {number + 1} of {plan.round_count}")
+        report_progress(f"a free lock, round {number + 1} of {plan.round_count}")
         # The nodes keep working briefly after a load, so vary the order of the cases.
         for name in sorted(cases, reverse=bool(number % 2)):
             rounds[name].append(_cycle(*cases[name], plan.round_seconds))
@@ -196,7 +196,7 @@ def _poll_together(number: int, pause_seconds: float, seconds: float) -> float:
 # ---- idle connections ------------------------------------------------------------------------------------------------
 
 
-def _weigh_connections(gateway: ProcessGateway) -> dict[int, int]:
+def _measure_connection_memory(gateway: ProcessGateway) -> dict[int, int]:
     """Return the memory of the gateway and its embedded Redis, without and with idle connections."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))

@@ -35,7 +35,7 @@ from tests.integration.cluster import Cluster
 from tests.servers import RedisServer
 
 _CLUSTER = "bench"
-_PATIENCE_SECONDS = 120.0
+_TIMEOUT_SECONDS = 120.0
 _LONG_AGO = datetime(2000, 1, 1, tzinfo=UTC)
 
 
@@ -132,7 +132,7 @@ def _load(case: Case, states: list[dict[str, Any]], client: Client, url: str) ->
         store.shutdown()
 
 
-def _tell(hosts: list[Any], line: object) -> None:
+def _send_to_hosts(hosts: list[Any], line: object) -> None:
     for host in hosts:
         print(line, file=host.stdin, flush=True)
     for host in hosts:
@@ -147,10 +147,10 @@ def _burst(case: Case, count: int, hosts: list[Any], *, client: Client, url: str
         at = began + lead_seconds
         _load(case, _states(case, count, datetime.fromtimestamp(at, UTC)), client, url)
         lead_seconds = 1.5 * (time.time() - began)
-    _tell(hosts, at)
-    while log.read_bytes().count(b"\n") < count and time.time() < at + _PATIENCE_SECONDS:
+    _send_to_hosts(hosts, at)
+    while log.read_bytes().count(b"\n") < count and time.time() < at + _TIMEOUT_SECONDS:
         time.sleep(0.1)
-    _tell(hosts, "")
+    _send_to_hosts(hosts, "")
     lines = [line.split() for line in log.read_text().splitlines()]
     ran = [job_id for code, job_id, _ in lines if int(code) == EVENT_JOB_EXECUTED]
     return 2 * len(set(ran)) - len(ran), len(ran) / (max(float(ended) for _, _, ended in lines) - at)

@@ -88,7 +88,7 @@ class Relay:
         # The callback for each readable socket or file.
         self.readers: dict[socket.socket | int, Callable[[], None]] = {}
         # The due time, source, target and data. Empty data means that the source has closed.
-        self._under_way: deque[tuple[float, socket.socket, socket.socket, bytes]] = deque()
+        self._in_flight: deque[tuple[float, socket.socket, socket.socket, bytes]] = deque()
         # Data that is due, but that its socket has not accepted yet.
         self._unsent: dict[socket.socket, bytes] = {}
         # Sockets to close once all their data is sent.
@@ -109,12 +109,12 @@ class Relay:
 
     def step(self) -> None:
         """Wait until data arrives or is due, and forward the data that is due."""
-        timeout = max(0.0, self._under_way[0][0] - time.perf_counter()) if self._under_way else None
+        timeout = max(0.0, self._in_flight[0][0] - time.perf_counter()) if self._in_flight else None
         # Unlike epoll and poll, select supports timeouts below a millisecond.
         for reader in select.select(self.readers, self._unsent, (), timeout)[0]:
             self.readers[reader]()
-        while self._under_way and self._under_way[0][0] <= time.perf_counter():
-            _, source, target, data = self._under_way.popleft()
+        while self._in_flight and self._in_flight[0][0] <= time.perf_counter():
+            _, source, target, data = self._in_flight.popleft()
             self._unsent[target] = self._unsent.get(target, b"") + data
             if not data:
                 self._unsent.setdefault(source, b"")
@@ -137,7 +137,7 @@ class Relay:
             data = b""
         if not data:
             del self.readers[source]
-        self._under_way.append((time.perf_counter() + self._delay_seconds, source, target, data))
+        self._in_flight.append((time.perf_counter() + self._delay_seconds, source, target, data))
 
     def _send(self, target: socket.socket) -> None:
         data = self._unsent.pop(target)

@@ -90,7 +90,7 @@ class Outcome(Struct, frozen=True):
 
 
 def run_published(
-    plan: Plan, baseline: Checkout | None, note: Callable[[str], None], data_directory: Path | None
+    plan: Plan, baseline: Checkout | None, report_progress: Callable[[str], None], data_directory: Path | None
 ) -> Outcome:
     """Measure the plan's rows. The default baseline is 0.5.0."""
     with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary:
@@ -103,10 +103,10 @@ def run_published(
         checkouts = {OURS: THIS_CHECKOUT, _BASELINE: baseline or unpack_wheel(BASELINE_WHEEL, directory / "wheel")}
         outcome.conditions["link delay"] = f"{plan.delay_seconds * 1000:g} ms"
         with _links(plan.delay_seconds, directory) as route:
-            _compare(plan, checkouts, Setting(directory, route=route), note, outcome)
+            _compare(plan, checkouts, Setting(directory, route=route), report_progress, outcome)
         for row, name in (("growth", OURS), ("growth-before", _BASELINE)):
             if row in plan.rows:
-                note(f"{name}: {plan.entry_count:,} random ids")
+                report_progress(f"{name}: {plan.entry_count:,} random ids")
                 with _clusters({name: checkouts[name]}, directory / row, direct) as (cluster,):
                     outcome.growth[name] = list(_grow(cluster, plan.entry_count // _STEP_COUNT))
         return outcome
@@ -134,7 +134,7 @@ def _clusters(checkouts: dict[str, Checkout], directory: Path, route: Route | No
 
 
 def _compare(
-    plan: Plan, checkouts: dict[str, Checkout], place: Setting, note: Callable[[str], None], outcome: Outcome
+    plan: Plan, checkouts: dict[str, Checkout], place: Setting, report_progress: Callable[[str], None], outcome: Outcome
 ) -> None:
     """Run the rounds, and add their rates to the outcome."""
     rows = [row for name, row in _ROWS.items() if name in plan.rows]
@@ -149,7 +149,7 @@ def _compare(
         outcome.conditions[ETCD] = peers[0].about()["version"]
     with opened(peers):
         for number in range(plan.round_count):
-            note(f"round {number + 1} of {plan.round_count}")
+            report_progress(f"round {number + 1} of {plan.round_count}")
             with _clusters(checkouts, place.directory / "round", place.route) as clusters:
                 outcome.conditions.update({f"{each.name} runs as": each.about()["release"] for each in clusters})
                 for row in rows:

@@ -111,14 +111,14 @@ def _row(result: Result, floor: Floor | None) -> list[str]:
     job, summary = result.case.job, result.summary
     what = _LOADS.get(job.load, job.load) + ("" if job.value_bytes == 64 else f", {job.value_bytes} bytes")
     outstanding = f"{job.outstanding}" if result.case.clients == 1 else f"{result.case.clients} × {job.outstanding}"
-    lone = job.outstanding == 1 and result.case.clients == 1
+    is_single = job.outstanding == 1 and result.case.clients == 1
     return [
         what,
         _STYLES.get(job.style, job.style),
         outstanding,
         milliseconds(summary.p50),
         milliseconds(summary.p99),
-        *([f"{summary.p50 / floor.command:.1f}" if lone else ""] if floor else []),
+        *([f"{summary.p50 / floor.command:.1f}" if is_single else ""] if floor else []),
         f"{summary.per_second:,.0f}",
         f"{summary.spread:.0%}" if not math.isnan(summary.spread) else "",
         f"{summary.load_cpu:.0%}",

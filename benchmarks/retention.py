@@ -55,12 +55,12 @@ class Outcome(Struct, frozen=True):
     nodes: list[Growth]
 
 
-def run_retention(entry_count: int, tell: Callable[[str], None], data_dir: Path | None = None) -> Outcome:
+def run_retention(entry_count: int, report_progress: Callable[[str], None], data_dir: Path | None = None) -> Outcome:
     """Publish `entry_count` values to a new cluster of each layout."""
     conditions = gather(data_dir or Path(tempfile.gettempdir()))
     nodes: list[Growth] = []
     for layout in LAYOUTS:
-        tell(layout)
+        report_progress(layout)
         with tempfile.TemporaryDirectory(dir=data_dir) as directory, closing(RedisServer()) as server:
             server.start()
             nodes += _measure(layout, server, Path(directory), entry_count)

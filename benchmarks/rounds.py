@@ -41,7 +41,7 @@ def run_rounds(
     systems: Sequence[System],
     cases: Sequence[Case],
     round_count: int,
-    note: Callable[[str], None],
+    report_progress: Callable[[str], None],
     *,
     peers: Collection[str] = (),
 ) -> list[Result]:
@@ -59,7 +59,7 @@ def run_rounds(
         for case, rounds in turns:
             if case.system not in by_name:
                 continue
-            note(f"round {number + 1} of {round_count}: {case.system}, {describe(case)}")
+            report_progress(f"round {number + 1} of {round_count}: {case.system}, {describe(case)}")
             job = structs.replace(case.job, prefix=secrets.token_hex(4))
             try:
                 rounds.append(measure(by_name[case.system], job, case.clients))

@@ -160,7 +160,7 @@ class _Stage:
 
 
 def run_server_faults(
-    faults: Sequence[str], round_count: int, outstanding: int, note: Callable[[str], None]
+    faults: Sequence[str], round_count: int, outstanding: int, report_progress: Callable[[str], None]
 ) -> Outcome:
     """Start the cluster, inject each fault, read the writes back, and shut down.
 
@@ -173,7 +173,7 @@ def run_server_faults(
         found = []
         for fault in faults:
             found.append(stage.measure(fault, -(-round_count // 10) if fault == "moved" else round_count))
-            note(found[-1].line)
+            report_progress(found[-1].line)
         acknowledged = dict(stage.load.acknowledged)
         stored = {item.key: int(item.value) for item in stage.client.kv.items("key-")}
     lost_count = sum(stored.get(key, 0) < number for key, number in acknowledged.items())

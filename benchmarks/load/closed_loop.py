@@ -92,7 +92,7 @@ class ClosedLoop:
         """Whether nothing is outstanding."""
         return not self._sent
 
-    def hear(self, channel: str, payload: bytes, now: float) -> None:
+    def receive(self, channel: str, payload: bytes, now: float) -> None:
         """Handle a received frame."""
         envelope = self._participant.open(channel, payload)
         for group_message in envelope.messages:

@@ -13,7 +13,7 @@ class CpuClock:
         self._begin: float | None = None
         self.seconds = 0.0
 
-    def look(self, now: float) -> None:
+    def sample(self, now: float) -> None:
         """Sample the CPU time. Call this periodically."""
         if self._begin is None and now >= self._window.begin:
             self._begin = time.process_time()
@@ -25,4 +25,4 @@ def watch(cpu: CpuClock, window: Window) -> None:
     """Sample the clock at the start and end of the window, while other threads generate the load."""
     for moment in (window.begin, window.end):
         time.sleep(max(0.0, moment - time.perf_counter()))
-        cpu.look(moment)
+        cpu.sample(moment)

@@ -31,21 +31,21 @@ def publish(url: str, cluster: str, ids: Iterator[str], outstanding: int) -> Ite
     """
     channel = f"redpaxos:{cluster}:propose"
     in_flight: set[str] = set()
-    heard_at = time.monotonic()
+    received_at = time.monotonic()
     with closing(Wire(url, f"redpaxos:{cluster}:chosen")) as wire:
         while (new := list(itertools.islice(ids, outstanding - len(in_flight)))) or in_flight:
             in_flight.update(new)
             wire.send((channel, _PROPOSAL % each.encode()) for each in new)
-            heard = wire.receive(_RETRY_SECONDS)
+            received = wire.receive(_RETRY_SECONDS)
             now = time.monotonic()
-            if heard:
-                heard_at = now
-                chosen = in_flight.intersection(_decode(payload).id for _, payload in heard)
+            if received:
+                received_at = now
+                chosen = in_flight.intersection(_decode(payload).id for _, payload in received)
                 in_flight -= chosen
                 yield len(chosen)
-            elif now - heard_at >= _TIMEOUT_SECONDS:
+            elif now - received_at >= _TIMEOUT_SECONDS:
                 raise TimeoutError(f"{len(in_flight)} proposals were not chosen within {_TIMEOUT_SECONDS:.0f} s")
-            elif now - heard_at >= _RETRY_SECONDS:
+            elif now - received_at >= _RETRY_SECONDS:
                 wire.send((channel, _PROPOSAL % each.encode()) for each in in_flight)
 
 

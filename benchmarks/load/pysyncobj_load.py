@@ -29,9 +29,9 @@ WHO_LEADS = "who leads"
 class Store(pysyncobj.SyncObj):  # type: ignore[misc]
     """A replicated dictionary."""
 
-    def __init__(self, address: str | None, partners: list[str], configuration: str) -> None:
+    def __init__(self, address: str | None, peers: list[str], configuration: str) -> None:
         self.values: dict[str, str] = {}
-        super().__init__(address, partners, pysyncobj.SyncObjConf(**CONFIGURATIONS[configuration]))
+        super().__init__(address, peers, pysyncobj.SyncObjConf(**CONFIGURATIONS[configuration]))
 
     @pysyncobj.replicated  # type: ignore[untyped-decorator]
     def put(self, key: str, value: str) -> None:
@@ -42,8 +42,8 @@ class Store(pysyncobj.SyncObj):  # type: ignore[misc]
 class PySyncObjLoad:
     """A load generator that runs one PySyncObj node."""
 
-    def __init__(self, address: str, partners: str, configuration: str) -> None:
-        self._store = Store(address or None, partners.split(","), configuration)
+    def __init__(self, address: str, peers: str, configuration: str) -> None:
+        self._store = Store(address or None, peers.split(","), configuration)
 
     def run(self, job: Job) -> Sample:
         """Keep the job's number of separate commands in flight."""
@@ -55,7 +55,7 @@ class PySyncObjLoad:
         loop = _Loop(self._store, job, window)
         loop.start()
         while (now := time.perf_counter()) < window.end:
-            cpu.look(now)
+            cpu.sample(now)
             time.sleep(0.05)
         loop.done.wait(5.0)
         found = window.latencies
@@ -75,13 +75,13 @@ class _Loop:
         self._value = "v" * job.value_bytes
         self._prefix = job.prefix
         self._number = 0
-        self._under_way = job.outstanding
+        self._in_flight = job.outstanding
         self.failed = 0
         self.done = threading.Event()
 
     def start(self) -> None:
         """Send the initial commands."""
-        for _ in range(self._under_way):
+        for _ in range(self._in_flight):
             self._send()
 
     def _send(self) -> None:
@@ -97,8 +97,8 @@ class _Loop:
             if now < self._window.end:
                 self._send()
                 return
-            self._under_way -= 1
-            if self._under_way == 0:
+            self._in_flight -= 1
+            if self._in_flight == 0:
                 self.done.set()
 
         self._store.put(f"{self._prefix}-{self._number % 100_000}", self._value, callback=applied)

@@ -34,7 +34,7 @@ class RedisLoad:
         free = job.outstanding
         while True:
             now = time.perf_counter()
-            cpu.look(now)
+            cpu.sample(now)
             if now < window.end and free:
                 self._socket.sendall(
                     b"".join(command(b"SET", b"k%d" % (n % _KEY_COUNT), value) for n in range(number, number + free))

@@ -26,7 +26,7 @@ from redpaxos.transport.open import open_transport
 _DRAIN_SECONDS = 3.0
 # A client that repeatedly loses a race is slow, but should not abort the run.
 _CONTENDED_SECONDS = 60.0
-_LOOK_SECONDS = 0.1
+_POLL_SECONDS = 0.1
 
 
 class SocketLoad:
@@ -58,14 +58,14 @@ class SocketLoad:
         marks: list[int] = []
         self._wire.send(loop.refill(time.perf_counter()))
         while not ((now := time.perf_counter()) >= window.end and (loop.is_done or now >= window.end + _DRAIN_SECONDS)):
-            heard = self._wire.receive(_LOOK_SECONDS)
+            received = self._wire.receive(_POLL_SECONDS)
             now = time.perf_counter()
-            cpu.look(now)
+            cpu.sample(now)
             if now >= window.begin + len(marks) * MARK_SECONDS:
                 marks.append(window.total)
-            for channel, payload in heard:
-                loop.hear(channel, payload, now)
-            frames = [] if heard else loop.overdue(now)
+            for channel, payload in received:
+                loop.receive(channel, payload, now)
+            frames = [] if received else loop.overdue(now)
             self._wire.send([*frames, *loop.refill(now)])
         # The loop may have ended just before the last checkpoint.
         marks += [window.total] * (int(job.seconds // MARK_SECONDS) + 1 - len(marks))
@@ -100,12 +100,12 @@ class TransportLoad:
         with self._lock:
             loop = self._loop = make_loop(self._participant, job, window)
         while (now := time.perf_counter()) < window.end or (not loop.is_done and now < window.end + _DRAIN_SECONDS):
-            cpu.look(now)
+            cpu.sample(now)
             with self._lock:
                 frames = [*loop.overdue(now), *loop.refill(now)]
             for channel, payload in frames:
                 self._transport.publish(channel, payload)
-            time.sleep(_LOOK_SECONDS / 10)
+            time.sleep(_POLL_SECONDS / 10)
         with self._lock:
             self._loop = None
         return loop.sample(cpu.seconds)
@@ -119,7 +119,7 @@ class TransportLoad:
             if self._loop is None:
                 return
             now = time.perf_counter()
-            self._loop.hear(channel, payload, now)
+            self._loop.receive(channel, payload, now)
             frames = self._loop.refill(now)
         for target, frame in frames:
             self._transport.publish(target, frame)
@@ -162,22 +162,22 @@ def run_futures(client: Client, job: Job) -> Sample:
     numbers = itertools.count()
     ended = threading.Semaphore(0)
 
-    def hand_in() -> None:
+    def submit_next() -> None:
         sent_at = time.perf_counter()
         client.kv.submit(Put(f"{job.prefix}-{next(numbers)}", value)).add_done_callback(
-            lambda written: go_on(written, sent_at)
+            lambda written: on_done(written, sent_at)
         )
 
-    def go_on(written: Future[KeyValueResult], sent_at: float) -> None:
+    def on_done(written: Future[KeyValueResult], sent_at: float) -> None:
         if written.exception() is None:
             window.answered(sent_at, time.perf_counter())
         if time.perf_counter() < window.end:
-            hand_in()
+            submit_next()
         else:
             ended.release()
 
     for _ in range(job.outstanding):
-        hand_in()
+        submit_next()
     watch(cpu, window)
     for _ in range(job.outstanding):
         ended.acquire()

@@ -31,7 +31,7 @@ class SessionLoop:
         self._participant = participant
         self._job = job
         self._window = window
-        self._question = encode(Get("read"))
+        self._query = encode(Get("read"))
         self._put = stencil(encode(Put(f"{job.prefix}-{_DIGITS}", b"v" * job.value_bytes)), [_DIGITS.encode()])
         # The target of operations, once its incarnation is known; empty until a leader is known.
         self._leader = ""
@@ -58,7 +58,7 @@ class SessionLoop:
         """Whether nothing is outstanding."""
         return not self._sent
 
-    def hear(self, channel: str, payload: bytes, now: float) -> None:
+    def receive(self, channel: str, payload: bytes, now: float) -> None:
         """Handle a received frame."""
         envelope = self._participant.open(channel, payload)
         for group_message in envelope.messages:
@@ -88,10 +88,10 @@ class SessionLoop:
     def refill(self, now: float) -> list[Frame]:
         """Return one new operation for each completed one, until the job ends."""
         if self._leader not in self._incarnations:
-            return self._ask_now_and_then(now, PROPOSERS, FindLeader())
+            return self._send_throttled(now, PROPOSERS, FindLeader())
         if not self._session and self._job.load == "put":
             request = OpenSession(self._participant.name, self._nonce, _EXPIRY_MILLISECONDS)
-            return self._ask_now_and_then(now, self._proposer, self._call(request))
+            return self._send_throttled(now, self._proposer, self._call(request))
         fresh = [self._next(now) for _ in range(self._free)] if now < self._window.end else []
         self._free = 0
         again = [number for number in self._to_repeat if number in self._sent]
@@ -105,7 +105,7 @@ class SessionLoop:
         for number in late:
             self._sent[number] = (self._sent[number][0], now)
         self._to_repeat += late
-        return self._ask_now_and_then(now, PROPOSERS, FindLeader()) if late else []
+        return self._send_throttled(now, PROPOSERS, FindLeader()) if late else []
 
     def sample(self, cpu_seconds: float) -> Sample:
         """Return the measurements."""
@@ -162,7 +162,7 @@ class SessionLoop:
 
     def _message(self, number: int, first_unanswered: int, digits: bytes) -> WireMessage:
         if self._job.load == "read":
-            return Read(number, KEY_VALUE, self._question, linearizable=True)
+            return Read(number, KEY_VALUE, self._query, linearizable=True)
         return self._call(self._operation(number, first_unanswered, digits))
 
     def _operation(self, number: int, first_unanswered: int, digits: bytes) -> Operations:
@@ -171,7 +171,7 @@ class SessionLoop:
     def _call(self, *actions: OpenSession | Operations) -> Call:
         return Call(actions, next(self._attempts), self._incarnations[self._leader])
 
-    def _ask_now_and_then(self, now: float, target: str, message: WireMessage) -> list[Frame]:
+    def _send_throttled(self, now: float, target: str, message: WireMessage) -> list[Frame]:
         if now - self._asked_at.get(type(message), 0.0) < LOCATE_SECONDS:
             return []
         self._asked_at[type(message)] = now

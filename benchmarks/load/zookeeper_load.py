@@ -57,7 +57,7 @@ class ZooKeeperLoad:
             free = job.outstanding
             while True:
                 now = time.perf_counter()
-                cpu.look(now)
+                cpu.sample(now)
                 if now < window.end and free:
                     session.send(b"".join(next(commands) for _ in range(free)))
                     sent.extend([now] * free)

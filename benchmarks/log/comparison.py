@@ -54,7 +54,9 @@ class Outcome(Struct, frozen=True):
     rates: dict[str, dict[str, list[float]]] = {}  # Entries per second by load and system, for each round.
 
 
-def run_log(plan: Plan, baseline: Checkout | None, note: Callable[[str], None], data_directory: Path | None) -> Outcome:
+def run_log(
+    plan: Plan, baseline: Checkout | None, report_progress: Callable[[str], None], data_directory: Path | None
+) -> Outcome:
     """Measure all loads. The default baseline is 0.6.0."""
     with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary:
         directory = Path(temporary)
@@ -77,7 +79,7 @@ def run_log(plan: Plan, baseline: Checkout | None, note: Callable[[str], None], 
             else:
                 makers[name] = partial(kind, program=program)
         for number in range(plan.round_count):
-            note(f"round {number + 1} of {plan.round_count}")
+            report_progress(f"round {number + 1} of {plan.round_count}")
             # Vary the order of the systems.
             in_order = dict(reversed(makers.items())) if number % 2 else makers
             _run_round(plan, in_order, directory, outcome)

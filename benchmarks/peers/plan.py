@@ -27,7 +27,7 @@ class Row(Struct, frozen=True):
 
     label: str
     case: Case
-    yardsticks: dict[str, Case]
+    baselines: dict[str, Case]
 
 
 class Stage(Struct, frozen=True):
@@ -66,17 +66,17 @@ def _job(load: str, outstanding: int, style: str = "each", value_bytes: int = 64
     return Job(load, outstanding, 0.0, value_bytes, style)
 
 
-def _beside(label: str, job: Job, *peers: str, ours: str = OURS) -> Row:
+def _compare_with(label: str, job: Job, *peers: str, ours: str = OURS) -> Row:
     """Return a comparison row. A peer has only one sending style, so rows that differ in style share its case."""
     theirs = job if job.style == "processes" else structs.replace(job, style="each")
     return Row(label, Case(ours, job), {peer: Case(peer, job if peer == BEFORE else theirs) for peer in peers})
 
 
-def _lone(*others: str, where: str = "", ours: str = OURS) -> list[Row]:
+def _single_caller(*others: str, where: str = "", ours: str = OURS) -> list[Row]:
     return [
-        _beside(f"{where}lone put", _job("put", 1), ETCD, *others, ours=ours),
-        _beside(f"{where}lone put through `Client`", _job("put", 1, "client"), ETCD, *others, ours=ours),
-        _beside(f"{where}free lock", _job("lock", 1, "client"), REDLOCK, *others, ours=ours),
+        _compare_with(f"{where}lone put", _job("put", 1), ETCD, *others, ours=ours),
+        _compare_with(f"{where}lone put through `Client`", _job("put", 1, "client"), ETCD, *others, ours=ours),
+        _compare_with(f"{where}free lock", _job("lock", 1, "client"), REDLOCK, *others, ours=ours),
     ]
 
 
@@ -95,42 +95,44 @@ _CONTENDED = [
     Row("counter, 50 clients", _clients("counter", 50), {"their puts": _clients("put", 50)}),
     Row("queue, 50 clients", _clients("queue", 50), {"1 client": _clients("queue", 1)}),
 ]
-_BESIDE_REDIS = _lone(where="leader beside Redis, 0.25 ms on the other links: ", ours=NEAR)
+_BESIDE_REDIS = _single_caller(where="leader beside Redis, 0.25 ms on the other links: ", ours=NEAR)
 _LINKS = [
-    Stage(_lone(where="loopback: "), tcp=True),
-    Stage(_lone(where="0 ms: "), tcp=True, delay_seconds=0.0),
-    Stage(_paired(_lone(where="0.25 ms: "), _BESIDE_REDIS), tcp=True, delay_seconds=0.00025),
-    Stage(_lone(where="1 ms: "), tcp=True, delay_seconds=0.001),
+    Stage(_single_caller(where="loopback: "), tcp=True),
+    Stage(_single_caller(where="0 ms: "), tcp=True, delay_seconds=0.0),
+    Stage(_paired(_single_caller(where="0.25 ms: "), _BESIDE_REDIS), tcp=True, delay_seconds=0.00025),
+    Stage(_single_caller(where="1 ms: "), tcp=True, delay_seconds=0.001),
 ]
 _STEADY = [
-    Stage(_paired(_lone(), _lone(where="`quorum_first = false`: ", ours=TO_ALL))),
-    Stage([_beside(f"{count:,} puts outstanding", _job("put", count), BEFORE) for count in (10, 100, 1000)]),
+    Stage(_paired(_single_caller(), _single_caller(where="`quorum_first = false`: ", ours=TO_ALL))),
+    Stage([_compare_with(f"{count:,} puts outstanding", _job("put", count), BEFORE) for count in (10, 100, 1000)]),
 ]
-_LARGE = [_beside(f"64 KiB: {count} outstanding", _job("put", count, value_bytes=65536), ETCD) for count in (1, 10)]
+_LARGE = [
+    _compare_with(f"64 KiB: {count} outstanding", _job("put", count, value_bytes=65536), ETCD) for count in (1, 10)
+]
 _LOADS = [
-    *(_beside("puts", _job("put", count), *_WRITERS) for count in (1, 10, 100, 1000)),
-    *(_beside("puts through `Client`", _job("put", count, "client"), *_WRITERS) for count in (1, 1000)),
-    _beside("puts, sent together", _job("put", 1000, "together"), *_WRITERS),
-    _beside("puts, signed", _job("put", 1000), *_WRITERS, ours=SIGNED),
-    _beside("puts of 1 KiB", _job("put", 1000, value_bytes=1024), *_WRITERS),
-    *(_beside("linearizable reads", _job("read", count), ETCD, ZOOKEEPER) for count in (1, 100)),
-    *(_beside("decrees", _job("decree", count), ETCD, ZOOKEEPER) for count in (1, 100)),
+    *(_compare_with("puts", _job("put", count), *_WRITERS) for count in (1, 10, 100, 1000)),
+    *(_compare_with("puts through `Client`", _job("put", count, "client"), *_WRITERS) for count in (1, 1000)),
+    _compare_with("puts, sent together", _job("put", 1000, "together"), *_WRITERS),
+    _compare_with("puts, signed", _job("put", 1000), *_WRITERS, ours=SIGNED),
+    _compare_with("puts of 1 KiB", _job("put", 1000, value_bytes=1024), *_WRITERS),
+    *(_compare_with("linearizable reads", _job("read", count), ETCD, ZOOKEEPER) for count in (1, 100)),
+    *(_compare_with("decrees", _job("decree", count), ETCD, ZOOKEEPER) for count in (1, 100)),
 ]
 _LOCKS = [
-    _beside("free lock, `confirm_release=False`", _job("lock", 1, "unconfirmed"), REDLOCK),
-    _beside("100 processes on 100 locks", _job("lock", 100, "processes"), REDLOCK),
+    _compare_with("free lock, `confirm_release=False`", _job("lock", 1, "unconfirmed"), REDLOCK),
+    _compare_with("100 processes on 100 locks", _job("lock", 100, "processes"), REDLOCK),
 ]
 # The stores grow from round to round, and are checked 360 times as often as by default.
 _SCRUBBED = [
-    _beside("background check: lone put", _job("put", 1), NO_SCRUB, ours=SCRUBBING),
-    _beside("background check: 1,000 puts outstanding", _job("put", 1000), NO_SCRUB, ours=SCRUBBING),
+    _compare_with("background check: lone put", _job("put", 1), NO_SCRUB, ours=SCRUBBING),
+    _compare_with("background check: 1,000 puts outstanding", _job("put", 1000), NO_SCRUB, ours=SCRUBBING),
 ]
 
 PLANS = {
     "main": Plan(
         [
-            Stage(_lone()),
-            Stage([_beside("1,000 puts outstanding", _job("put", 1000), ETCD, BEFORE)]),
+            Stage(_single_caller()),
+            Stage([_compare_with("1,000 puts outstanding", _job("put", 1000), ETCD, BEFORE)]),
             Stage(_CONTENDED),
         ],
         5,
@@ -141,5 +143,5 @@ PLANS = {
     "loads": Plan([Stage(_LOADS)], 3, 0.8),
     "locks": Plan([Stage(_LOCKS)], 3, 1.5),
     "scrub": Plan([Stage(_SCRUBBED)], 20, 1.5),
-    "cpu": Plan([Stage(_lone(BEFORE))], 3, 0.7),
+    "cpu": Plan([Stage(_single_caller(BEFORE))], 3, 0.7),
 }

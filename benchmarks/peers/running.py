@@ -20,7 +20,7 @@ class Line(Struct, frozen=True):
 
     label: str
     ours: Result
-    yardsticks: dict[str, Result]
+    baselines: dict[str, Result]
 
 
 class Comparison(Struct):
@@ -33,7 +33,7 @@ class Comparison(Struct):
 
 
 def run_plan(
-    plan: Plan, note: Callable[[str], None], data_directory: Path | None, before: Checkout | None
+    plan: Plan, report_progress: Callable[[str], None], data_directory: Path | None, before: Checkout | None
 ) -> Comparison:
     """Start, measure and stop each stage's systems. `before` is an older checkout to compare with."""
     found = Comparison()
@@ -47,13 +47,15 @@ def run_plan(
                 relay = stack.enter_context(closing(RelayProcess(stage.delay_seconds, directory / "relay.log")))
                 found.links.append(measure_link(relay))
                 setting = structs.replace(setting, route=relay.route)
-            _run_stage(plan, stage, setting, note, found)
+            _run_stage(plan, stage, setting, report_progress, found)
     return found
 
 
-def _run_stage(plan: Plan, stage: Stage, setting: Setting, note: Callable[[str], None], found: Comparison) -> None:
+def _run_stage(
+    plan: Plan, stage: Stage, setting: Setting, report_progress: Callable[[str], None], found: Comparison
+) -> None:
     # Keep the order of the rows, so that compared cases are measured close together in time.
-    cases = list(dict.fromkeys(case for row in stage.rows for case in (row.case, *row.yardsticks.values())))
+    cases = list(dict.fromkeys(case for row in stage.rows for case in (row.case, *row.baselines.values())))
     systems = []
     for number, name in enumerate(dict.fromkeys(case.system for case in cases)):
         if lacking := ROSTER[name].lacks(setting):
@@ -64,7 +66,9 @@ def _run_stage(plan: Plan, stage: Stage, setting: Setting, note: Callable[[str],
     with opened(systems):
         found.conditions |= {system.name: ", ".join(system.about().values()) for system in systems}
         timed = [structs.replace(case, job=structs.replace(case.job, seconds=plan.seconds)) for case in cases]
-        results = {result.case: result for result in run_rounds(systems, timed, plan.round_count, note, peers=PEERS)}
+        results = {
+            result.case: result for result in run_rounds(systems, timed, plan.round_count, report_progress, peers=PEERS)
+        }
     lost = {system.name for system in systems} - {case.system for case in results}
     found.conditions |= dict.fromkeys(lost, "left out: it ended, or fell silent, under load")
     by_case = {case: results[run] for case, run in zip(cases, timed, strict=True) if run in results}
@@ -73,5 +77,5 @@ def _run_stage(plan: Plan, stage: Stage, setting: Setting, note: Callable[[str],
 
 def _line(row: Row, results: dict[Case, Result]) -> Line:
     return Line(
-        row.label, results[row.case], {name: results[case] for name, case in row.yardsticks.items() if case in results}
+        row.label, results[row.case], {name: results[case] for name, case in row.baselines.items() if case in results}
     )

@@ -41,7 +41,7 @@ def picture(lines: Sequence[Line]) -> str:
     series = {OURS: [line.ours.summary.per_second for line in puts]}
     for peer in (ETCD, ZOOKEEPER):
         series[peer] = [
-            line.yardsticks[peer].summary.per_second if peer in line.yardsticks else math.nan for line in puts
+            line.baselines[peer].summary.per_second if peer in line.baselines else math.nan for line in puts
         ]
     return bars(
         "Writes a second: 64 bytes, three nodes",
@@ -54,12 +54,12 @@ def _with_ranges(lines: Sequence[Line]) -> str:
     has_many_rounds = all(len(line.ours.rounds) >= _MANY_ROUNDS for line in lines)
     rows = []
     for line in lines:
-        for name, theirs in line.yardsticks.items():
+        for name, theirs in line.baselines.items():
             each = ratios(line.ours, theirs)
             low, high = _quartiles(each) if has_many_rounds else (min(each), max(each))
             figures = [f"{figure:.2f}" for figure in (median(each), low, high)]
             rows.append([line.label, *_speed(line.ours), name, f"{theirs.summary.per_second:,.0f}", *figures])
-        if not line.yardsticks:
+        if not line.baselines:
             rows.append([line.label, *_speed(line.ours), *[""] * 5])
     bounds = ["lower quartile", "upper quartile"] if has_many_rounds else ["lowest", "highest"]
     return markdown(["load", "a second", "p50, ms", "p99, ms", "compared with", "its rate", "ratio", *bounds], rows)
@@ -76,7 +76,7 @@ def _by_peer(lines: Sequence[Line]) -> str:
     rows = []
     for line in lines:
         medians = [
-            [median(ratios(line.ours, line.yardsticks[n])) for n in names if n in line.yardsticks]
+            [median(ratios(line.ours, line.baselines[n])) for n in names if n in line.baselines]
             for names in columns.values()
         ]
         cells = [f"{min(each):.2f}" if each else "" for each in medians]
@@ -93,7 +93,7 @@ def _cpu(lines: Sequence[Line]) -> str:
     """Return a table of each process's CPU time per operation, with the busiest node first."""
     rows = []
     for line in lines:
-        for result in (line.ours, *line.yardsticks.values()):
+        for result in (line.ours, *line.baselines.values()):
             rounds = [each for each in result.rounds if each.per_second]
             seconds = [
                 [each.load_cpu / each.per_second]

@@ -29,13 +29,13 @@ from tests.simulation.scripted.role_driver import FirstOwner, RoleDriver
 ACCEPTOR_NAMES = ("a1", "a2", "a3")
 
 
-class _Parcel(Struct):
+class _Packet(Struct):
     source: str
     targets: tuple[str, ...]
     message: WireMessage
 
 
-Selector = Callable[[_Parcel, str], bool]
+Selector = Callable[[_Packet, str], bool]
 """Returns whether the network drops or delays a message to this target."""
 
 
@@ -65,10 +65,10 @@ class Scene:
             LEARNERS: [name for name, kind in actors.items() if kind in ("proposer", "first owner")],
             PROPOSERS: [name for name, kind in actors.items() if kind in ("proposer", "first owner")],
         }
-        self._waiting: deque[_Parcel] = deque()
-        self._late: deque[_Parcel] = deque()
-        self._is_lost: Selector = lambda parcel, target: False
-        self._is_late: Selector = lambda parcel, target: False
+        self._waiting: deque[_Packet] = deque()
+        self._late: deque[_Packet] = deque()
+        self._is_lost: Selector = lambda packet, target: False
+        self._is_late: Selector = lambda packet, target: False
         # Whether lost messages are drawn.
         self._draws_loss = True
         self._dead: set[str] = set()
@@ -90,13 +90,13 @@ class Scene:
         """Fire a timer, and deliver all resulting messages."""
         if text:
             self.rows.append(ActorEvent(name, text))
-        self._hear(name, name, Expired(timer))
+        self._receive(name, name, Expired(timer))
         self.run()
 
     def begin(self, *names: str) -> None:
         """Start the roles of these actors."""
         for name in names:
-            self._hear(name, name, Begin())
+            self._receive(name, name, Begin())
 
     def remark(self, text: str) -> None:
         """Add a comment line to the diagram."""
@@ -112,14 +112,14 @@ class Scene:
         """Drop the selected messages inside the `with` block."""
         self._is_lost, self._draws_loss = selects, drawn
         yield
-        self._is_lost, self._draws_loss = lambda parcel, target: False, True
+        self._is_lost, self._draws_loss = lambda packet, target: False, True
 
     @contextmanager
     def delaying(self, selects: Selector) -> Iterator[None]:
         """Deliver the selected messages only after the `with`."""
         self._is_late = selects
         yield
-        self._is_late = lambda parcel, target: False
+        self._is_late = lambda packet, target: False
         self._waiting.extend(self._late)
         self._late.clear()
         self.run()
@@ -135,43 +135,43 @@ class Scene:
         rows = [row for row in self.rows if not isinstance(row, Arrow) or names.issuperset((row.source, *row.targets))]
         return draw(self.names, rows, is_compact=is_compact)
 
-    def _deliver(self, parcel: _Parcel) -> None:
-        late = tuple(target for target in parcel.targets if self._is_late(parcel, target))
+    def _deliver(self, packet: _Packet) -> None:
+        late = tuple(target for target in packet.targets if self._is_late(packet, target))
         if late:
-            self._late.append(_Parcel(parcel.source, late, parcel.message))
-        here = [target for target in parcel.targets if target not in late and target not in self._dead]
-        lost = tuple(target for target in here if self._is_lost(parcel, target))
-        heard = tuple(target for target in here if target not in lost)
-        self._note(parcel, heard, is_lost=False)
+            self._late.append(_Packet(packet.source, late, packet.message))
+        here = [target for target in packet.targets if target not in late and target not in self._dead]
+        lost = tuple(target for target in here if self._is_lost(packet, target))
+        receivers = tuple(target for target in here if target not in lost)
+        self._draw_arrow(packet, receivers, is_lost=False)
         if self._draws_loss:
-            self._note(parcel, lost, is_lost=True)
-        for target in heard:
+            self._draw_arrow(packet, lost, is_lost=True)
+        for target in receivers:
             if target in self._drivers:
-                self._hear(target, parcel.source, parcel.message)
+                self._receive(target, packet.source, packet.message)
 
-    def _note(self, parcel: _Parcel, targets: tuple[str, ...], *, is_lost: bool) -> None:
-        if targets and not isinstance(parcel.message, self.hidden):
-            self.rows.append(Arrow(parcel.source, targets, label(parcel.message), is_lost))
+    def _draw_arrow(self, packet: _Packet, targets: tuple[str, ...], *, is_lost: bool) -> None:
+        if targets and not isinstance(packet.message, self.hidden):
+            self.rows.append(Arrow(packet.source, targets, label(packet.message), is_lost))
 
-    def _hear(self, name: str, source: str, message: Message) -> None:
+    def _receive(self, name: str, source: str, message: Message) -> None:
         effects: Effects = self._drivers[name].hear(source, message)
         targets: dict[WireMessage, list[str]] = {}
         for send in effects.send:
             targets.setdefault(send.message, []).append(send.target)
-        for said, audiences in targets.items():
-            self._send(name, said, *audiences)
+        for outgoing, audiences in targets.items():
+            self._send(name, outgoing, *audiences)
 
     def _send(self, source: str, message: WireMessage, *audiences: str) -> None:
         """Send the message to every actor that handles its type. An actor's message to itself is not drawn."""
-        heard = dict.fromkeys(name for audience in audiences for name in self._audiences.get(audience, [audience]))
-        targets = [name for name in heard if self._takes(name, message)]
+        receivers = dict.fromkeys(name for audience in audiences for name in self._audiences.get(audience, [audience]))
+        targets = [name for name in receivers if self._handles(name, message)]
         if source in targets:
             targets.remove(source)
-            self._hear(source, source, message)
+            self._receive(source, source, message)
         if targets:
-            self._waiting.append(_Parcel(source, tuple(targets), message))
+            self._waiting.append(_Packet(source, tuple(targets), message))
 
-    def _takes(self, name: str, message: WireMessage) -> bool:
+    def _handles(self, name: str, message: WireMessage) -> bool:
         return name not in self._drivers or any(
             type(message) in role.handles for role in self._drivers[name].role_group.roles
         )

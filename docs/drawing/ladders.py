@@ -90,7 +90,7 @@ def cut_off() -> str:
     scene = _led_log()
     scene.rows.clear()
     scene.hidden = ()
-    with scene.losing(lambda parcel, target: target == "p2" and isinstance(parcel.message, Heartbeat)):
+    with scene.losing(lambda packet, target: target == "p2" and isinstance(packet.message, Heartbeat)):
         scene.expire("p1", HEARTBEAT)
     scene.expire("p2", ELECTION, "hears no leader")
     return _without(scene, "client").draw()
@@ -99,7 +99,7 @@ def cut_off() -> str:
 def catch_up() -> str:
     """Draw a learner that missed a slot and asks another learner."""
     scene = _led_log()
-    with scene.losing(lambda parcel, target: target == "p2"):
+    with scene.losing(lambda packet, target: target == "p2"):
         scene.client("client", "p1", _submit('"x"'))
     scene.hidden = (Echo,)
     scene.expire("p1", HEARTBEAT)
@@ -111,7 +111,7 @@ def catch_up_from_votes() -> str:
     """Draw a learner that asks the acceptors for their votes, because no other learner knows the value."""
     scene = _led_log()
     scene.hidden = (Heartbeat, Echo, Outcome)
-    with scene.losing(lambda parcel, target: isinstance(parcel.message, Decided)):
+    with scene.losing(lambda packet, target: isinstance(packet.message, Decided)):
         scene.client("client", "p1", _submit('"x"'))
     scene.expire("p1", HEARTBEAT)
     scene.crash("p1")
@@ -138,7 +138,7 @@ def leadership_transfer() -> str:
     """Draw a leader that transfers leadership, and redirects new commands to the transferee."""
     scene = _led_log()
     scene.hidden = (Echo, ProbeReply, Probe)
-    with scene.delaying(lambda parcel, target: isinstance(parcel.message, TakeOver)):
+    with scene.delaying(lambda packet, target: isinstance(packet.message, TakeOver)):
         scene.client("client", "p1", TransferLeadership("p2", attempt=1, incarnation=1))
         scene.remark("p1 stops proposing")
         scene.client("client", "p1", _submit('"x"', "id-1", attempt=2))
@@ -180,12 +180,12 @@ def unknown() -> str:
     """Draw a leader that is deposed with a command in flight, and cannot know its outcome."""
     scene = _led_log()
     scene.hidden = (Heartbeat, Echo, Probe, ProbeReply)
-    with scene.losing(lambda parcel, target: isinstance(parcel.message, Accept) and target != "a1"):
+    with scene.losing(lambda packet, target: isinstance(packet.message, Accept) and target != "a1"):
         scene.client("client", "p1", _submit('"x"', "id-1"))
     scene.remark("p1 is cut off for a while; p2, a2 and a3 hear no leader")
     for name in ACCEPTOR_NAMES:
         scene.expire(name, LEADER_TIMEOUT)
-    with scene.losing(lambda parcel, target: "p1" in (parcel.source, target), drawn=False):
+    with scene.losing(lambda packet, target: "p1" in (packet.source, target), drawn=False):
         scene.expire("p2", ELECTION)
     scene.remark("p1 is connected again, hears p2's heartbeat and steps down")
     scene.expire("p2", HEARTBEAT)
@@ -212,7 +212,7 @@ def _without(scene: Scene, name: str) -> Scene:
 def first_start() -> str:
     """Draw the admission of three new stores."""
     scene = Scene(LOG, **dict.fromkeys(ACCEPTOR_NAMES, "new acceptor"))
-    with scene.losing(lambda parcel, target: target == "a3", drawn=False):
+    with scene.losing(lambda packet, target: target == "a3", drawn=False):
         scene.begin("a1", "a2")
         scene.run()
     scene.remark("a1 and a2 have registered each other, and wait; a3 starts")
@@ -226,7 +226,7 @@ def new_member() -> str:
     """Draw an acceptor that replaces a lost one."""
     scene = Scene(LOG, a1="acceptor", a2="acceptor", a4="replacing acceptor", p1="proposer")
     scene.names = ("a1", "a2", "a4")
-    with scene.losing(lambda parcel, target: target == "a2", drawn=False):
+    with scene.losing(lambda packet, target: target == "a2", drawn=False):
         scene.send("p1", Accept(Ballot(1, "p1"), 0, encode_batch(Ballot(1, "p1"), (Command("", b'"blue"'),)), 0), "a1")
     scene.remark(
         "a1 and a3 have voted for blue, and a3 is lost; a4 replaces it, and the others already count a4 as a member"
@@ -252,10 +252,10 @@ def value_kept() -> str:
     """Draw a proposer that finds a value which may be chosen, and proposes it again."""
     scene = Scene(_COLOUR, p1="proposer", **_three_acceptors(), p2="proposer")
     scene.hidden = (Submit, Outcome)
-    with scene.losing(lambda parcel, target: isinstance(parcel.message, Accept) and target != "a1"):
+    with scene.losing(lambda packet, target: isinstance(packet.message, Accept) and target != "a1"):
         scene.client("client", "p1", _submit('"blue"'))
     scene.crash("p1")
-    with scene.losing(lambda parcel, target: parcel.source == "a3"):
+    with scene.losing(lambda packet, target: packet.source == "a3"):
         scene.client("client", "p2", _submit('"red"'))
     return scene.draw(is_compact=True)
 

@@ -31,9 +31,9 @@ def main() -> None:
 
 def draw(printed: str) -> str:
     """Return the demo's output as SVG, up to the commands that the user can try next."""
-    told = printed.partition(f"\n{_AFTERWORD}")[0].strip("\n")
+    shown = printed.partition(f"\n{_AFTERWORD}")[0].strip("\n")
     console = Console(record=True, width=_COLUMNS, file=StringIO(), force_terminal=True, highlight=False)
-    console.print(Text.from_ansi(told))
+    console.print(Text.from_ansi(shown))
     template = re.sub(r"@font-face \{\{.*?\}\}", "", CONSOLE_SVG_FORMAT, flags=re.DOTALL)
     return console.export_svg(title="redpaxos demo", theme=MONOKAI, code_format=template, unique_id="demo")
 

@@ -90,7 +90,7 @@ def test_the_leader_beside_redis_shares_its_peer_with_the_row_before_it():
 
     assert everywhere.label == "0.25 ms: lone put"
     assert beside.label == "leader beside Redis, 0.25 ms on the other links: lone put"
-    assert beside.yardsticks == everywhere.yardsticks
+    assert beside.baselines == everywhere.baselines
 
 
 @pytest.mark.server

@@ -34,7 +34,7 @@ class Mutant(Struct, frozen=True):
     breaks: str
     # The pytest id of the test or scripted schedule that fails, and text that its failure message contains.
     test: str
-    told: str = ""
+    failure_text: str = ""
 
     @property
     def module(self) -> str:

@@ -34,7 +34,7 @@ class Gate:
             and name != "nobody"
         )
 '''
-NAMESAKE = GATE.replace("Gate", "Door")
+SAME_METHOD_NAME = GATE.replace("Gate", "Door")
 DERIVED = """
 class Open:
     def admits(self, age, name):
@@ -85,7 +85,7 @@ def admits_a_child(module):
 
 @pytest.mark.parametrize(
     "text",
-    [GATE, REFORMATTED, COMMENTED, GATE + NAMESAKE, DERIVED, DECORATED],
+    [GATE, REFORMATTED, COMMENTED, GATE + SAME_METHOD_NAME, DERIVED, DECORATED],
     ids=["plain", "reformatted", "commented", "beside a namesake", "with super", "decorated"],
 )
 def test_a_mutant_applies_regardless_of_formatting(package_of, text):

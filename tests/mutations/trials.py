@@ -95,7 +95,7 @@ def _complaint_on(case: Mutant | Pair, failure_of: Callable[..., str]) -> str:
             return f"{case.test} overlooks it, or CI runs no such test"
         if _UNKNOWN_NAME.search(failure):
             return f"it uses a name that the code does not have: {failure}"
-        return "" if case.told in failure else f"{case.test} does not say {case.told!r}: {failure}"
+        return "" if case.failure_text in failure else f"{case.test} does not say {case.failure_text!r}: {failure}"
     for alone in (case.first, case.second):
         if failure_of(case.test, alone):
             return f"{alone.name} is found alone"

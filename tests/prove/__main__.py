@@ -26,11 +26,11 @@ from msgspec import Struct
 
 from tests.parts import REPEAT, write_json
 from tests.prove.engines import ENGINES, LARGE_COUNTS, Engine
-from tests.prove.standing import Tell, last_line, shown
+from tests.prove.standing import ShowProgress, last_line, shown
 
 _NAMES = [engine.name for engine in ENGINES]
 _LOOK_SECONDS = 0.5
-_PATIENCE_SECONDS = 30.0
+_GRACE_SECONDS = 30.0
 
 
 class Ended(Struct, frozen=True):
@@ -51,7 +51,9 @@ class Proof(Struct):
     results: dict[str, Ended] = {}
 
 
-def run_engine(engine: Engine, count: int, directory: Path, seed: int, tell: Tell = lambda said: None) -> Ended:
+def run_engine(
+    engine: Engine, count: int, directory: Path, seed: int, show_progress: ShowProgress = lambda said: None
+) -> Ended:
     """Run an engine up to this count, log its output, and report its progress. An interrupt stops the engine."""
     log, command = directory / f"{engine.name}.log", engine.command(count, directory, seed)
     began = time.monotonic()
@@ -62,7 +64,7 @@ def run_engine(engine: Engine, count: int, directory: Path, seed: int, tell: Tel
         process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT, start_new_session=True)
         try:
             while process.poll() is None:
-                tell(engine.standing(directory) or last_line(log, first_byte))
+                show_progress(engine.standing(directory) or last_line(log, first_byte))
                 with suppress(subprocess.TimeoutExpired):
                     process.wait(_LOOK_SECONDS)
         except BaseException:
@@ -90,7 +92,7 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
     """Interrupt an engine, and kill its remaining processes after a grace period."""
     process.send_signal(signal.SIGINT)
     try:
-        process.wait(_PATIENCE_SECONDS)
+        process.wait(_GRACE_SECONDS)
     except subprocess.TimeoutExpired:
         pass
     finally:
@@ -132,8 +134,8 @@ def main(*, large: bool, scale: float, only: tuple[str, ...], directory: Path) -
         if (only and engine.name not in only) or (known is not None and known.code == 0 and known.count >= count):
             continue
         click.echo(f"{engine.name}: {count:,} {engine.unit} …")
-        with shown() as tell:
-            ended = results[engine.name] = run_engine(engine, count, directory, proof.seed, tell)
+        with shown() as show_progress:
+            ended = results[engine.name] = run_engine(engine, count, directory, proof.seed, show_progress)
         write_proof(directory, proof)
         click.echo(
             f"  {'nothing is wrong' if ended.code == 0 else f'ENDED WITH {ended.code}'}, "

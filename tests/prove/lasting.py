@@ -122,19 +122,19 @@ def measure(client: Client) -> dict[str, int]:
 
 def judge(samples: Mapping[str, Sequence[int]]) -> Ended:
     """Compare the minimums of the second and the last quarter, because a leak raises even the minimum."""
-    said = []
+    findings = []
     is_wrong = False
     for what, values in samples.items():
         quarter = len(values) // 4
         if what == "objects" and quarter < _LEAST_ROUNDS_A_QUARTER:
-            said.append("too short to judge objects")
+            findings.append("too short to judge objects")
             continue
         early = min(values[quarter : 2 * quarter])
         late = min(values[-quarter:])
         has_grown = late - early > ALLOWED_GROWTH[what]
         is_wrong |= has_grown
-        said.append(f"{what} {early:,} to {late:,}{' (GROWN)' if has_grown else ''}")
-    return Ended(", ".join(said), is_wrong)
+        findings.append(f"{what} {early:,} to {late:,}{' (GROWN)' if has_grown else ''}")
+    return Ended(", ".join(findings), is_wrong)
 
 
 async def _sample(url: str, minutes: float, seed: int) -> dict[str, Sequence[int]]:

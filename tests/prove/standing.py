@@ -14,7 +14,7 @@ from rich.text import Text
 
 from tests.parts import REPEAT
 
-Tell = Callable[[str], None]
+ShowProgress = Callable[[str], None]
 
 _SELDOM_SECONDS = 60.0
 _LONGEST_LINE_BYTES = 4096
@@ -30,34 +30,34 @@ def last_line(log: Path, first_byte: int = 0) -> str:
     return next((line.strip() for line in reversed(lines) if line.strip() and not line.startswith(REPEAT)), "")
 
 
-def share(said: str) -> str:
+def share(output: str) -> str:
     """Convert progress such as `12 of 48` to a percentage. Return an empty string for other lines."""
-    if (found := _SHARE.search(said)) is None:
+    if (found := _SHARE.search(output)) is None:
         return ""
     done, goal = (int(number.replace(",", "") or 0) for number in found.groups())
     return f"{min(done / goal, 1):.0%}" if goal else ""
 
 
 @contextmanager
-def shown() -> Iterator[Tell]:
+def shown() -> Iterator[ShowProgress]:
     """Yield a function that displays an engine's latest output. It may be called at any rate."""
     began = time.monotonic()
     console = Console()
 
-    def line(said: str) -> str:
+    def line(output: str) -> str:
         elapsed = timedelta(seconds=int(time.monotonic() - began))
-        return f"  {elapsed}  {share(said):>4}  {said or 'nothing said yet'}"
+        return f"  {elapsed}  {share(output):>4}  {output or 'nothing output yet'}"
 
     if console.is_terminal:
         with Live(console=console, transient=True, auto_refresh=False) as live:
-            yield lambda said: live.update(Text(line(said), no_wrap=True, overflow="ellipsis"), refresh=True)
+            yield lambda output: live.update(Text(line(output), no_wrap=True, overflow="ellipsis"), refresh=True)
         return
-    told_at = began
+    shown_at = began
 
-    def tell(said: str) -> None:
-        nonlocal told_at
-        if time.monotonic() - told_at >= _SELDOM_SECONDS:
-            told_at = time.monotonic()
-            click.echo(line(said))
+    def show_progress(output: str) -> None:
+        nonlocal shown_at
+        if time.monotonic() - shown_at >= _SELDOM_SECONDS:
+            shown_at = time.monotonic()
+            click.echo(line(output))
 
-    yield tell
+    yield show_progress

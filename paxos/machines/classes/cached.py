@@ -64,11 +64,11 @@ class WatchedProperty(cached_property[Any]):
             (USES.get() or {}).pop((id(row), self.name), None)
         value = vars(row)[self.name]
         if type(value) not in SCALARS:
-            self._note(row)
+            self._record_use(row)
         return value
 
     def __set__(self, row: object, value: object) -> None:
-        self._note(row)
+        self._record_use(row)
         vars(row)[self.name] = value
 
     def __delete__(self, row: object) -> None:
@@ -76,7 +76,7 @@ class WatchedProperty(cached_property[Any]):
             raise AttributeError(f"{type(row).__name__!r} object has no attribute {self.name!r}")
         del vars(row)[self.name]
 
-    def _note(self, row: object) -> None:
+    def _record_use(self, row: object) -> None:
         uses = USES.get()
         if uses is not None and (id(row), self.name) not in uses:
             uses[id(row), self.name] = CacheUse(row, self)

@@ -53,7 +53,7 @@ class CopyWatch:
     def run(self, method: Callable[[], object]) -> object:
         """Call a method with the profile function installed."""
         former: Any = sys.getprofile()
-        sys.setprofile(self.note)
+        sys.setprofile(self.on_event)
         try:
             return method()
         finally:
@@ -61,7 +61,7 @@ class CopyWatch:
             # Before Python 3.12, cProfile installs an object instead of a function.
             getattr(former, "enable", bool)()
 
-    def note(self, frame: FrameType, event: str, result: object) -> None:
+    def on_event(self, frame: FrameType, event: str, result: object) -> None:
         """Handle a profiling event."""
         if event == "return" and frame.f_code.co_name in _FUNCTION_NAMES:
             package = frame.f_globals.get("__name__", "").partition(".")[0]

@@ -125,7 +125,7 @@ class LiveField:
         except Exception as error:
             problem = f"field {self.name!r} cannot be loaded ({Raised.of(error)})"
             self._is_split = False
-            self._begin_with(Unreadable(problem, self._shared.unreadable_uses), first_position=0)
+            self._adopt(Unreadable(problem, self._shared.unreadable_uses), first_position=0)
             self.problem = problem
 
     def why_unusable(self) -> str:
@@ -186,7 +186,7 @@ class LiveField:
                 for item, stored_key in self._stored_keys.items():
                     self._watch_key(item, stored_key)
         has_positions = self._is_split and isinstance(value, list)
-        self._begin_with(value, self._first_position() if has_positions else 0)
+        self._adopt(value, self._first_position() if has_positions else 0)
 
     def follow(self, edit: Edit) -> None:
         """Apply another node's edit to the table and the value."""
@@ -265,14 +265,14 @@ class LiveField:
         for part in parts_of(value) if self._unknown else ():
             self._unknown.pop(id(part), None)
 
-    def _begin_with(self, value: Any, first_position: int) -> None:
+    def _adopt(self, value: Any, first_position: int) -> None:
         """Adopt this value as the one that the table stores. A dict is replaced by a NotingDict."""
         for place in list(self._mutable):
             self._forget(place)
         if self._is_dict:
             # The program may still hold the previous NotingDict, which is no longer the field.
-            self.value.note = ignore
-            self.value.note_removal = ignore
+            self.value.on_use = ignore
+            self.value.on_removal = ignore
         self._used = {}
         self._removed.clear()
         self._compared = []
@@ -292,8 +292,8 @@ class LiveField:
             self.value = noting(value)
             self._is_dict = True
             self._default_factory = getattr(value, "default_factory", None)
-            self.value.note = self._note
-            self.value.note_removal = self._removed.add
+            self.value.on_use = self._track_entry
+            self.value.on_removal = self._removed.add
             # Count the replaced dict too, in case the method also stored it elsewhere.
             self._count_collection([value, self.value])
 
@@ -302,7 +302,7 @@ class LiveField:
         self._forget(_WHOLE)
         self._mutable[_WHOLE] = self._places.add(self.name, objects)
 
-    def _note(self, key: object) -> None:
+    def _track_entry(self, key: object) -> None:
         """Record the state of a dict entry before the method uses it."""
         if key in self._used:
             return
@@ -374,13 +374,13 @@ class LiveField:
     def find_aliases(self) -> None:
         """After a call, record which of the compared places must also be compared after the next call."""
         if self._is_dict:
-            self._note_entries_with_alias()
+            self._track_aliased_entries()
         elif self._has_alias is None:
             is_list = self._is_split and type(self.value) is list
             has_list_alias = is_list and has_alias(self._mutable[_WHOLE], _COLLECTION_REFERENCE_COUNT)
             self._has_alias = has_list_alias or self._has_part_alias(chain.from_iterable(self._mutable.values()))
 
-    def _note_entries_with_alias(self) -> None:
+    def _track_aliased_entries(self) -> None:
         """Mark each compared entry that has an alias as used, so that it is compared after the next call."""
         if len(self._mutable[_WHOLE]) > 1:
             # The dict that the NotingDict replaced would look like an alias of every entry.
@@ -391,7 +391,7 @@ class LiveField:
         has_dict_alias = has_alias(self._mutable[_WHOLE], _COLLECTION_REFERENCE_COUNT)
         while self._compared:
             key = self._compared.pop()
-            self._note(key)
+            self._track_entry(key)
             if not has_dict_alias and not self._has_part_alias(self._mutable.get(key, ())):
                 del self._used[key]
 
@@ -508,7 +508,7 @@ class LiveField:
         if self._is_split:
             table |= self._entries_of(value)
             _require_distinct(len(table) - 1, len(value))
-        self._begin_with(value, first_position=0)
+        self._adopt(value, first_position=0)
         if self._is_dict:
             # The method may have kept an alias of any entry of the new dict, so check them all.
             self._compared = [key for key, entry in pairs_of(value) if type(entry) is not Unreadable]

@@ -26,7 +26,7 @@ from redpaxos.paxos.machines.classes.values import (
     undeclared_slots,
 )
 
-Note = Callable[[Any], None]
+KeyCallback = Callable[[Any], None]
 """Called with a key before its entry is read, written or removed."""
 
 
@@ -42,7 +42,7 @@ class FieldWatch:
         self._kind = type(instance)
         # The names of the attributes that the last method read from the object.
         self._names: set[str] = set()
-        self._subclass = _noting_subclass(self._kind, self._names.add) if _allows_subclass(self._kind) else None
+        self._subclass = _tracking_subclass(self._kind, self._names.add) if _allows_subclass(self._kind) else None
         self._subclass_names = set(vars(self._subclass)) if self._subclass else set()
         # Whether the last method could access fields only by name.
         self._is_complete = False
@@ -81,7 +81,7 @@ def _allows_subclass(kind: type) -> bool:
     return type(kind) in (type, ABCMeta) and not has_hook
 
 
-def _noting_subclass(kind: type, note: Callable[[str], None]) -> type:
+def _tracking_subclass(kind: type, on_use: Callable[[str], None]) -> type:
     """Return a subclass of the same name that passes the name of every accessed attribute to the callback."""
 
     def get_attribute(instance: object, name: str) -> object:
@@ -90,7 +90,7 @@ def _noting_subclass(kind: type, note: Callable[[str], None]) -> type:
         if name.startswith("__"):
             # `vars`, `copy` and `pickle` read all fields together. They get an ordinary object, and tracking stops.
             object.__setattr__(instance, "__class__", kind)
-        note(name)
+        on_use(name)
         return object.__getattribute__(instance, name)
 
     names = {"__module__": kind.__module__, "__qualname__": kind.__qualname__}
@@ -115,18 +115,18 @@ def has_alias_of_vars(objects: list[Any]) -> bool:
 class NotingDict(dict[Any, Any]):
     """Replaces the dict in a field, and reports every key that is used."""
 
-    note: Note = staticmethod(ignore)
+    on_use: KeyCallback = staticmethod(ignore)
     # Called after the first callback if the entry is removed.
-    note_removal: Note = staticmethod(ignore)
+    on_removal: KeyCallback = staticmethod(ignore)
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
         # Makes the user's methods and the codecs treat this object as an ordinary dict.
         return dict
 
-    def _note_all(self) -> None:
+    def _use_all(self) -> None:
         for key in dict.keys(self):
-            self.note(key)
+            self.on_use(key)
 
     def _plain(self) -> dict[Any, Any]:
         return dict(dict.items(self))
@@ -136,11 +136,11 @@ class NotingDict(dict[Any, Any]):
         return dict.__iter__(self)
 
     def __getitem__(self, key: Any) -> Any:
-        self.note(key)
+        self.on_use(key)
         return super().__getitem__(key)
 
     def __setitem__(self, key: Any, value: Any) -> None:
-        self.note(key)
+        self.on_use(key)
         super().__setitem__(key, value)
 
     def __delitem__(self, key: Any) -> None:
@@ -167,18 +167,18 @@ class NotingDict(dict[Any, Any]):
 
     def get(self, key: Any, default: Any = None, /) -> Any:
         """Track the key, and behave like `dict.get`."""
-        self.note(key)
+        self.on_use(key)
         return super().get(key, default)
 
     def setdefault(self, key: Any, default: Any = None, /) -> Any:
         """Track the key, and behave like `dict.setdefault`."""
-        self.note(key)
+        self.on_use(key)
         return super().setdefault(key, default)
 
     def pop(self, key: Any, /, *default: Any) -> Any:
         """Track the removal, and behave like `dict.pop`."""
-        self.note(key)
-        self.note_removal(key)
+        self.on_use(key)
+        self.on_removal(key)
         return super().pop(key, *default)
 
     def popitem(self) -> tuple[Any, Any]:
@@ -200,21 +200,21 @@ class NotingDict(dict[Any, Any]):
 
     def values(self) -> Any:
         """Return the values. This marks every entry as used."""
-        self._note_all()
+        self._use_all()
         return super().values()
 
     def items(self) -> Any:
         """Return the items. This marks every entry as used."""
-        self._note_all()
+        self._use_all()
         return super().items()
 
     def copy(self) -> dict[Any, Any]:
         """Return an ordinary dict. This marks every entry as used."""
-        self._note_all()
+        self._use_all()
         return self._plain()
 
 
-class NotingDefaultDict(NotingDict, defaultdict[Any, Any]):  # type: ignore[misc]
+class TrackingDefaultDict(NotingDict, defaultdict[Any, Any]):  # type: ignore[misc]
     """Replaces the defaultdict in a field."""
 
     @property  # type: ignore[misc]
@@ -231,7 +231,7 @@ class NotingDefaultDict(NotingDict, defaultdict[Any, Any]):  # type: ignore[misc
 def noting(mapping: dict[Any, Any]) -> NotingDict:
     """Return a NotingDict with the entries of a dict or a defaultdict."""
     if isinstance(mapping, defaultdict):
-        return NotingDefaultDict(mapping.default_factory, dict.items(mapping))
+        return TrackingDefaultDict(mapping.default_factory, dict.items(mapping))
     return NotingDict(dict.items(mapping))
 
 

@@ -83,9 +83,9 @@ def build_record(
         for name in set(absent or ()).difference(fields):
             remove_attribute(record, name)
         if derived := {name: value for name, value in attributes_of(record).items() if name not in stored}:
-            twin = _with_defaults(kind, load({}))
-            _derive(twin, load, {})
-            unstored += [name for name in derived if not is_same(derived[name], getattr(twin, name, None))]
+            rebuilt = _with_defaults(kind, load({}))
+            _derive(rebuilt, load, {})
+            unstored += [name for name in derived if not is_same(derived[name], getattr(rebuilt, name, None))]
     for name in lacking:
         if not hasattr(record, name):
             raise TypeError(f"the stored record lacks the attribute {name!r}, which has no default")

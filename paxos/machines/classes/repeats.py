@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import Any, Self
 
 
-class WriteNotingDict(dict[Any, Any]):
+class WriteTrackingDict(dict[Any, Any]):
     """A dict that records an assignment even if the entry already has that value."""
 
     is_written = False
@@ -31,13 +31,13 @@ class WriteNotingDict(dict[Any, Any]):
 
 
 @contextmanager
-def noting_writes(kind: type, name: str) -> Iterator[WriteNotingDict]:
+def tracking_writes(kind: type, name: str) -> Iterator[WriteTrackingDict]:
     """Temporarily replace a dict in the class body with a copy that records writes."""
     owner = next(base for base in kind.__mro__ if name in vars(base))
     table = vars(owner)[name]
-    stand_in = WriteNotingDict(table)
-    setattr(owner, name, stand_in)
+    tracked = WriteTrackingDict(table)
+    setattr(owner, name, tracked)
     try:
-        yield stand_in
+        yield tracked
     finally:
         setattr(owner, name, table)

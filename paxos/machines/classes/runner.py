@@ -31,7 +31,7 @@ from redpaxos.paxos.machines.classes.live import LiveField, Shared
 from redpaxos.paxos.machines.classes.mismatches import hiding_unstored, why_unstored
 from redpaxos.paxos.machines.classes.noting import FieldWatch, Places
 from redpaxos.paxos.machines.classes.records import Mismatch, set_attribute
-from redpaxos.paxos.machines.classes.repeats import noting_writes
+from redpaxos.paxos.machines.classes.repeats import tracking_writes
 from redpaxos.paxos.machines.classes.replicated import (
     NO_SUCH_METHOD,
     Answer,
@@ -52,7 +52,7 @@ from redpaxos.paxos.machines.raised import Raised
 _ANSWER_BYTES = 512 * 1024
 _NONE = encode(None)
 _INCOMPARABLE = "the attributes of its class cannot be compared"
-_UNFIT = "this node's version of the class does not fit the stored state: "
+_MISMATCH_PREFIX = "this node's version of the class does not fit the stored state: "
 
 
 class FieldError(Exception):
@@ -302,11 +302,11 @@ class Runner:
         # Each job retries loading the object, because the state may match the class by now.
         self._why_unloaded = self._blueprint.why_missing
         live = self._load()
-        self.problem = _UNFIT + live.problem if live and live.problem else self._why_unloaded
+        self.problem = _MISMATCH_PREFIX + live.problem if live and live.problem else self._why_unloaded
         answers: list[bytes] = []
         size = 0
-        for question in job.reads:
-            answers.append(encode(self._read(question)))
+        for query in job.reads:
+            answers.append(encode(self._read(query)))
             self._find_aliases()
             size += len(answers[-1])
             if size >= _ANSWER_BYTES:
@@ -365,21 +365,21 @@ class Runner:
             try:
                 self._live = _LiveObject(self._blueprint, self._tables)
             except FieldError as error:
-                self._why_unloaded = f"{_UNFIT}{error}"
+                self._why_unloaded = f"{_MISMATCH_PREFIX}{error}"
         return self._live
 
-    def _read(self, question: bytes) -> Answer:
+    def _read(self, query: bytes) -> Answer:
         """Call a read, and undo any changes. For any other method, only confirm that it exists."""
         live = self._load()
         if live is None:
             return NoResult(self._why_unloaded)
-        bound = _bound(live.instance, question, self._tables)
+        bound = _bound(live.instance, query, self._tables)
         if isinstance(bound, NoResult):
             return bound
         method, call = bound
         if not method.is_read:
             return b""
-        result = self._read_result(live, question, method, call)
+        result = self._read_result(live, query, method, call)
         if live.shared.unreadable_uses:
             self._live = None
             return result
@@ -389,7 +389,7 @@ class Runner:
         if unstored:
             # A read cannot store these attributes, so its result is valid only if it is the same without them.
             with hiding_unstored(unstored, live.shared.unreadable_uses):
-                is_independent = self._read_result(live, question, method, call) == result
+                is_independent = self._read_result(live, query, method, call) == result
             if not is_independent:
                 self._live = None
                 reasons = [*live.shared.unreadable_uses, why_unstored(unstored[0], unstored[0].unstored[0])]
@@ -397,9 +397,9 @@ class Runner:
             self._changed_by_read(live)
         return result
 
-    def _read_result(self, live: _LiveObject, question: bytes, method: Method, call: Callable[[], object]) -> Answer:
+    def _read_result(self, live: _LiveObject, query: bytes, method: Method, call: Callable[[], object]) -> Answer:
         live.shared.is_read = True
-        result = self._result(live, question, method, call)
+        result = self._result(live, query, method, call)
         if isinstance(result, BaseException):
             return NoResult(f"it raised {Raised.of(result)}", Raised.of(result), details_of(result))
         return result
@@ -432,16 +432,16 @@ class Runner:
         live.shared.is_read = False
         cache_uses: dict[tuple[int, str], CacheUse] = {}
         token = USES.set(cache_uses)
-        ending, changes = self._watched_result(live, command, method, call)
+        returned, changes = self._watched_result(live, command, method, call)
         USES.reset(token)
-        if isinstance(ending, NoResult):
-            return self._undo(ending, changes)
+        if isinstance(returned, NoResult):
+            return self._undo(returned, changes)
         # An exception is a result like any other: the changes made before it are kept.
-        result = result_of_exception(command, ending) if isinstance(ending, BaseException) else encode(ending)
+        result = result_of_exception(command, returned) if isinstance(returned, BaseException) else encode(returned)
         try:
             edits = live.edits_of_call()
             if changes:
-                lost = _lost_changes(changes, has_stored=bool(edits), returns_none=ending == _NONE)
+                lost = _lost_changes(changes, has_stored=bool(edits), returns_none=returned == _NONE)
                 if lost and not self._has_only_memoized(live, command, method, lost):
                     raise FieldError("", lost[0].reason)
                 result = with_warnings(command, result, [change.reason for change in changes])
@@ -479,12 +479,12 @@ class Runner:
         # The method may have changed its arguments, so they are decoded again.
         bound = _bound(live.instance, command, self._tables)
         with suppress(BaseException), ExitStack() as stack:
-            stand_ins = [stack.enter_context(noting_writes(*table)) for table in tables]
-            ending, changes = self._watched_result(live, command, *cast("tuple[Method, Callable[[], object]]", bound))
+            tracked_tables = [stack.enter_context(tracking_writes(*table)) for table in tables]
+            returned, changes = self._watched_result(live, command, *cast("tuple[Method, Callable[[], object]]", bound))
             for change in changes:
                 change.undo()
-            is_written = bool(changes) or any(table.is_written for table in stand_ins)
-            return ending == _NONE and not is_written and not live.edits()
+            is_written = bool(changes) or any(table.is_written for table in tracked_tables)
+            return returned == _NONE and not is_written and not live.edits()
         return False
 
     def _undo(self, reason: NoResult, changes: list[BodyChange]) -> CallOutcome:
@@ -509,13 +509,13 @@ class Runner:
             body = self._blueprint.body
             comparisons = body.before(method.name, self.warnings)
             sizes = body.sizes()
-            ending = self._result(live, command, method, call)
+            returned = self._result(live, command, method, call)
             changes = body.added(sizes)
             if comparisons:
                 changes += filter(None, [compare() for compare in comparisons])
         except BaseException as error:
             return NoResult(f"{_INCOMPARABLE} ({Raised.of(error)}); the call was undone"), []
-        return ending, changes
+        return returned, changes
 
     def _result(
         self, live: _LiveObject, body: bytes, method: Method, call: Callable[[], object]
@@ -523,18 +523,20 @@ class Runner:
         """Return a method's encoded result, the reason why it cannot be sent, or the exception that it raised."""
         self.method = method.name
         uses = live.shared.unreadable_uses
-        ending: Answer | BaseException
+        returned: Answer | BaseException
         try:
-            ending = _encoded(body, method, live.run(call), is_of_release_4=not has_zones(live.instance, self._tables))
+            returned = _encoded(
+                body, method, live.run(call), is_of_release_4=not has_zones(live.instance, self._tables)
+            )
         except BaseException as error:
             # The frames of the traceback would look like aliases of what the method has used.
-            ending = error.with_traceback(None)
+            returned = error.with_traceback(None)
             # A function such as `str.join` rejects a placeholder by its type, without using it.
             if type(error) is TypeError and Unreadable.__name__ in Raised.of(error).text:
                 uses.append(live.problem or "the method has used an item that cannot be loaded")
         finally:
             self.method = ""
-        return NoResult(_UNFIT + uses[0]) if uses else ending
+        return NoResult(_MISMATCH_PREFIX + uses[0]) if uses else returned
 
     def _find_aliases(self) -> None:
         """Prepare for the next method. The previous arguments must be freed first, or they look like aliases."""

@@ -3,7 +3,7 @@
 from tests.mutations.mutant import Mutant
 
 _UNIT = "tests/unit/rollback_detection/test_detector.py::"
-_DOUBTS = "tests/unit/rollback_detection/test_suspicions.py::"
+_SUSPICIONS = "tests/unit/rollback_detection/test_suspicions.py::"
 _ACTOR = "tests/actors/test_rollback_detection.py::"
 _COUNTS = "no member that has recorded a later life counts an old copy's vote"
 _HEALTHY = "no healthy node is ever stopped"
@@ -153,7 +153,7 @@ MUTANTS = (
         "voters.discard(acceptor)",
         "pass",
         _QUORUM,
-        _DOUBTS + "test_a_learner_takes_back_a_vote",
+        _SUSPICIONS + "test_a_learner_takes_back_a_vote",
     ),
     Mutant(
         "a proposer keeps a doubted promise",
@@ -161,7 +161,7 @@ MUTANTS = (
         "del phase.votes_known_to[acceptor]",
         "pass",
         _QUORUM,
-        _DOUBTS + "test_a_proposer_takes_back_a_promise_and_asks_again",
+        _SUSPICIONS + "test_a_proposer_takes_back_a_promise_and_asks_again",
     ),
     Mutant(
         "a leader keeps a doubted confirmation",
@@ -169,7 +169,7 @@ MUTANTS = (
         "self._round.confirmed.remove(acceptor)",
         "pass",
         _QUORUM,
-        _DOUBTS + "test_a_leader_takes_back_the_confirmation_of_a_read",
+        _SUSPICIONS + "test_a_leader_takes_back_the_confirmation_of_a_read",
     ),
     Mutant(
         "the fast path keeps a doubted vote",
@@ -177,7 +177,7 @@ MUTANTS = (
         "self._votes.pop(message.member, None)",
         "pass",
         _QUORUM,
-        _DOUBTS + "test_the_fast_path_of_a_decree_takes_back_a_vote",
+        _SUSPICIONS + "test_the_fast_path_of_a_decree_takes_back_a_vote",
     ),
     Mutant(
         "a new member keeps a doubted state",
@@ -185,7 +185,7 @@ MUTANTS = (
         "self._take_back_doubted()",
         "pass",
         _QUORUM,
-        _DOUBTS + "test_a_new_member_asks_again_for_the_last_page_of_a_doubted_store_and_ends_though_doubts_go_on",
+        _SUSPICIONS + "test_a_new_member_asks_again_for_the_last_page_of_a_doubted_store_and_ends_though_doubts_go_on",
     ),
     Mutant(
         "a start looks for no twin",

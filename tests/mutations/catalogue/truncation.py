@@ -5,7 +5,7 @@ from tests.mutations.mutant import Mutant
 _TRUNCATION = "tests/unit/replica/test_truncation.py::"
 _TRANSFER = "tests/unit/replica/test_snapshot_transfer.py::"
 _ACCEPTOR = "tests/unit/consensus/test_acceptor.py::"
-_LONE = "tests/unit/consensus/test_standalone_acceptor.py::"
+_STANDALONE = "tests/unit/consensus/test_standalone_acceptor.py::"
 _PURGE = "tests/unit/replica/test_purge.py::"
 _BEHIND = _PURGE + "test_a_replica_that_is_behind_does_not_execute_what_is_left_and_gets_the_same_revisions"
 _KNOWN = "truncation: what is gone was chosen, and somebody has what it did"
@@ -49,7 +49,7 @@ MUTANTS = (
         "source != self._acceptor.promised.node",
         "False",
         _KNOWN,
-        _LONE + "test_votes_stay_on_a_learners_word_before_the_upgrade_and_beside_a_replica",
+        _STANDALONE + "test_votes_stay_on_a_learners_word_before_the_upgrade_and_beside_a_replica",
     ),
     Mutant(
         "a member relies on a visiting learner though another member has a replica",

@@ -3,10 +3,10 @@
 from tests.mutations.mutant import Mutant
 
 _IDS = "tests/unit/membership/test_cluster_id.py::"
-_RIVALS = "tests/actors/test_foreign_clusters.py::"
-_SEAT = "tests/integration/test_joiner.py::"
-_FOUNDS_NONE = "a node that has heard a founded cluster never founds another"
-_TAKES_NO_SEAT = "a node that has seen its name in use does not take that seat unasked"
+_FOREIGN_CLUSTERS = "tests/actors/test_foreign_clusters.py::"
+_JOINER = "tests/integration/test_joiner.py::"
+_NO_SECOND_BOOTSTRAP = "a node that has heard a founded cluster never founds another"
+_DOES_NOT_JOIN = "a node that has seen its name in use does not take that seat unasked"
 _AFTER_RESTART = (
     "test_after_a_restart_such_a_store_neither_founds_nor_helps_others_to_but_follows_an_invitation[fedcba9876543210]"
 )
@@ -17,7 +17,7 @@ MUTANTS = (
         "Admission.__init__",
         "self._facts.has_seen_cluster",
         "False",
-        _FOUNDS_NONE,
+        _NO_SECOND_BOOTSTRAP,
         _IDS + _AFTER_RESTART,
     ),
     Mutant(
@@ -25,7 +25,7 @@ MUTANTS = (
         "Admission._register",
         "self.awaits_foreign_cluster",
         "False",
-        _FOUNDS_NONE,
+        _NO_SECOND_BOOTSTRAP,
         _IDS + _AFTER_RESTART,
     ),
     Mutant(
@@ -33,16 +33,17 @@ MUTANTS = (
         "AcceptorCycle.fail",
         "isinstance(error, PeerStoreMismatchError)",
         "False",
-        _FOUNDS_NONE,
-        _RIVALS + "test_a_new_acceptor_that_is_refused_at_once_writes_that_down_before_it_stops[0123456789abcdef]",
+        _NO_SECOND_BOOTSTRAP,
+        _FOREIGN_CLUSTERS
+        + "test_a_new_acceptor_that_is_refused_at_once_writes_that_down_before_it_stops[0123456789abcdef]",
     ),
     Mutant(
         "a spare does not write down the founded cluster",
         "Joiner._ask",
         "self._remember_cluster(cluster_id)",
         "self._has_heard_cluster = True",
-        _FOUNDS_NONE,
-        _SEAT + "test_a_spare_founds_no_cluster_when_the_one_that_it_heard_falls_silent[0123456789abcdef]",
+        _NO_SECOND_BOOTSTRAP,
+        _JOINER + "test_a_spare_founds_no_cluster_when_the_one_that_it_heard_falls_silent[0123456789abcdef]",
     ),
     Mutant(
         "a member stops at the word of a cluster that is being founded",
@@ -57,24 +58,24 @@ MUTANTS = (
         "Namesake.note_silence",
         "asked_at - self._first_heard_at <= _MOMENT_SECONDS",
         "True",
-        _TAKES_NO_SEAT,
-        _SEAT + "test_a_namesake_leaves_the_seat_of_a_silent_member_alone[heard for long]",
+        _DOES_NOT_JOIN,
+        _JOINER + "test_a_namesake_leaves_the_seat_of_a_silent_member_alone[heard for long]",
     ),
     Mutant(
         "a namesake forgets the member at its own restart",
         "Joiner.find",
         "facts.has_seen_duplicate_name",
         "False",
-        _TAKES_NO_SEAT,
-        _SEAT + "test_a_namesake_remembers_the_member_after_a_restart_and_takes_the_seat_when_it_is_asked",
+        _DOES_NOT_JOIN,
+        _JOINER + "test_a_namesake_remembers_the_member_after_a_restart_and_takes_the_seat_when_it_is_asked",
     ),
     Mutant(
         "a clone forgets its original by setting its stores aside",
         "Joiner.is_behind",
         "facts.has_seen_duplicate_name",
         "False",
-        _TAKES_NO_SEAT,
-        _SEAT + "test_a_copy_that_has_met_the_running_member_is_not_set_aside[n1 n2 n3-False-refusal0]",
+        _DOES_NOT_JOIN,
+        _JOINER + "test_a_copy_that_has_met_the_running_member_is_not_set_aside[n1 n2 n3-False-refusal0]",
     ),
     Mutant(
         "a node takes its former process for a running member",
@@ -82,7 +83,7 @@ MUTANTS = (
         "self.has_member_id = False",
         "pass",
         "a node that has lost its disk returns by itself",
-        _SEAT
+        _JOINER
         + "test_a_node_that_lost_its_disk_returns_by_itself_even_if_its_former_process_was_heard_for_a_moment[before1]",
     ),
 )

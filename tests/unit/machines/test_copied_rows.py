@@ -57,7 +57,7 @@ def test_the_profile_function_follows_attrs_and_exposes_msgspec():
     code = SimpleNamespace(co_name="evolve", co_names=("replace", "structs", "len"))
     frame = SimpleNamespace(f_code=code, f_globals=names, f_locals={"inst": original})
     for event, result in [("call", None), ("c_call", len), ("return", None), ("return", copy)]:
-        watch.note(frame, event, result)
+        watch.on_event(frame, event, result)
     assert unknown.keys() == {id(original), id(copy)}
     assert names["replace"] is structs.replace is replace_struct
     assert replace_struct(Mismatch(1, {}, []), record=2).record == 2
