@@ -73,7 +73,7 @@ def _decoded(field: Raw, kind: type[Field]) -> Field | None:
 
 
 def _parse_leniently(payload: bytes) -> _Fields:
-    """Return the string fields of invalid JSON. The standard library accepts NaN and lone surrogates."""
+    """Return the string fields of invalid JSON. The standard library accepts NaN and unpaired surrogates."""
     try:
         # Numbers are not needed, and converting them is the slowest part.
         found = json.loads(payload.decode("utf-8-sig", "surrogateescape"), strict=False, parse_int=len, parse_float=len)

@@ -1,26 +1,26 @@
-"""Find replicas whose state or log differs from the majority.
+"""Detect replicas whose state or log differs from the majority.
 
-From time to time the leader adds a digest request to a batch. Each replica that executes the batch sends the leader a
-digest of its state. The leader writes the majority's digest to the log, and a replica with a different digest stops. A
-leader whose state differs stops at once. One whose log differs stops at the majority's digest, like any replica: a
-restart does not repair a log, and must stop at that slot again instead of leading. If several checks in a row find no
-majority, the leader stops as well.
+The leader periodically adds a digest request to a batch. Each replica that executes the batch sends the leader a digest
+of its state. The leader writes the majority's digest to the log, and a replica with a different digest stops. A leader
+whose state differs stops immediately. A leader whose log differs stops at the majority's digest, like any replica: a
+restart does not repair a log, so the node must stop at that slot again instead of leading. The leader also stops if
+several consecutive checks find no majority.
 
-A quiet cluster has no batch to which the leader could add the request. So if a user's machine was called, and then not
-for one period, the leader proposes a check by itself. It repeats that check only if replicas differ without a majority.
-No later check would make up for a slow replica, so such a check counts late digests until it has found a majority.
+An idle cluster has no batch to carry the request. So if a user-defined machine was called and then stays idle for one
+period, the leader proposes a standalone check. It repeats that check only if replicas differ without a majority. No
+later check would cover a slow replica, so this check counts late digests until it finds a majority.
 
 Which replicas count:
-- Only members, if at least two of them answer.
-- A replica restored from another one's snapshot counts only after a majority digest has confirmed it.
-- If too few others are left for that, restored replicas count once every member has answered with the same digest.
+- Only members, if at least two of them respond.
+- A replica restored from another replica's snapshot counts only after a majority digest has confirmed it.
+- If too few other replicas remain for that, restored replicas count once every member has reported the same digest.
 
-A command that raises starts a check at once, because it may have raised on one replica alone:
-- The leader tells the caller when a majority of the members has its digest. Members may be down, or have no replica. So
-  at the end of the check it is enough that no replica differs, unless all others have fallen silent since the check
-  before.
-- Another replica asks the leader for a check, until the log has confirmed its digest. So it stops even if the cluster
-  is idle.
+A command that raises an exception triggers a check immediately, because it may have raised on only one replica:
+- The leader replies to the caller once a majority of the members has the leader's digest. Members may be down or have
+  no replica, so at the end of the check it is enough that no replica differs, unless all other replicas have stopped
+  responding since the previous check.
+- A follower keeps requesting a check until the log has confirmed its digest, so a diverged follower stops even if the
+  cluster is idle.
 """
 
 from collections import Counter
@@ -54,25 +54,25 @@ ConsistencyCheckMessage = Executed | StateDigest | AskCheck | SendAfterCheck | E
 CONSISTENCY_CHECK = "audit"
 ASK_FOR_CHECK = "ask for a check"
 _MAX_UNDECIDED = 3
-# The majority's digest is in the log after one period of the check, so a replica asks again after more.
+# The majority's digest reaches the log after one check period, so a replica waits longer before it retries.
 _ASKING_PERIODS = 2
 
 
 class _Urgency(Struct):
-    """What waits for a check because a command raised or the cluster fell quiet, in one term of leadership."""
+    """One term's state for urgent checks, which are needed when a command raises or the cluster goes idle."""
 
-    # Whether a check is needed that has not begun, and whether its digest request is proposed.
+    # Whether a new check is needed, and whether its digest request has been proposed.
     is_needed: bool = False
     is_proposed: bool = False
-    # Whether the last check that began was needed, and has not announced a majority's digest yet.
+    # Whether the most recent check is urgent and has not yet announced a majority digest.
     is_urgent: bool = False
-    # Results for clients: those that the last check covers, and those that need a later one.
+    # Pending client results: those covered by the most recent check, and those that need a later check.
     covered: list[tuple[str, Result]] = []
     uncovered: list[tuple[str, Result]] = []
 
 
 class _Silence(Struct):
-    """The time after the last call of a user's machine, as the leader sees it at its heartbeats."""
+    """The idle period since the last call to a user-defined machine, as sampled by the leader at each heartbeat."""
 
     # The slot of that call; None if the log has confirmed a digest that covers it.
     called_slot: int | None = None
@@ -96,22 +96,22 @@ class ConsistencyCheck(Observing):
         self._leader = ""
         # ZERO while this node does not lead.
         self._ballot: Ballot = ZERO
-        # Whether a check is under way, its slot, and the digest that each replica reported.
+        # Whether a check is in progress, its slot, and the digest that each replica reported.
         self._is_checking = False
         self._slot = 0
         self._digests: dict[str, int] = {}
-        # The digests of replicas that were restored from another one's snapshot, and are not confirmed yet.
+        # The digests of unconfirmed replicas that were restored from another replica's snapshot.
         self._unconfirmed_digests: dict[str, int] = {}
-        # The replicas that answered the check before. They still count: silence must not make a minority the
-        # majority.
+        # The replicas that responded to the previous check. They still count, so that missing responses cannot turn a
+        # minority into the majority.
         self._reported_before: frozenset[str] = frozenset()
-        # Checks in a row in which replicas differed and no digest had a majority.
+        # The number of consecutive checks in which replicas differed and no digest had a majority.
         self._undecided_count = 0
-        # The log's clock at which the next check is due; -1 until something is executed in this term of leadership.
+        # The log clock time at which the next check is due; -1 until a slot is executed in this term.
         self._due_at = -1
         self._urgency = _Urgency()
         self._silence = _Silence()
-        # Whether the timer runs after which this replica asks for a check again.
+        # Whether the timer for retrying a check request is running.
         self._is_asking = False
 
     def handle(self, source: str, message: ConsistencyCheckMessage) -> Effects:
@@ -119,7 +119,7 @@ class ConsistencyCheck(Observing):
         match message:
             case Executed():
                 effects = NOTHING
-                # A slot has a digest only if its batch requested one. Other slots concern only their own leader.
+                # A slot has a digest only if its batch requested one. Other slots matter only to their leader.
                 if message.digest or message.ballot == self._ballot:
                     effects = self._executed(message)
                 # `raised_slot` is the last slot in which a command raised, until the log confirms a digest of it.
@@ -146,7 +146,7 @@ class ConsistencyCheck(Observing):
                 self._undecided_count = 0
                 self._due_at = -1
                 self._silence = _Silence()
-                # Clients whose results are dropped here ask the next leader.
+                # Clients whose results are dropped here retry with the next leader.
                 has_raised = self._replica.executor.digests.raised_slot is not None
                 self._urgency = _Urgency(is_needed=self._ballot != ZERO and has_raised)
                 return self._propose_check()
@@ -161,10 +161,10 @@ class ConsistencyCheck(Observing):
         return self._end_check() if timer == CONSISTENCY_CHECK and self._is_checking else NOTHING
 
     def _check_after_silence(self) -> Effects:
-        """As the leader, propose one check when no user's machine has been called for a period."""
+        """As the leader, propose one check if no user-defined machine has been called for a period."""
         called_slot = self._replica.executor.use.called_slot
         now = self._time.milliseconds
-        # After a new call, the period of silence begins again.
+        # A new call restarts the idle period.
         if called_slot != self._silence.called_slot:
             self._silence = _Silence(called_slot, began_at_milliseconds=now)
         if called_slot is None or self._silence.is_checked:
@@ -172,21 +172,21 @@ class ConsistencyCheck(Observing):
         if now < self._silence.began_at_milliseconds + self._settings.audit_seconds * 1000:
             return NOTHING
         self._silence.is_checked = True
-        # The result of such a check goes into the log at once, where a replica that was down finds it later.
+        # The result of this check is written to the log immediately, so a replica that was down finds it later.
         self._urgency.is_needed = True
         return self._propose_check()
 
     def _executed(self, message: Executed) -> Effects:
-        """Act on a requested digest. After any other slot of this leader, request a digest if a check is due."""
+        """Handle a requested digest. After any other slot of this leader, request a digest if a check is due."""
         if message.digest:
             return self._executed_request(message)
-        # The next check would end the present one, so none is requested while results wait for that.
+        # A new check would end the current one, so do not request one while results are waiting for it.
         if message.clock < self._due_at or self._urgency.covered:
             return NOTHING
         if not (message.results or message.entries):
-            # Otherwise the slots of one check would cause the next, and an idle cluster would never rest.
+            # Otherwise the slots of one check would trigger the next, and the cluster would never go idle.
             return NOTHING
-        # The first slot of a term only starts the period. Later a request goes with the next batch (`Piggyback`).
+        # The first slot of a term only starts the period. Later requests are piggybacked on the next batch.
         is_first = self._due_at < 0
         self._due_at = message.clock + round(self._settings.audit_seconds * 1000)
         return NOTHING if is_first else sending_local(Piggyback(DigestRequest()))
@@ -198,7 +198,7 @@ class ConsistencyCheck(Observing):
             is_awaited = message.ballot.node == self._leader and self._leader != self._node
             report = StateDigest(message.slot, message.digest, self._replica.is_unconfirmed)
             return sending(self._leader, report) if is_awaited else NOTHING
-        # A check that is still under way ends here. The new one covers all results that wait by now.
+        # End any check that is still in progress. The new check covers all pending results.
         effects = self._compare_digests(is_urgent=False) if self._is_checking else NOTHING
         self._is_checking = True
         self._slot = message.slot
@@ -210,29 +210,29 @@ class ConsistencyCheck(Observing):
         return effects + Effects(timers=(StartTimer(CONSISTENCY_CHECK, self._settings.audit_seconds),))
 
     def _record(self, replica: str, digest: int, *, is_unconfirmed: bool) -> Effects:
-        """Note a replica's digest. An urgent check acts on it without waiting for its timer."""
+        """Record a replica's digest. An urgent check evaluates it without waiting for the timer."""
         digests = self._unconfirmed_digests if is_unconfirmed else self._digests
         digests[replica] = digest
         if not self._urgency.is_urgent:
             return NOTHING
         counts = Counter(self._digests[member] for member in self._members & self._digests.keys())
         if not self._is_checking:
-            # The digest is late. It may complete a majority of the members, but is no further check without one.
+            # A late digest may complete a majority of the members. Otherwise it does not count as another check.
             is_decided = 2 * max(counts.values(), default=0) > len(self._members)
             return self._compare_digests(is_urgent=True) if is_decided else NOTHING
-        # The members differ, and all have answered, so waiting could add nothing.
+        # All members have responded and they differ, so there is no reason to wait.
         if len(counts) > 1 and counts.total() == len(self._members):
             return self._end_check()
-        # The callers are told as soon as a majority of the members has this leader's digest.
+        # Reply to the callers as soon as a majority of the members has this leader's digest.
         own = (self._digests | self._unconfirmed_digests)[self._node]
         has_majority = 2 * counts[own] > len(self._members)
         return self._tell_callers() + self._propose_check() if has_majority else NOTHING
 
     def _end_check(self) -> Effects:
-        """Compare the digests. Begin another check if results still wait."""
+        """Compare the digests, and start another check if results are still pending."""
         reported = self._digests | self._unconfirmed_digests
-        # Callers are told also without a majority, if no replica differs. But if only this leader has answered, and
-        # others did in the check before, those may have stopped because they differ.
+        # If no replica differs, reply to the callers even without a majority. The exception is when only this leader
+        # responded, although others responded to the previous check: they may have stopped because they differ.
         have_all_others_fallen_silent = len(reported) == 1 and not self._reported_before <= {self._node}
         is_undisputed = len(set(reported.values())) == 1 and not have_all_others_fallen_silent
         effects = self._compare_digests(is_urgent=self._urgency.is_urgent)
@@ -253,7 +253,7 @@ class ConsistencyCheck(Observing):
         reported = self._digests | self._unconfirmed_digests
         replicas = self._reported_before | confirmed.keys()
         self._reported_before = frozenset(confirmed)
-        # If at least two members take part, other replicas do not count.
+        # If at least two members participate, ignore non-members.
         if len(replicas & self._members) > 1:
             replicas &= self._members
         digests = [digest for replica, digest in confirmed.items() if replica in replicas]
@@ -261,7 +261,7 @@ class ConsistencyCheck(Observing):
         if len(digests) < 2:
             return self._confirm_copies(reported, is_urgent=is_urgent)
         (digest, count), *others = Counter(digests).most_common()
-        # No digest has a majority. If all digests agree, too many replicas were merely silent, which is no dispute.
+        # No digest has a majority. If all digests agree, too few replicas responded, which is not a mismatch.
         if 2 * count <= len(replicas):
             return self._note_no_majority(confirmed) if others else NOTHING
         self._undecided_count = 0
@@ -273,11 +273,11 @@ class ConsistencyCheck(Observing):
             raise StateDiffersError(
                 f"state differs: after slot {self._slot}, {count} of {len(replicas)} replicas agree, this one does not"
             )
-        # A replica that differs stops only when it finds the majority's digest in the log, so that goes there at once.
+        # A diverged replica stops only when it finds the majority's digest in the log, so write that immediately.
         return self._announce(digest, is_urgent=is_urgent or set(reported.values()) != {digest})
 
     def _announce(self, digest: int, *, is_urgent: bool) -> Effects:
-        """Write the majority's digest, which is also this leader's, to the log: at once, or with the next batch."""
+        """Write the majority's digest, which matches this leader's, to the log, immediately or with the next batch."""
         majority = MajorityDigest(self._slot, digest)
         self._urgency.is_urgent = False
         return self._tell_callers() + sending_local(Propose((majority,)) if is_urgent else Piggyback(majority))
@@ -288,10 +288,10 @@ class ConsistencyCheck(Observing):
         return self._announce(reported[self._node], is_urgent=is_urgent) if is_unanimous else NOTHING
 
     def _note_no_majority(self, confirmed: dict[str, int]) -> Effects:
-        """Count a check in which replicas differ without a majority. Stop the node after several in a row."""
+        """Count a check in which replicas differ without a majority. Stop the node after several consecutive ones."""
         self._undecided_count += 1
         if self._undecided_count < _MAX_UNDECIDED:
-            # A quiet cluster needs the next check too.
+            # An idle cluster also needs another check.
             self._silence = _Silence()
             return NOTHING
         digests = ", ".join(f"{node} {digest}" for node, digest in sorted(confirmed.items()))
@@ -313,7 +313,7 @@ class ConsistencyCheck(Observing):
         return Effects(send=(Send(self._leader, AskCheck(slot)),), timers=(timer,))
 
     def _need_check(self, message: AskCheck | SendAfterCheck) -> Effects:
-        """As the leader, see to a check for results that tell of an exception, or for a follower that asks."""
+        """As the leader, schedule a check for results that report an exception, or at a follower's request."""
         if isinstance(message, SendAfterCheck):
             self._urgency.uncovered += message.results
         elif self._is_urgently_checking(message.slot):
@@ -322,13 +322,13 @@ class ConsistencyCheck(Observing):
         return self._propose_check()
 
     def _is_urgently_checking(self, slot: int) -> bool:
-        """Return whether an urgent check is under way that covers this slot."""
+        """Return whether an urgent check that covers this slot is in progress."""
         return self._is_checking and self._urgency.is_urgent and slot <= self._slot
 
     def _propose_check(self) -> Effects:
         """Propose a digest request if one is needed.
 
-        Not while results wait for the present check, which the next one would end.
+        Defer it while results are waiting for the current check, because a new check would end that one.
         """
         urgency = self._urgency
         if not urgency.is_needed or urgency.is_proposed:
@@ -339,7 +339,7 @@ class ConsistencyCheck(Observing):
         return sending_local(Propose((DigestRequest(),)))
 
     def _tell_callers(self) -> Effects:
-        """Send the results that waited for the present check."""
+        """Send the results that were waiting for the current check."""
         covered = self._urgency.covered
         self._urgency.covered = []
         end_slot = self._replica.executor.end_slot

@@ -1,7 +1,7 @@
-"""Orders the changes of replicated classes against their old calls, until each class is converted.
+"""Orders the changes of each replicated class relative to its old calls, until the class is converted.
 
-The leader computes a change from the state that it has. If an old call reaches the log before that change does, the
-change would undo the call. So every replica drops it as stale (paxos/machines/classes/stored.py).
+The leader computes a change from its current state. If an old call reaches the log before that change, the change would
+undo the call, so every replica drops the change as stale (paxos/machines/classes/stored.py).
 """
 
 from collections.abc import Mapping
@@ -13,19 +13,19 @@ from redpaxos.paxos.values import ClassChange
 
 
 class Conversions:
-    """Where the log has old calls. Snapshots include the public fields."""
+    """Tracks which slots contain old calls. The public fields are saved in snapshots."""
 
     def __init__(self, classes: Mapping[str, StoredClass]) -> None:
         self._classes = classes
-        # The slots below may have calls of a replicated class whose state the log has converted since.
+        # Slots below this one may contain calls to a replicated class that has since been converted.
         self.old_calls_end = 0
-        # For each class, the slot after the last one that may have changed its old state. A snapshot by release 4 lacks
-        # this, which does no harm: it is from before the upgrade to release 5, and every leader that makes a change has
-        # seen that upgrade.
+        # For each class, the slot after the last one that may have changed its old state. Release 4 snapshots lack this
+        # field. That is harmless: they predate the upgrade to release 5, and every leader that computes a change has
+        # executed that upgrade.
         self.old_state_ends: dict[str, int] = {}
 
     def note_call(self, called: str, slot: int) -> None:
-        """Note which old states an operation for this machine may change. The loader of backups may change any."""
+        """Record which old states an operation on this machine may change. The backup loader may change any of them."""
         for name, machine in self._classes.items():
             if called in (name, LOADER) and machine.takes_calls:
                 self.old_state_ends[name] = slot + 1
@@ -36,7 +36,7 @@ class Conversions:
             self.old_calls_end = slot + 1
 
     def apply(self, machine: StoredClass, change: ClassChange) -> bytes | Raised | None:
-        """Apply a change and return its result, or return None if it is stale. Only the log decides that."""
+        """Apply a change and return its result, or return None if it is stale. Staleness depends only on the log."""
         # The leader had executed the slots below `seen_end` when it made the change.
         has_missed_old_call = change.seen_end < self.old_state_ends.get(change.call.machine, 0)
         if has_missed_old_call:

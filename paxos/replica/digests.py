@@ -1,14 +1,14 @@
 """Computes a replica's digests, and compares them with the majority's (consistency_check.py).
 
-A running digest covers all results. When a batch requests a digest, one of the sessions and machines is added. A later
-batch may say which digest most replicas had after that slot; a replica that had another one must stop. A replica that
-replays its log compares only the results, since another version of a machine may compute its digest in another way.
+A running digest covers all results. When a batch requests a digest, a digest of the sessions and machines is added. A
+later batch may contain the majority's digest for that slot, and a replica with a different digest must stop. A replica
+that replays its log compares only the results, because another version of a machine may compute its digest differently.
 
-Since CHECKSUM_RELEASE, a running hash covers the log too: the revisions and the chosen value of each slot with entries.
-A replay computes it from the stored slots, and compares it as well. It has bits of its own in a requested digest,
-because a log that differs needs another remedy than a state that does.
+Since CHECKSUM_RELEASE, a running hash also covers the log: the revisions and the chosen value of each slot with
+entries. A replay recomputes this hash from the stored slots and compares it too. It occupies separate bits of a
+requested digest, because a diverged log and a diverged state need different repairs.
 
-Of an exception that is a command's result, the digest has only the type (paxos/machines/raised.py).
+If a command's result is an exception, the digest includes only its type (paxos/machines/raised.py).
 """
 
 import zlib
@@ -25,17 +25,17 @@ from redpaxos.paxos.replica.sessions import Sessions, raised_in
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Batch, MajorityDigest, Upgrade
 
-# The majority's digest is in one of the next batches, or never comes.
+# The majority's digest arrives within a few batches, or never.
 _DIGEST_COUNT = 100
 
-# The lowest bits of a requested digest are of the state, the others of the results.
+# The lowest bits of a requested digest cover the state, and the others cover the results.
 _STATE_BITS = 30
-# A digest that covers the log has, from its highest bits down, those of the log, of the results, and of the state.
+# The layout of a digest that covers the log, from the highest bits down: log, results, state.
 _LOG_BITS = 20
 _RESULT_BITS = 20
 _SHORT_STATE_BITS = 22
 
-# Tells an exception in the digest from a result that is the name of its type.
+# Distinguishes an exception from a result that equals the name of the exception's type.
 _RAISED_PREFIX = b"\xffraised\0"
 
 
@@ -44,8 +44,8 @@ class Digests:
 
     def __init__(self, machines: Mapping[str, Machine], initial_digests: Mapping[str, int]) -> None:
         self._machines = machines
-        # A machine with its initial digest is left out of requested digests. So a machine can be added later, and the
-        # digests in the log still match.
+        # Requested digests omit machines that still have their initial digest, so adding a machine later does not
+        # invalidate the digests in the log.
         self._initial_digests = initial_digests
         # A checksum of all results so far, in order.
         self.of_results = 0
@@ -53,7 +53,7 @@ class Digests:
         self.of_log: int | None = None
         # The slot of the upgrade that started that hash, or 0 if it came from a snapshot.
         self._log_start_slot = 0
-        # The digest after each of the latest slots that requested one, since the start.
+        # The digests of the most recent slots that requested one since this replica started.
         self._by_slot: OrderedDict[int, int] = OrderedDict()
         # The last slot in which a command raised, until the log confirms a digest of that slot or a later one.
         self.raised_slot: int | None = None
@@ -63,10 +63,10 @@ class Digests:
     def add_results(self, replies: Iterable[tuple[str, Result]]) -> None:
         """Add the results of a slot, each with its client, to the running digest."""
         for client, result in replies:
-            # Nearly all results are DONE, and need no call.
+            # Nearly all results are DONE, so skip the function call for them.
             raised = None if result.kind is ResultKind.DONE else raised_in(result)
             compared = result.bodies if raised is None else (_RAISED_PREFIX, raised.type_name.encode())
-            # One by one, since all results together may be large.
+            # Hash the results one at a time, because together they may be large.
             self.of_results = zlib.crc32(b"".join((client.encode(), *compared)), self.of_results)
 
     def add_slot(self, learned: Learned, batch: Batch) -> None:
@@ -103,16 +103,16 @@ class Digests:
             self._by_slot.popitem(last=False)
 
     def check(self, slot: int, majority: MajorityDigest, *, is_replay: bool) -> None:
-        """Compare the majority's digest with the one that this replica had, and raise if they differ."""
+        """Compare the majority's digest with this replica's digest for the same slot, and raise if they differ."""
         if self.is_of_other_log(majority):
             raise LogDiffersError(majority.slot)
         state_bits = _SHORT_STATE_BITS if self._covers_log(majority.slot) else _STATE_BITS
         ignored_bits = state_bits if is_replay else 0
         most = majority.digest >> ignored_bits
-        # A replica that has no digest of that slot, as after a start from a later snapshot, has nothing to compare.
+        # If the replica has no digest for that slot, as after starting from a later snapshot, the check passes.
         mine = self._by_slot.get(majority.slot, majority.digest) >> ignored_bits
         if mine != most:
-            # Different results in a replay may come from another version of a machine, which all replicas may have.
+            # A mismatch during replay may be caused by a new version of a machine, which all replicas may share.
             error = NoMajorityDigestError if is_replay else StateDiffersError
             classes = (machine for machine in self._machines.values() if isinstance(machine, StoredClass))
             has_run_old_calls = any(machine.old_use_count for machine in classes)
@@ -128,7 +128,7 @@ class Digests:
             self.is_confirmed = True
 
     def is_of_other_log(self, majority: MajorityDigest) -> bool:
-        """Return whether the majority's digest is of another log than the one that this replica had."""
+        """Return whether the majority's digest shows that this replica's log differs."""
         differing_bits = self._by_slot.get(majority.slot, majority.digest) ^ majority.digest
         return self._covers_log(majority.slot) and differing_bits >> (_RESULT_BITS + _SHORT_STATE_BITS) != 0
 

@@ -1,10 +1,11 @@
-"""Executes slots that were voted for but not learned, for a backup without a quorum (redpaxos/admin/backup/).
+"""Executes slots that were accepted but not learned, for a backup without a quorum (redpaxos/admin/backup/).
 
-A write is acknowledged once a quorum has voted for it, and may then be in no surviving log. Recovery continues as a new
-leader would, with the vote of the highest ballot in each further slot (Lamport, "Paxos Made Simple", section 2.2). It
-ends at the first slot without a vote: slots are executed in order, so a state with a gap never existed.
+A write is acknowledged once a quorum has voted for it, so it may be missing from every surviving log. Like a new
+leader, recovery takes the vote with the highest ballot in each subsequent slot (Lamport, "Paxos Made Simple", section
+2.2). It stops at the first slot without a vote, because slots are executed in order and a state with a gap never
+existed.
 
-Such a vote may never be chosen, so it is executed only on a copy: of a stopped node's files, or of a running replica.
+Such a vote may never be chosen, so it is executed only on a copy of a stopped node's files or of a running replica.
 """
 
 from bisect import bisect_left
@@ -30,7 +31,7 @@ from redpaxos.paxos.values import Batch, Entry, MajorityDigest
 
 _VoteT = TypeVar("_VoteT", Voted, SavedVote)
 
-# What an entry takes in a page, besides its id and value.
+# The overhead of an entry in a page, excluding its id and value.
 _ENTRY_BYTES = 64
 
 
@@ -44,32 +45,32 @@ def highest_votes(votes: Iterable[_VoteT], first_slot: int) -> list[_VoteT]:
 
 
 def unchecked_batch(value: bytes) -> Batch:
-    """Return a slot's batch without the majority's digest, for which a copy may lack machines or earlier digests."""
+    """Return a slot's batch without majority digests. A copy may lack the machines or digests to check them."""
     batch = decode_batch(value)
     return replace(batch, actions=tuple(action for action in batch.actions if not isinstance(action, MajorityDigest)))
 
 
 def execute_as_chosen(replica: Replica, found: Learned | Voted | SavedVote) -> Effects:
-    """Execute a value in the next slot of a copy of a replica."""
+    """Execute a value in the next slot of a replica copy, as if it had been chosen."""
     batch = unchecked_batch(found.value)
     chosen = Chosen(found.slot, found.ballot, encode_batch(batch.ballot, batch.actions, batch.timestamp))
-    # No node has sent this, so the source is empty. work() executes a large slot, which handle() defers.
+    # No node sent this message, so the source is empty. work() executes a large slot that handle() deferred.
     return replica.handle("", chosen) + replica.work()
 
 
 def free_leftovers(replica: Replica) -> None:
-    """Free the memory of all deleted keys. A running replica does so in slices, and begins no backup until it has."""
+    """Free the memory of all deleted keys. A running replica does this incrementally, and delays backups meanwhile."""
     for machine in replica.executor.leftover_machines:
         machine.free_leftovers(machine.leftover_count())
 
 
 class ReplicaCopy:
-    """A copy of a running replica that executes votes. It reads the replica's store, and keeps the rest in memory."""
+    """A copy of a running replica that executes votes. It reads the replica's store, but writes only to memory."""
 
     def __init__(self, original: Replica, store_reader: StoreReader, makers: Machines) -> None:
         """Copy a replica whose slots are all in the store. Raises if a machine cannot be copied."""
         self._store_reader = store_reader
-        # The store may get further slots and entries, which are not those of this copy.
+        # The store may receive later slots and entries, which do not belong to this copy.
         self.first_slot = original.next_slot
         self._first_revision = original.next_revision
         self._entries: list[Entry] = []
@@ -82,7 +83,7 @@ class ReplicaCopy:
         self.replica.executor.restore(original.executor.snapshot(original.next_slot - 1))
 
     def execute(self, votes: Iterable[SavedVote]) -> None:
-        """Execute those of the votes that continue the copy's log."""
+        """Execute the votes that extend the copy's log."""
         for vote in highest_votes(votes, self.replica.next_slot):
             for message in execute_as_chosen(self.replica, vote).send_local:
                 if isinstance(message, Executed):

@@ -1,14 +1,14 @@
 """Session leases: the leader remembers which sessions are alive, so that keep-alives need not go through the log.
 
-The leases are in memory only. The leader tells a client that its session is alive once a quorum has confirmed that no
-other node leads. If neither the log nor the leader hears of a session for as long as it lasts, the leader proposes to
-end it (`ExpireSession`).
+The leases are in memory only. The leader acknowledges a keep-alive once a quorum has confirmed that no
+other node leads. If a session has no logged operation and no keep-alive for its whole timeout, the leader proposes to
+expire it (`ExpireSession`).
 
-A new leader counts all sessions as renewed when its term begins. So a session lasts its whole time from the client's
+A new leader treats all sessions as renewed when its term begins. So a session lasts its full timeout from the client's
 last confirmed keep-alive, even if the leader changes (docs/internals/protocol.md#sessions). Gray and Cheriton, "Leases:
 an efficient fault-tolerant mechanism for distributed file cache consistency" (1989).
 
-A session's `ends_at` is its end by the log's clock, which only the log changes (sessions.py).
+A session's `ends_at` is its expiry on the log clock, and is changed only through the log (sessions.py).
 """
 
 import heapq
@@ -31,36 +31,35 @@ class SessionLeases:
         self._renewed_at: dict[int, int] = {}
         # The sessions that were renewed since the last check.
         self._just_renewed: set[int] = set()
-        # Sessions that were proposed to end, each with its `ends_at` at that time. An operation that is executed first
-        # voids the proposal.
+        # The sessions whose expiry has been proposed, each with its `ends_at` at that time. An operation that is
+        # executed first invalidates the proposal.
         self._expired: dict[int, int] = {}
-        # A heap of the time of each session's next check, with the session's number. At first all are due.
+        # A heap of (next check time, session number). Initially, all sessions are due.
         self._next_checks = [(0, number) for number in sessions]
         # Sessions with a higher number were opened since the last check.
         self._known_count = sessions.opened_count
 
     def renew(self, number: int) -> bool:
-        """Renew a session's lease; False if the session has ended, or its end may already be in the log."""
+        """Renew a session's lease. Return False if the session has ended or its expiry may already be in the log."""
         session = self._sessions.find(number)
-        # A proposal to end the session stands as long as no operation has moved `ends_at`.
+        # A proposed expiry remains valid until an operation moves `ends_at`.
         if session is None or self._expired.get(number) == session.ends_at:
             return False
         self._just_renewed.add(number)
         return True
 
     def has_work(self, now: int) -> bool:
-        """Return whether find_expired() has anything to note or to check. In most cycles it has not."""
+        """Return whether find_expired() has anything to do. In most cycles it does not."""
         checks = self._next_checks
-        # Without any session the call is cheap, and the first one notes when the term began.
+        # With no sessions the call is cheap, and the first call records the start of the term.
         if not checks or checks[0][0] <= now:
             return True
         return bool(self._just_renewed) or self._known_count < self._sessions.opened_count
 
     def find_expired(self, now: int, clock: int) -> list[ExpireSession]:
-        """Return the sessions to end, at `now` of this node's clock and `clock` of the log's clock.
+        """Return the sessions to expire. `now` is this node's clock, and `clock` is the log clock.
 
-        It first notes the renewals and the sessions that are new since the last call, and then checks those that are
-        due.
+        First record the renewals and new sessions since the last call, and then check the sessions that are due.
         """
         if self._started_at < 0:
             self._started_at = now
@@ -80,12 +79,12 @@ class SessionLeases:
                 self._expired.pop(number, None)
                 continue
             renewed_at = self._renewed_at.get(number, self._started_at)
-            # A session lasts until both its lease and its time by the log's clock are over.
+            # A session expires only when both its lease and its log clock deadline have passed.
             left = max(renewed_at + session.expiry_milliseconds - now, session.ends_at - clock)
             if left <= 0:
                 expired.append(ExpireSession(number, session.ends_at))
                 self._expired[number] = session.ends_at
-                # The session is checked again, because an operation may still void the proposal.
+                # Check the session again later, because an operation may still invalidate the proposal.
                 left = session.expiry_milliseconds
             heapq.heappush(self._next_checks, (now + left, number))
         return expired

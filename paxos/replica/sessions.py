@@ -1,14 +1,14 @@
-"""Sessions make sure that each operation is executed once, however often its client sends it.
+"""Sessions ensure that each operation is executed once, however often its client sends it.
 
 The log opens and ends sessions, so every replica ends one at the same slot. A session ends when its client closes it,
-or when the leader has not heard of it for as long as it lasts (paxos/replica/session_leases.py). None ends while there
-is no leader. The log's clock is the highest timestamp of any batch so far; a leader advances it by the time that it has
-led.
+or when the leader has seen no activity for the session's timeout (paxos/replica/session_leases.py). No session expires
+while there is no leader. The log clock is the highest timestamp of any batch so far; a leader advances it by the time
+that it has led.
 
-The client numbers its operations. A session keeps the unsettled results, and answers a repeated operation with the same
-result. Unsettled results are limited:
+The client numbers its operations. A session keeps the unsettled results, and returns the same result for a retried
+operation. Unsettled results are limited:
 - Beyond KEPT_RESULT_BYTES the session's operations are refused; beyond KEPT_RESULT_COUNT it ends.
-- Beyond ALL_KEPT_RESULT_BYTES in all sessions, the one with the most ends.
+- Beyond ALL_KEPT_RESULT_BYTES in all sessions, the largest session ends.
 Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.
 """
 
@@ -28,8 +28,8 @@ ALL_KEPT_RESULT_BYTES = 256 * 1024 * 1024
 SESSION_COUNT = 100_000
 """At most this many sessions are open at a time."""
 RESULT_BYTES = 128
-"""The size of a result without its body."""
-# It is in the digest of all results, so it must stay the same.
+"""The overhead of a result, excluding its body."""
+# This text is part of the digest of all results, so it must never change.
 TOO_MANY_KEPT_RESULTS = b"there are too many results that were not settled, of its session or of others"
 
 
@@ -38,11 +38,11 @@ class Session(Struct, array_like=True):
 
     client: str
     expiry_milliseconds: int
-    # When the session ends by the log's clock; each executed operation moves it on.
+    # The session's expiry on the log clock. Each executed operation extends it.
     ends_at: int
     # Operations below this number are settled: they are not executed again, and their results are forgotten.
     first_unanswered: int
-    # The result of each executed operation from there on; None if the operation was refused.
+    # The result of each executed operation from that number on; None if the operation was refused.
     results: dict[int, bytes | Raised | None]
     # The size of all results.
     result_bytes: int = 0
@@ -51,15 +51,15 @@ class Session(Struct, array_like=True):
 
     @property
     def has_room(self) -> bool:
-        """Whether more operations may be executed before some are settled."""
+        """Whether the session has space for more unacknowledged results."""
         return self.result_bytes < KEPT_RESULT_BYTES and len(self.results) < KEPT_RESULT_COUNT
 
     def awaits(self, number: int) -> bool:
-        """Return whether the operation with this number is neither executed, refused nor settled."""
+        """Return whether the operation with this number has not been executed, refused or acknowledged."""
         return number >= self.first_unanswered and number not in self.results
 
     def result_of(self, operation: Operations) -> Result | None:
-        """Return the result of the first of these operations, or None if it was not executed or is settled."""
+        """Return the first operation's result, or None if it has not been executed or is already acknowledged."""
         if operation.number not in self.results:
             return None
         body = self.results[operation.number]
@@ -69,42 +69,42 @@ class Session(Struct, array_like=True):
 
 
 def executed(session: int, number: int, body: bytes | Raised) -> Result:
-    """Return the result of one operation that was executed."""
+    """Return the Result for an executed operation."""
     if isinstance(body, Raised):
         return Result(session, number, ResultKind.REJECTED, (body.reason,))
     return Result(session, number, ResultKind.DONE, (body,))
 
 
 def raised_in(result: Result) -> Raised | None:
-    """Return the exception that this result tells of, if any."""
+    """Return the exception that this result reports, if any."""
     return Raised.in_reason(result.bodies[0]) if result.kind is ResultKind.REJECTED else None
 
 
 def refused(operations: Operations) -> Result:
-    """Return the result for a client that has settled too little."""
+    """Return the refusal for a client that has too many unacknowledged results."""
     reasons = (TOO_MANY_KEPT_RESULTS,) * len(operations.bodies)
     return Result(operations.session, operations.number, ResultKind.REFUSED, reasons)
 
 
 def _size_of(bodies: Collection[bytes | Raised | None]) -> int:
-    """Return the size of results; a refused operation has one without a body."""
+    """Return the total size of these results. A refusal counts as a result with an empty body."""
     return RESULT_BYTES * len(bodies) + sum(map(len, filter(None, bodies)))
 
 
 class Sessions:
-    """All sessions, the same on every replica after the same slot."""
+    """All open sessions. They are identical on every replica after the same slot."""
 
     def __init__(self, ended: Callable[[int], None] = lambda number: None) -> None:
-        """`ended` is called with the number of each session that ends, in order. By default nothing is done."""
+        """`ended` is called with the number of each session that ends, in order."""
         self._ended = ended
-        # The log's clock in milliseconds; never runs backwards.
+        # The log clock in milliseconds. It never runs backwards.
         self.clock = 0
         self._sessions: dict[int, Session] = {}
         # Sessions are numbered 1, 2, 3 … in the order in which they are opened.
         self.opened_count = 0
-        # The size of all results that sessions keep now.
+        # The total size of the results that sessions currently keep.
         self.result_bytes = 0
-        # The size of all results that sessions have kept since this replica started.
+        # The cumulative size of all results recorded since this replica started.
         self.remembered_bytes = 0
 
     def __len__(self) -> int:
@@ -115,11 +115,11 @@ class Sessions:
         return iter(self._sessions)
 
     def advance(self, timestamp: int) -> None:
-        """Advance the log's clock."""
+        """Advance the log clock."""
         self.clock = max(self.clock, timestamp)
 
     def expire(self, number: int, ends_at: int) -> None:
-        """End a session that the leader has not heard of, unless an operation has moved its end since."""
+        """Expire an inactive session, unless an operation has extended it since the leader proposed the expiry."""
         session = self._sessions.get(number)
         if session is not None and session.ends_at == ends_at:
             self.close(number)
@@ -145,16 +145,16 @@ class Sessions:
         return self.opened_count
 
     def close(self, number: int) -> None:
-        """End a session; nothing happens if it has ended."""
+        """End a session. Do nothing if it has already ended."""
         session = self._sessions.pop(number, None)
         if session is not None:
             self.result_bytes -= session.result_bytes
             self._ended(number)
 
     def remember(self, number: int, first: int, bodies: Sequence[bytes | Raised | None]) -> None:
-        """Keep the results of a session's operations until its client settles them; end sessions that keep too many.
+        """Keep a session's results until its client acknowledges them, and end sessions that keep too many.
 
-        `number` is the session's, `first` the first operation's.
+        `number` identifies the session, and `first` is the number of the first operation.
         """
         session = self._sessions[number]
         results = session.results
@@ -169,7 +169,7 @@ class Sessions:
         if len(session.results) > KEPT_RESULT_COUNT:
             self.close(number)
         while self.result_bytes > ALL_KEPT_RESULT_BYTES:
-            # Of two that keep the same size, the older one ends.
+            # On a tie, the older session ends.
             self.close(max(self._sessions, key=lambda other: self._sessions[other].result_bytes))
 
     def find(self, number: int) -> Session | None:
@@ -177,14 +177,14 @@ class Sessions:
         return self._sessions.get(number)
 
     def clients(self, count: int) -> tuple[str, ...]:
-        """Return the clients of the `count` sessions that were opened last, each client once."""
+        """Return the distinct clients of the `count` most recently opened sessions."""
         return tuple({session.client: None for session in islice(reversed(self._sessions.values()), count)})
 
     def enter(self, operations: Operations, *, is_late: bool = False) -> Session | None:
-        """Return the session of these operations, extended and with the settled results removed; None if it has ended.
+        """Extend the operations' session, drop its acknowledged results, and return it. Return None if it has ended.
 
-        `is_late` is true if a deposed leader proposed the operations. The log's clock does not move then. The session's
-        end moves by a millisecond all the same, because that voids an `ExpireSession` that was proposed before.
+        `is_late` is true if a deposed leader proposed the operations. The log clock does not advance in that case, but
+        the session is still extended by a millisecond, which invalidates any `ExpireSession` proposed earlier.
         """
         session = self._sessions.get(operations.session)
         if session is None:
@@ -196,19 +196,19 @@ class Sessions:
         return session
 
     def _settle(self, session: Session, first_unanswered: int) -> None:
-        """Remove settled results.
+        """Drop acknowledged results.
 
-        The cost is limited by the number of results, however far ahead the client settles.
+        The cost is bounded by the number of results, however large `first_unanswered` is.
         """
-        # The session's size is taken out of the total here, and its new size is added at the end.
+        # Subtract the session's size from the total here, and add its new size at the end.
         self.result_bytes -= session.result_bytes
         results = session.results
         if first_unanswered >= session.end_number:
-            # All results, as for every client that waits for each result.
+            # All results are acknowledged, which is the common case for a sequential client.
             results.clear()
             session.result_bytes = 0
         elif first_unanswered - session.first_unanswered <= len(results):
-            # The settled numbers are fewer than the results, so those are visited; otherwise the results are.
+            # Iterate over the acknowledged numbers or the results, whichever are fewer.
             for number in range(session.first_unanswered, first_unanswered):
                 if number in results:
                     session.result_bytes -= RESULT_BYTES + len(results.pop(number) or b"")

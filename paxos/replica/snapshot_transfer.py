@@ -1,13 +1,14 @@
-"""Copies the state of another replica to one that can no longer restore its own.
+"""Copies a snapshot from another replica to a replica that cannot restore its own state.
 
-A replica is without state if the others have truncated slots that it missed, if it lost its snapshot, or if its
-version of a class does not fit the slots before that class's conversion (paxos/machines/classes/stored.py). It learns,
-votes and serves the log, but it neither executes nor leads. It asks the other replicas for a snapshot, stores that part
-by part as its own, and then the node restarts with it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
+A replica is without state if other nodes have truncated slots that it missed, if it lost its snapshot, or if its
+version of a class is incompatible with the slots before that class's conversion (paxos/machines/classes/stored.py). It
+learns, votes and serves the log, but it neither executes nor leads. It requests a snapshot from the other replicas and
+stores it part by part, and the node then restarts from it. Ongaro, "Consensus: Bridging Theory and Practice", section
+5.
 
-A page carries a piece of one part, and only the last part has a digest. A snapshot is named by its slot. The first
-request names slot 0, and goes to all replicas: it asks for the first page of any snapshot that reaches `from_slot`.
-Each part that has arrived is checked, and rewritten as this store's own.
+A page carries a chunk of one part, and only the last part has a digest. A snapshot is identified by its slot. The first
+request, for slot 0, is sent to all replicas and asks for the first page of any snapshot that reaches `from_slot`. Each
+received part is verified and rewritten for the local store.
 """
 
 from collections import OrderedDict
@@ -30,7 +31,7 @@ ASK = "ask for a snapshot"
 _PIECE_BYTES = 256 * 1024
 _ANSWER_BYTES = 1024 * 1024
 _MAX_OPEN_SNAPSHOTS = 32
-# A replica that has not asked for so long is gone, and the file that it read is closed.
+# A replica that sends no request for this long is considered gone, and the file it was reading is closed.
 _IDLE_MILLISECONDS = 60_000
 _MAX_UNANSWERED = 4
 _MAX_RETRY_FACTOR = 4
@@ -39,11 +40,11 @@ SnapshotTransferMessage = Begin | Expired | SlotsSkipped | Executed | SnapshotPa
 
 
 class _OpenSnapshot(Struct):
-    """How far another replica has read the snapshot."""
+    """Another replica's read position in the snapshot."""
 
     part: SnapshotPart
     rest: Iterator[SnapshotPart]
-    # When the replica last asked for more, by this node's clock.
+    # The time of the replica's last request, by this node's clock.
     asked_at: int
 
 
@@ -55,44 +56,42 @@ class SnapshotSource:
     def __init__(self, store_reader: StoreReader, replica: Replica, time: CycleTime) -> None:
         self._store_reader = store_reader
         self._replica = replica
-        # By the replica that reads it, the latest last; a replica that has to make room starts again from the first
-        # part.
+        # Keyed by the requesting replica, newest last. An evicted replica starts again from the first part.
         self._open_snapshots: OrderedDict[str, _OpenSnapshot] = OrderedDict()
         self._time = time
         # Whether the file ended before the last part.
         self._is_damaged = False
 
     def handle(self, source: str, message: AskSnapshot | Heartbeat) -> Effects:
-        """Answer with pages of the snapshot, or save one if there is none that is recent enough.
+        """Reply with pages of the snapshot, or save a new snapshot if the current one is too old.
 
-        A heartbeat is the time to tidy up.
+        On a heartbeat, close idle snapshots.
         """
         if isinstance(message, Heartbeat):
             self._close_idle()
             return NOTHING
-        # The saved snapshot is too old. A new one helps if this replica has got far enough; the asker asks again.
+        # The saved snapshot is too old. Save a new one if this replica has executed enough; the requester retries.
         if self._replica.snapshots.durable_slot < message.from_slot:
             return self._replica.begin_saving() if self._replica.next_slot >= message.from_slot else NOTHING
         pages = tuple(Send(source, page) for page in self._pages(source, message))
         if pages:
             return Effects(send=pages)
-        # There was no such part. If the file is damaged, a new snapshot replaces it, since the state is still in
-        # memory.
+        # The part does not exist. If the file is corrupt, replace it with a new snapshot of the state in memory.
         is_damaged = self._is_damaged
         self._is_damaged = False
         return self._replica.begin_saving() if is_damaged else NOTHING
 
     def _close_idle(self) -> None:
-        """Close snapshots that are no longer read."""
+        """Close snapshots that are no longer being read."""
         for source, snapshot in list(self._open_snapshots.items()):
             if self._time.milliseconds - snapshot.asked_at > _IDLE_MILLISECONDS:
                 del self._open_snapshots[source]
 
     def _pages(self, source: str, message: AskSnapshot) -> Iterator[SnapshotPage]:
-        """Yield the requested page and, unless all replicas were asked, the pages after it, which saves round trips."""
+        """Yield the requested page. Unless the request was a broadcast, also yield later pages to save round trips."""
         part = self._part(source, message)
         size = 0
-        # If a newer snapshot has replaced the requested one, the answer begins at that snapshot's first byte.
+        # If a newer snapshot has replaced the requested one, the response begins at that snapshot's first byte.
         is_requested_part = part is not None and (part.slot, part.number) == (message.slot, message.number)
         begin = message.begin if is_requested_part else 0
         while part is not None:
@@ -114,7 +113,7 @@ class SnapshotSource:
     def _part(self, source: str, message: AskSnapshot) -> SnapshotPart | None:
         """Return the requested part, or the first part of a newer snapshot; None if there is no such part."""
         snapshot = self._open_snapshots.get(source)
-        # The file is read forwards only, so another snapshot or an earlier part needs a new start.
+        # The file can only be read forwards, so reopen it for a different snapshot or an earlier part.
         can_go_on = (
             snapshot is not None and snapshot.part.slot == message.slot and snapshot.part.number <= message.number
         )
@@ -122,11 +121,11 @@ class SnapshotSource:
             snapshot = self._open(source)
         if snapshot is None:
             return None
-        # Read on to the requested part. Of another snapshot than the requested one, the first part is returned.
+        # Skip ahead to the requested part. If this is not the requested snapshot, return its first part.
         while snapshot.part.slot == message.slot and snapshot.part.number < message.number:
             part = next(snapshot.rest, None)
             if part is None:
-                # The file has ended, which is right only behind the part with the digest.
+                # An intact file ends only after the part with the digest.
                 self._is_damaged = not snapshot.part.digest
                 return None
             snapshot.part = part
@@ -134,7 +133,7 @@ class SnapshotSource:
         return snapshot.part
 
     def _open(self, source: str) -> _OpenSnapshot | None:
-        """Start to read the current snapshot."""
+        """Open the current snapshot for reading."""
         self._open_snapshots.pop(source, None)
         parts = iter(self._store_reader.snapshot_file.saved())
         first = next(parts, None)
@@ -148,7 +147,7 @@ class SnapshotSource:
 
 
 class SnapshotTransfer:
-    """Asks for a snapshot while the replica is without state, and sends queries to other nodes."""
+    """Requests a snapshot while the replica is without state, and redirects queries to other nodes."""
 
     handles = get_args(SnapshotTransferMessage)
 
@@ -161,42 +160,41 @@ class SnapshotTransfer:
         # The replica whose snapshot is copied.
         self._source = ""
         self._copier: SnapshotCopier | None = None
-        # The bytes of the next part so far.
+        # The bytes received so far for the next part.
         self._content = b""
-        # The last part, which makes the snapshot complete; it is kept back until the log has reached the snapshot's
-        # slot.
+        # The last part, which completes the snapshot. It is held back until the log has reached the snapshot's slot.
         self._last: SnapshotPart | None = None
-        # How many bytes of the current answer have arrived. An answer comes in several pages.
+        # The bytes received so far for the current response, which consists of several pages.
         self._received_bytes = 0
-        # Whether the last request was answered in full.
+        # Whether the response to the last request is complete.
         self._is_answered = True
-        # The factor on the usual delay before asking again; it doubles when an answer comes twice, since the source is
-        # only slow.
+        # The multiplier for the retry delay. It doubles on a duplicate response, which shows that the source is just
+        # slow.
         self._retry_factor = 1
-        # Whether the last request was sent before the one before it was answered in full.
+        # Whether the last request was sent before the previous response was complete.
         self._asked_twice = False
-        # The requests since the last answer.
+        # The number of requests since the last response.
         self._unanswered_count = 0
-        # Sources that fell silent or have a damaged snapshot. They are asked again if all others fail.
+        # Sources that stopped responding or have a corrupt snapshot. They are retried if all others fail.
         self._bad_sources: set[str] = set()
 
     def handle(self, source: str, message: SnapshotTransferMessage) -> Effects:
-        """Ask for the next pages, or store those that arrived."""
+        """Request the next pages, or store the received ones."""
         match message:
             case Begin():
                 return sending_local(MissingState(self._from_slot, self._replica.problem)) + self._ask()
             case Expired():
-                # Once the last part has come, there is nothing more to ask for.
+                # After the last part, there is nothing more to request.
                 return self._ask() if message.timer == ASK and self._last is None else NOTHING
             case SlotsSkipped():
-                # The log now begins later. It has also got further, so the last part may be due.
+                # The log now starts at a later slot. Its end has also advanced, so the last part may be ready to store.
                 self._from_slot = message.end_slot
                 if self._copier is None or self._copier.slot >= self._from_slot:
                     return self._complete()
                 # The snapshot that is being copied no longer reaches the log.
                 was_complete = self._last is not None
                 self._give_up()
-                # While pages were missing, the timer asks again. After the last part it does not, so ask now.
+                # While pages are missing, the timer retries. After the last part it does not, so send a request now.
                 return self._ask() if was_complete else NOTHING
             case Executed():
                 return self._complete()
@@ -209,14 +207,14 @@ class SnapshotTransfer:
                 assert_never(message)
 
     def _ask(self) -> Effects:
-        """Ask for the next pages; after several requests without an answer, ask all replicas."""
+        """Request the next pages. After several requests without a response, broadcast to all replicas."""
         self._unanswered_count += 1
-        # This request repeats the last one if that was not answered in full.
+        # This request is a retry if the last response was incomplete.
         self._asked_twice = not self._is_answered
         self._received_bytes = 0
         self._is_answered = False
         if self._unanswered_count > _MAX_UNANSWERED:
-            # A silent source is avoided. If no source has answered at all, the avoided ones get another chance.
+            # Avoid an unresponsive source. If no source has responded at all, try the avoided ones again.
             self._bad_sources = {*self._bad_sources, self._source} if self._source else set()
             self._give_up()
         copier = self._copier
@@ -226,7 +224,7 @@ class SnapshotTransfer:
         return sending(self._source or LEARNERS, request) + self._ask_later()
 
     def _ask_later(self) -> Effects:
-        """Ask again soon if the last request was answered in full; otherwise later, so that no page is sent twice."""
+        """Schedule the next request: soon after a complete response, otherwise later to avoid duplicate pages."""
         if self._is_answered:
             seconds = self._settings.snapshot_pause_seconds
         else:
@@ -242,7 +240,7 @@ class SnapshotTransfer:
         self._unanswered_count = 0
 
     def _may_take(self, source: str, page: SnapshotPage) -> bool:
-        """Return whether pages are still missing, and this one is of a recent snapshot from the right replica."""
+        """Return whether pages are still missing, and this page is from a recent snapshot and an acceptable source."""
         if self._last is not None or page.slot < self._from_slot:
             return False
         return self._source in ("", source) and source not in self._bad_sources
@@ -251,20 +249,20 @@ class SnapshotTransfer:
         return (page.slot, page.number, page.begin) == (copier.slot, copier.next_number, len(self._content))
 
     def _take(self, source: str, page: SnapshotPage) -> Effects:
-        """Add the next page to the part that is being copied, and store the part once it is whole."""
+        """Append a page to the current part, and store the part once it is complete."""
         if not self._may_take(source, page):
             return NOTHING
         is_first_page = (page.number, page.begin) == (0, 0)
         is_other_snapshot = self._copier is None or page.slot != self._copier.slot
         if is_first_page and is_other_snapshot:
-            # The first replica that answers is the source; it may also have a newer snapshot by now.
+            # The first replica to respond becomes the source. The source may also switch to a newer snapshot.
             self._source = source
             self._copier = SnapshotCopier(page.slot, self._store_id)
             self._content = b""
         copier = self._copier
         if copier is None or not self._is_next(page, copier):
-            # A page that is not the next one is dropped. After a repeated request it is probably a second answer, so
-            # the source was only slow, and gets more time.
+            # Drop an out-of-order page. After a retry it is probably a duplicate, which means that the source is just
+            # slow and needs more time.
             if self._asked_twice:
                 self._asked_twice = False
                 self._retry_factor = min(2 * self._retry_factor, _MAX_RETRY_FACTOR)
@@ -272,17 +270,17 @@ class SnapshotTransfer:
         self._unanswered_count = 0
         self._content += page.content
         self._received_bytes += len(page.content)
-        # The answer to the first request is one page, and any other answer ends after _ANSWER_BYTES.
+        # The first response has one page, and every other response ends after _RESPONSE_BYTES.
         self._is_answered = is_first_page or self._received_bytes >= _ANSWER_BYTES
         if len(self._content) < page.size:
             return self._ask_later()
         part = copier.take(SnapshotPart(page.slot, page.number, self._content, page.digest))
         self._content = b""
         if part is None:
-            # The copier has found the snapshot damaged.
+            # The copier detected corruption in the snapshot.
             self._bad_sources.add(source)
             self._give_up()
-            # No answer is under way any more, so the next request follows after the short pause.
+            # No response is in flight, so the next request needs only the short pause.
             self._is_answered = True
             return self._ask_later()
         if not part.digest:
@@ -293,8 +291,8 @@ class SnapshotTransfer:
     def _complete(self) -> Effects:
         """Store the last part once the log on disk has reached the snapshot's slot.
 
-        That part makes the snapshot usable, and a restart takes no snapshot that is ahead of its log. The log also has
-        to reach the slot at which ids last expired, which the replica's horizon names (purge.py).
+        That part makes the snapshot usable, and a restart rejects a snapshot that is ahead of its log. The log also has
+        to reach the slot at which ids last expired, as recorded in the replica's horizon (purge.py).
         """
         part = self._last
         if part is None or self._replica.next_slot < max(part.slot, self._replica.horizon.end_slot):

@@ -1,7 +1,7 @@
 """Saves snapshots of a replica's state, and restores the state after a restart.
 
-The machines live in memory. From time to time the replica saves a snapshot of them, part by part while it goes on
-executing. So a restart executes only the log after the snapshot, and the log before it can be truncated.
+The machines live in memory. The replica periodically saves a snapshot of them, part by part, while it continues
+executing. A restart therefore replays only the log after the snapshot, and the log before it can be truncated.
 """
 
 from msgspec import Struct
@@ -18,14 +18,13 @@ from redpaxos.paxos.storage.snapshot import LogPosition, Origin, SnapshotWriter,
 from redpaxos.paxos.values import ClassChange
 
 SAVE = "save"
-# A leftover is removed state that a machine has not freed yet. A snapshot frees all leftovers at once, so none begins
-# while there are more than this.
+# A snapshot frees all garbage in one step, so no snapshot starts while a machine has more garbage items than this.
 SNAPSHOT_LEFTOVER_COUNT = 20_000
 _REPLAY_BYTES = 1024 * 1024
 _SLOT_BYTES = 64
-"""About what a slot takes in the log besides its value."""
+"""The approximate overhead of a slot in the log, excluding its value."""
 _POSITION_COUNT = 32
-"""The log that is kept behind a snapshot has this many positions at which it may be truncated."""
+"""The number of truncation positions in the log that is retained before a snapshot."""
 
 
 class Restart(Struct, frozen=True):
@@ -39,7 +38,7 @@ class Restart(Struct, frozen=True):
 def _called_machines(origin: Origin, restored: Executor) -> set[str]:
     """Return the machines that were called before a snapshot.
 
-    A snapshot by release 4 does not say which. Then these are the machines that have left their first state.
+    Release 4 snapshots do not record this. For them, return the machines that are no longer in their initial state.
     """
     unused = restored.unused_machines() if origin.unused_machines is None else origin.unused_machines
     return set(origin.machines).difference(unused)
@@ -53,19 +52,19 @@ def _check_removed_machines(origin: Origin, executor: Executor) -> None:
 
 
 class Snapshots:
-    """The snapshots of one replica, and how much the replica has executed since the last one."""
+    """Saves and restores one replica's snapshots, and tracks how much it has executed since the last one."""
 
     def __init__(self, group: str, store_reader: StoreReader, settings: Settings) -> None:
         self._group = group
         self._store_reader = store_reader
         self._settings = settings
-        # The last snapshot has the effects of every slot below.
+        # The last snapshot covers all slots below this one.
         self.saved_slot = 0
         # The size of that snapshot.
         self.saved_bytes = 0
-        # About how many bytes of the log were executed since that snapshot.
+        # The approximate number of log bytes executed since that snapshot.
         self._unsaved_bytes = 0
-        # About how many bytes of the log are in the state, executed here or restored.
+        # The approximate number of log bytes that the state reflects, whether executed here or restored.
         self.executed_bytes = 0
         # The slots at which the log may be truncated, about `_position_bytes` apart.
         self.log_positions = [LogPosition()]
@@ -74,7 +73,7 @@ class Snapshots:
         self._was_copied = False
         # The snapshot that is being saved.
         self._snapshot_writer: SnapshotWriter | None = None
-        # Whether the last part was returned in this cycle and is not written yet. The replica resets this at the end.
+        # Whether the last part was returned in this cycle and is not written yet. Replica.flush() resets it.
         self.has_just_saved = False
         # The slot of the snapshot that this replica started from.
         self._restored_slot = 0
@@ -85,25 +84,25 @@ class Snapshots:
         return max(self._restored_slot, self._store_reader.snapshot_file.durable_slot)
 
     def is_unconfirmed(self, executor: Executor) -> bool:
-        """Return whether another replica provided the state, and no majority digest has confirmed it since."""
+        """Return whether the state was copied from another replica and has not been confirmed by a majority digest."""
         return self._was_copied and not executor.digests.is_confirmed
 
     # ---- saving ------------------------------------------------------------------------------------------------------
 
     def count_executed(self, end_slot: int, value: bytes) -> bool:
-        """Count the value of the slot before `end_slot`, and return whether the next snapshot is due."""
+        """Account for the executed slot before `end_slot`, and return whether a snapshot is due."""
         self._unsaved_bytes += len(value) + _SLOT_BYTES
         self.executed_bytes += len(value) + _SLOT_BYTES
         if self.executed_bytes >= self.log_positions[-1].executed_bytes + self._position_bytes:
             self.log_positions.append(LogPosition(end_slot, self.executed_bytes))
-        # A large state is saved less often, so that saving costs about as much as writing the log, at most.
+        # A large state is saved less often, so that snapshots cost at most about as much as writing the log.
         return self._unsaved_bytes >= self._settings.snapshot_bytes and self._unsaved_bytes >= self.saved_bytes
 
     def begin_saving(self, executor: Executor, end_slot: int) -> Effects:
-        """Start to save the state before `end_slot`, unless a snapshot is under way or a machine has many leftovers.
+        """Start saving the state before `end_slot`, unless a snapshot is in progress or a machine has much garbage.
 
-        Leftovers are removed state that a snapshot would have to free all at once. Each saved snapshot is tested. One
-        that failed does not prevent the next: there may only have been too little memory for the test.
+        A snapshot would have to free all garbage in one step. Each saved snapshot is verified. A failed verification
+        does not prevent the next snapshot, because it may only have run out of memory.
         """
         is_being_written = self._snapshot_writer is not None or self.has_just_saved
         if is_being_written or self._store_reader.snapshot_file.is_syncing:
@@ -128,7 +127,7 @@ class Snapshots:
         writer = self._snapshot_writer
         if writer is None:
             return NOTHING
-        # A writer that has raised would take its contents for complete, so it must not be asked again.
+        # A writer that has raised would treat its contents as complete, so it must not be called again.
         self._snapshot_writer = None
         part = writer.next_part()
         if not writer.is_done:
@@ -140,22 +139,22 @@ class Snapshots:
         return Effects(save=(part,))
 
     def save_before_stop(self, executor: Executor, end_slot: int) -> Effects:
-        """Go on with the snapshot that is being saved, or begin one if anything was executed since the last."""
+        """Continue the snapshot in progress, or start one if anything was executed since the last snapshot."""
         if self._snapshot_writer is None and self._unsaved_bytes:
             return self.begin_saving(executor, end_slot)
         return self.save_more()
 
     def abandon(self) -> None:
-        """Drop the unfinished snapshot, and with it the state that it refers to."""
+        """Drop the unfinished snapshot, which releases the state that it references."""
         self._snapshot_writer = None
 
     # ---- restarting --------------------------------------------------------------------------------------------------
 
     def restore(self, executor: Executor, end_slot: int, horizon: Horizon, restore_error: str) -> Restart:
-        """Bring a new executor to the state before `end_slot`, from the snapshot and the log after it.
+        """Restore a new executor to the state before `end_slot`, from the snapshot and the log after it.
 
-        `horizon` says how far the log's entries are trimmed. With a `restore_error` from an earlier try, the snapshot
-        is not used. Raise RestoreFailedError if this node's machines cannot load the snapshot.
+        `horizon` shows how far the log's entries are trimmed. If `restore_error` is set by an earlier attempt, the
+        snapshot is ignored. Raise RestoreFailedError if this node's machines cannot load the snapshot.
         """
         truncated = self._store_reader.truncated(self._group)
         parts = self._store_reader.snapshot_file.saved()
@@ -166,7 +165,7 @@ class Snapshots:
         # The slots between the snapshot and the rest of the log are gone.
         has_gap = verdict.slot < truncated
         # A horizon ahead of the log came from another node. This node then lacks the ids of trimmed entries, which it
-        # would need to recognise repeated commands in the slots up to that horizon.
+        # would need to detect duplicate commands in the slots up to that horizon.
         lacks_ids = end_slot < horizon.end_slot
         if has_gap or lacks_ids:
             if restore_error or verdict.lacks_machines:
@@ -181,10 +180,10 @@ class Snapshots:
             self.log_positions = list(verdict.origin.log_positions)
             self.executed_bytes = verdict.origin.executed_bytes
             self._was_copied = verdict.origin.is_unconfirmed
-            # The part with the digest only ends the snapshot.
+            # The part with the digest is only an end marker.
             executor.restore(part.content for part in parts if not part.digest)
             executor.peak_bytes = verdict.origin.peak_bytes
-            # A new executor takes all machines for uncalled, and a node may drop only such a machine.
+            # A new executor assumes that no machine has been called, and a node may drop only uncalled machines.
             executor.use.uncalled -= _called_machines(verdict.origin, executor)
         self._replay(executor, end_slot)
         if verdict.origin is not None:
@@ -192,7 +191,7 @@ class Snapshots:
         return Restart(has_state=True, problem=verdict.problem)
 
     def _replay(self, executor: Executor, end_slot: int) -> None:
-        """Execute the stored slots from the snapshot up to `end_slot` again."""
+        """Replay the stored slots from the snapshot up to `end_slot`."""
         slot = self.saved_slot
         while slot < end_slot:
             for learned in self._store_reader.learned(self._group, slot, _REPLAY_BYTES):
@@ -208,7 +207,7 @@ class Snapshots:
                 self.count_executed(slot, learned.value)
 
     def conversions_end(self, end_slot: int) -> int:
-        """Return the slot after the last conversion of a class that the snapshot lacks.
+        """Return the slot after the last class conversion that is not in the snapshot.
 
         Return 0 if the stored log, which ends at `end_slot`, has no such conversion (paxos/machines/classes/stored.py).
         """
@@ -226,15 +225,15 @@ class Snapshots:
         return found_end
 
     def move_to(self, store_reader: StoreReader) -> None:
-        """Go on with the reopened store, after the node has restarted in its process."""
-        # The snapshot that the former store has synced stays durable.
+        """Switch to the reopened store after an in-process restart of the node."""
+        # The snapshot that the previous store synced remains durable.
         self._restored_slot = self.durable_slot
         self._store_reader = store_reader
         if self._snapshot_writer is not None:
-            # The unfinished snapshot was deleted with the former store, so the next one starts soon.
+            # The unfinished snapshot was deleted when the previous store closed, so start the next one soon.
             self._snapshot_writer = None
             self._unsaved_bytes = max(self._settings.snapshot_bytes, self.saved_bytes)
 
     def _origin(self, executor: Executor) -> Origin:
-        """Return what a snapshot has to match: this store's id, and the executor's machines."""
+        """Return the origin that a snapshot must match: this store's id and the executor's machines."""
         return origin_of(self._store_reader.identity.store_id, executor.machines)

@@ -1,7 +1,7 @@
 """Verifies all keys and replicated classes in this replica's memory against their checksums, in the background.
 
-A *pass* begins at a heartbeat. It takes a shallow copy of the state, and verifies that in slices while the replica goes
-on executing. It sends nothing. Damage stops the node (paxos/machines/checksums.py).
+A scan starts at a heartbeat. It takes a shallow copy of the state, and verifies it in slices while the replica
+continues executing. It sends no messages. Corruption stops the node (paxos/machines/checksums.py).
 """
 
 from collections.abc import Iterator
@@ -16,17 +16,17 @@ from redpaxos.paxos.replica.replica import Replica
 StateCheckMessage = Expired | Heartbeat
 
 CHECK_STATE = "check state"
-# The pause between two passes, in periods of the consistency check.
+# The pause between two scans, in consistency check periods.
 _PAUSE_PERIODS = 10
-# A slice takes about a millisecond, so a pass takes about 2 % of the actor's time.
+# A slice takes about a millisecond, so a scan uses about 2 % of the actor's time.
 _SLICE_BYTES = 512 * 1024
 _NEXT_SLICE = Effects(timers=(StartTimer(CHECK_STATE, 0.05),))
-# An entry takes as long as this many further bytes.
+# The fixed cost of verifying an entry, expressed in bytes.
 _ENTRY_BYTES = 400
 
 
 class StateCheck:
-    """Runs the passes of one replica, and notes in the replica when the last one ended."""
+    """Scans one replica's state, and records in the replica when the last scan finished."""
 
     handles = get_args(StateCheckMessage)
 
@@ -34,11 +34,11 @@ class StateCheck:
         self._replica = replica
         self._time = context.time
         self._pause_milliseconds = _PAUSE_PERIODS * context.settings.audit_seconds * 1000
-        # The rest of the present pass; None between passes.
+        # The remainder of the current scan; None between scans.
         self._sizes: Iterator[int] | None = None
 
     def handle(self, source: str, message: StateCheckMessage) -> Effects:
-        """Begin a pass at a heartbeat if one is due, or verify the next slice."""
+        """Start a scan at a heartbeat if one is due, or verify the next slice."""
         timer = message.timer if isinstance(message, Expired) else HEARTBEAT
         if self._sizes is not None:
             return self._verify_slice(self._sizes) if timer == CHECK_STATE else NOTHING

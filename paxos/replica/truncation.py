@@ -1,21 +1,21 @@
-"""Truncation: deletes slots that only changed state machines, so that the log does not grow for ever.
+"""Truncation: deletes slots that only changed state machines, so that the log does not grow without bound.
 
-A slot that gave entries stays, since users read the values that were proposed. Any other slot is deleted once enough
-nodes have its effects in a snapshot on disk: this one, and as many others as may lose their disks. Some of the log is
-kept behind the snapshot, for nodes that were away for a moment; a node that was away for longer copies a snapshot
-(paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for these slots, and an acceptor
-without a replica follows the leader. Chandra, Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5.
-docs/internals/protocol.md#snapshots-and-truncation says why nothing is lost.
+A slot that produced entries is kept, because users read the proposed values. Any other slot is deleted once enough
+nodes have its effects in a snapshot on disk: this node, and as many others as may lose their disks. Some of the log
+before the snapshot is retained for nodes that were briefly offline; a node that was offline for longer copies a
+snapshot (paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for these slots, and an
+acceptor without a replica follows the leader. Chandra, Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5.
+docs/internals/protocol.md#snapshots-and-truncation explains why nothing is lost.
 
-A node that is no member may leave for good at any time. Where its snapshot counts at all, it counts only for a moment
-after each report, so such a node repeats its report while the log grows.
+A non-member may leave permanently at any time. If its snapshot counts at all, it counts only briefly after each report,
+so a non-member repeats its report while the log grows.
 
-Another version of a replicated class would give its old calls other results. So they are deleted right after the
-conversion, also in a quiet cluster: each node saves a snapshot, and tells the others until it may truncate. A new
-member then gets the state, and runs no old call.
+Another version of a replicated class would compute different results for its old calls. They are therefore deleted
+right after the conversion, even in an idle cluster: each node saves a snapshot, and reports it until it may truncate. A
+new member then copies the state and runs no old calls.
 
-The slots before a compaction (compaction.py) go in the same way, because they would bring the removed state back into
-the memory of a node that executes them. Both kinds of slot are *obsolete*.
+The slots before a compaction (compaction.py) are deleted in the same way, because executing them would load the deleted
+state back into memory. Both kinds of slot are *obsolete*.
 """
 
 from typing import get_args
@@ -33,16 +33,16 @@ from redpaxos.paxos.storage.records import Truncated
 TruncationMessage = Begin | Executed | SnapshotSaved | NoReplica | Expired
 
 OBSOLETE = "truncate obsolete slots"
-# The pauses between two tries double, because too few nodes may be up for a long time.
+# The retry delay doubles, because too few nodes may be up for a long time.
 _FIRST_PAUSE_SECONDS = 0.1
 _LONGEST_PAUSE_SECONDS = 10.0
 
-# How often a node that is no member repeats its report at most, and how long such a report counts.
+# The minimum interval between a non-member's repeated reports, and how long such a report is valid.
 _REPEAT_MILLISECONDS = 1000
 _FRESH_MILLISECONDS = 3000
 
 _MAX_POSITIONS = 4
-"""At most this many positions are truncated at a time, so that the store need not delete too much at once."""
+"""At most this many positions are truncated in one step, which limits the size of each deletion in the store."""
 
 
 class Truncation(Observing):
@@ -58,11 +58,11 @@ class Truncation(Observing):
         self._group = replica.group
         self._replica = replica
         self._snapshots = replica.snapshots
-        # The pause of the timer for obsolete slots; 0 while it does not run.
+        # The delay of the timer for obsolete slots; 0 while the timer is not running.
         self._pause_seconds = 0.0
         quorum = context.quorum
         self._members = quorum.members
-        # The members that have said that they only accept.
+        # The members that have reported that they have no replica.
         self._without_replica: set[str] = set()
         # The number of other nodes that must have a snapshot of a slot before it is deleted: as many as may be lost
         # while the larger kind of quorum remains, and at least one.
@@ -71,24 +71,24 @@ class Truncation(Observing):
         # The replica's last position when truncation was last considered.
         self._last_position = replica.snapshots.log_positions[-1]
         self._truncated_slot = store_reader.truncated(replica.group)
-        # What this node last told the others; a lost message is made up for by the next one.
+        # The last report that this node sent. If it is lost, the next one supersedes it.
         self._last_sent = SnapshotSaved(0, 0)
         self._sent_at_milliseconds = context.time.milliseconds
         # The slot of the snapshot that each other node has on disk.
         self._saved_slots: dict[str, int] = {}
-        # When each of these nodes that is no member last reported.
+        # The time of each non-member's last report.
         self._reported_at_milliseconds: dict[str, int] = {}
-        # Whether this role may miss slots (paxos/role_group.py). It may not after a step that truncated _MAX_POSITIONS,
-        # because more may be left, and one step for many slots would not keep up.
+        # Whether this role may skip slots (paxos/role_group.py). This is False after a step that truncated
+        # _MAX_POSITIONS, because more may remain, and one step for many slots would fall behind.
         self.is_idle = True
 
     @property
     def _obsolete_end(self) -> int:
-        """The slots below are obsolete."""
+        """The slot below which all slots are obsolete."""
         return max(self._replica.executor.conversions.old_calls_end, self._replica.executor.compacted_end)
 
     def handle(self, source: str, message: TruncationMessage) -> Effects:
-        """Note the snapshots of other nodes, and truncate the log when the replica has a new position."""
+        """Record the snapshots of other nodes, and truncate the log when the replica reaches a new position."""
         if isinstance(message, SnapshotSaved):
             return self._note_saved(source, message)
         if isinstance(message, NoReplica):
@@ -97,17 +97,17 @@ class Truncation(Observing):
         if isinstance(message, Expired):
             return self._truncate_obsolete() if message.timer == OBSOLETE else NOTHING
         effects = NOTHING
-        # While an obsolete slot is left, the timer for it has to run.
+        # The timer must run as long as obsolete slots remain.
         if self._obsolete_end > self._truncated_slot and not self._pause_seconds:
             effects = self._try_after(_FIRST_PAUSE_SECONDS)
-        # The node has begun, or a slot was executed. Truncation is considered only once for each new position.
+        # The node has started, or a slot was executed. Truncation is considered only once for each new position.
         if self._snapshots.log_positions[-1] == self._last_position:
             return effects + self._repeat_report() if self._is_repeat_due() else effects
         self._last_position = self._snapshots.log_positions[-1]
         return effects + self._truncate()
 
     def _is_repeat_due(self) -> bool:
-        """Return whether this node is no member, and has not reported its snapshot lately."""
+        """Return whether this node is a non-member that has not reported its snapshot recently."""
         if self._node in self._members or not self._snapshots.durable_slot:
             return False
         return self._time.milliseconds >= self._sent_at_milliseconds + _REPEAT_MILLISECONDS
@@ -118,17 +118,17 @@ class Truncation(Observing):
         return self._truncate()
 
     def _note_saved(self, source: str, message: SnapshotSaved) -> Effects:
-        """Note another node's snapshot. Answer a node that has obsolete slots, if this one has stopped telling."""
+        """Record another node's snapshot. Reply if that node has obsolete slots and this one has stopped reporting."""
         self._without_replica.discard(source)
         effects = NOTHING
         if source != self._node:
             self._saved_slots[source] = message.saved_slot
             if source not in self._members:
                 self._reported_at_milliseconds[source] = self._time.milliseconds
-                # By the next position, the report may be too old.
+                # Truncate now, because the report may have expired by the next position.
                 effects = self._truncate() if self._counts_all() else NOTHING
-        # The sender still has obsolete slots, and waits to hear of snapshots. This node has truncated them, so its
-        # timer has stopped, and it would not tell of its snapshot again.
+        # The sender still has obsolete slots, and is waiting for snapshot reports. This node has truncated those slots,
+        # so its timer has stopped and it would not report again.
         is_awaited = message.truncated_end < self._obsolete_end <= self._truncated_slot
         if not is_awaited:
             return effects
@@ -141,8 +141,8 @@ class Truncation(Observing):
         truncated_slot = self._truncated_slot
         # The last report may have been lost.
         effects = saving + self._repeat_report()
-        # A cluster with too few replicas never truncates. So after a compaction, a node that has its snapshot stops
-        # telling the others at the longest pause, until the next slot.
+        # A cluster with too few replicas never truncates. So after a compaction, a node that has saved its snapshot
+        # stops reporting when it reaches the longest delay, until the next slot.
         has_done_its_part = self._snapshots.saved_slot >= end_slot and self._pause_seconds == _LONGEST_PAUSE_SECONDS
         has_old_calls = self._truncated_slot < self._replica.executor.conversions.old_calls_end
         if self._truncated_slot >= end_slot or (has_done_its_part and not has_old_calls):
@@ -157,8 +157,8 @@ class Truncation(Observing):
         return Effects(timers=(StartTimer(OBSOLETE, pause_seconds),))
 
     def _shared_slot(self) -> int:
-        """Return the slot below which enough other nodes have a snapshot of everything."""
-        # A cluster of one member survives no lost disk anyway, so a node relies on its own snapshot.
+        """Return the slot up to which enough other nodes have a snapshot."""
+        # A single-member cluster cannot survive a lost disk anyway, so the node relies on its own snapshot.
         if len(self._members) == 1 and self._replica.executor.release >= STANDALONE_TRUNCATION_RELEASE:
             return self._snapshots.durable_slot
         self._forget_old_reports()
@@ -167,21 +167,21 @@ class Truncation(Observing):
         return saved[-self._needed_snapshots] if len(saved) >= self._needed_snapshots else 0
 
     def _counts_all(self) -> bool:
-        """Return whether the snapshots of nodes that are no members count."""
-        # Such nodes may leave at any time, so a member relies only on members, if enough of them have a replica.
+        """Return whether the snapshots of non-members count."""
+        # Non-members may leave at any time, so a member relies only on members if enough of them have a replica.
         replica_count = len(self._members - self._without_replica)
         lacks_replicas = bool(self._without_replica) and replica_count <= self._needed_snapshots
         return self._node not in self._members or lacks_replicas
 
     def _forget_old_reports(self) -> None:
-        """Forget the snapshots of nodes that are no members, and may have gone."""
+        """Discard the expired reports of non-members, which may have left."""
         for node, reported_at in list(self._reported_at_milliseconds.items()):
             if self._time.milliseconds > reported_at + _FRESH_MILLISECONDS:
                 del self._reported_at_milliseconds[node]
                 del self._saved_slots[node]
 
     def _truncate(self) -> Effects:
-        """Truncate the log as far as possible, and tell the other nodes about this node's snapshot."""
+        """Truncate the log as far as possible, and report this node's snapshot to the other nodes."""
         shared = self._shared_slot()
         limit_slot = min(self._snapshots.durable_slot, shared)
         # A node that missed less than a snapshot's size catches up faster from the log.
@@ -190,7 +190,7 @@ class Truncation(Observing):
         slot = self._truncated_slot
         log_positions = self._snapshots.log_positions
         position_count = len(log_positions)
-        # The last position stays, since the distance to the next one is counted from there.
+        # Keep the last position, because the distance to the next one is measured from it.
         for position in log_positions[:-1][:_MAX_POSITIONS]:
             # A position is due if enough of the log would be kept after it, or if it lies among the obsolete slots.
             is_due = position.executed_bytes <= limit_bytes or position.slot <= obsolete_end
@@ -198,14 +198,14 @@ class Truncation(Observing):
                 slot = max(slot, position.slot)
                 log_positions.remove(position)
         self.is_idle = position_count - len(log_positions) < _MAX_POSITIONS
-        # Obsolete slots go without waiting for a position behind them, unless this step has deleted its share already.
+        # Truncate obsolete slots without waiting for a later position, unless this step has reached its limit.
         if self.is_idle and obsolete_end <= limit_slot:
             slot = max(slot, obsolete_end)
         is_shorter = slot > self._truncated_slot
         self._truncated_slot = slot
         former = self._last_sent
         self._last_sent = SnapshotSaved(self._snapshots.durable_slot, slot)
-        # Neither the snapshot nor the truncation has advanced, so there is nothing to write or to tell.
+        # Neither the snapshot nor the truncation has advanced, so there is nothing to write or report.
         if former == self._last_sent:
             return NOTHING
         self._sent_at_milliseconds = self._time.milliseconds

@@ -1,22 +1,22 @@
-"""Finalize the upgrade to a later release, by a decision in its log, once every node has that release.
+"""Finalize the upgrade to a later release through the log, once every node supports that release.
 
-Each message of a node says which release the node *offers*. When all members offer a later one, the leader asks every
-node for a report, because nodes that are no members are mostly silent. If all members answer, the leader proposes
-`Upgrade` to the lowest offer. From that action on, replicas execute commands as the new release does. A node of an
-older release cannot decode the action, and so never executes a later slot.
+Every message states which release its sender *offers*. When all members offer a later release, the leader requests a
+report from every node, because non-members rarely send messages. If all members respond, the leader proposes an
+`Upgrade` to the lowest offer. From that action on, replicas execute commands with the new release's semantics. A node
+of an older release cannot decode the action, so it never executes a later slot.
 
-A member that is about to be removed or replaced need not answer: that change may need the later release, and the member
-may be lost.
+A member that is about to be removed or replaced need not respond, because that change may require the later release and
+the member may be lost.
 
-A cluster that runs as ID_RELEASE needs an id. The leader draws a random one, and has it decided in a group of its own.
-That decision names a release, so it finalizes an upgrade without taking a slot. This matters while the log is empty,
+A cluster that runs as ID_RELEASE needs an id. The leader generates a random id, and proposes it in a separate group.
+That decision includes a release, so it finalizes an upgrade without using a slot. This matters while the log is empty,
 because programs may expect their first value in slot 0. A cluster that has an id and an empty log upgrades after its
 first write, or when a client needs the release.
 
-The *founder* is the first leader of a new cluster. It lets commands wait for the id, so that none runs as release 1.
-The founder draws as soon as all members offer ID_RELEASE, and names the lowest offer. After an election time-out, as
-many members as may begin a cluster are enough. If the founder hears a node older than ID_RELEASE, it stops waiting,
-because that node could not follow.
+The *bootstrap leader* is the first leader of a new cluster. It defers commands until the id is decided, so that none
+runs as release 1. It proposes the id, with the lowest offer, as soon as all members offer ID_RELEASE. After an election
+timeout, the minimum number of members needed to start a cluster is enough. If it sees a node older than ID_RELEASE, it
+stops waiting, because that node could not follow.
 """
 
 from collections.abc import Callable
@@ -36,16 +36,16 @@ from redpaxos.paxos.values import Upgrade
 UpgradeMessage = Begin | Elected | Deposed | Expired | FindLeader | Upgraded
 
 FOUND = "found"
-# A founder looks at the offers and for the id after pauses that double, from the first to the longest.
+# The bootstrap leader polls for offers and for the id with exponential backoff between these delays.
 _FIRST_PAUSE_SECONDS = 0.001
 _LONGEST_PAUSE_SECONDS = 0.01
 _LONGEST_SILENCE_SECONDS = 1.0
 
-# In each round of questions, the leader waits so many heartbeats for the reports.
+# In each round, the leader waits this many heartbeats for the reports.
 _ANSWER_HEARTBEATS = 3
-# A round lasts so many heartbeats. Then the leader may ask again.
+# A round lasts this many heartbeats, after which the leader may start another.
 _ROUND_HEARTBEATS = 20
-# A client that wants members to leave has given up after this time.
+# A client that wants to remove members is assumed to have given up after this time.
 _LEAVING_MILLISECONDS = 5000
 
 
@@ -58,15 +58,15 @@ class ClusterUpgrade:
         self._node = context.node
         self._cluster_id = context.cluster_id
         self._identity = store_reader.identity
-        # Only a store that a node of ID_RELEASE or later has made may found a cluster. Any other may belong to an older
+        # Only a store created by ID_RELEASE or later may bootstrap a cluster. Any other store may belong to an older
         # cluster with an empty log.
         self._is_new_store = self._identity.boot_count == 1 and context.settings.max_cluster_version >= ID_RELEASE
         self._may_found = self._is_new_store or FOUNDER in store_reader.peer_stores()
         self._pause_seconds = _FIRST_PAUSE_SECONDS
-        # Whether this node has drawn an id for the cluster.
+        # Whether this node has generated an id for the cluster.
         self._has_drawn = False
         self._quorum = context.quorum
-        # How long a founder waits for silent members.
+        # How long the bootstrap leader waits for unresponsive members.
         silence_seconds = min(context.settings.election_timeout_seconds, _LONGEST_SILENCE_SECONDS)
         self._silence_milliseconds = round(1000 * silence_seconds)
         # When that wait ends, in milliseconds.
@@ -75,9 +75,9 @@ class ClusterUpgrade:
         self._members = context.quorum.members
         self._own_offer = context.settings.max_cluster_version
         self._next_slot = next_slot
-        # Whether a client has asked for a release that the cluster has not turned to.
+        # Whether a client needs a release that the cluster has not finalized.
         self._is_needed_by_client = False
-        # Members that need not answer, until the end of the next round of questions, or until that time.
+        # Members that need not respond, until the end of the next round or until `_leaving_until`.
         self._leaving: frozenset[str] = frozenset()
         self._leaving_until = 0
         self._time = context.time
@@ -85,7 +85,7 @@ class ClusterUpgrade:
         self._heartbeat_count = 0
 
     def handle(self, source: str, message: UpgradeMessage) -> Effects:
-        """Look at the offers with each heartbeat of this node, or record the upgrade."""
+        """Check the offers at each heartbeat of this node, or record the upgrade."""
         match message:
             case Expired():
                 return self._expired(message.timer)
@@ -98,12 +98,12 @@ class ClusterUpgrade:
                     self._leaving_until = self._time.milliseconds + _LEAVING_MILLISECONDS
                 return NOTHING
             case Begin():
-                # The record lets this store found a cluster after a restart too.
+                # This record lets the store bootstrap a cluster even after a restart.
                 return Effects(persist=(PeerStore(FOUNDER, ""),)) if self._is_new_store else NOTHING
             case Elected():
                 return self._elected(message)
             case Deposed():
-                # Only a leader lets commands wait for the id.
+                # Only a leader defers commands until the id is decided.
                 self._cluster_id.is_awaited = False
                 return NOTHING
             case Upgraded():
@@ -114,7 +114,7 @@ class ClusterUpgrade:
                 assert_never(message)
 
     def _expired(self, timer: str) -> Effects:
-        """Go on founding the cluster. With each heartbeat, draw a missing id and work towards a later release."""
+        """Continue the bootstrap. At each heartbeat, generate a missing id and advance any pending upgrade."""
         if timer == FOUND and self._cluster_id.is_awaited:
             return self._found()
         if timer != HEARTBEAT:
@@ -127,28 +127,28 @@ class ClusterUpgrade:
     # ---- the cluster's id --------------------------------------------------------------------------------------------
 
     def _draw_if_due(self) -> Effects:
-        """Draw an id for a cluster that has turned to ID_RELEASE through its log, and so has none yet."""
+        """Generate an id if the cluster was upgraded to ID_RELEASE through its log, and therefore has none yet."""
         present = self._releases.cluster
         return self._draw(present) if not self._cluster_id.known and present >= ID_RELEASE else NOTHING
 
     def _elected(self, message: Elected) -> Effects:
-        """Begin to found the cluster if it is new; otherwise only see to its id."""
+        """Start the bootstrap if the cluster is new. Otherwise, only generate its id if that is missing."""
         self._heartbeat_count = 0
         # Memberships are numbered from 0. A `free_slot` of 0 means that the election found no value in the log.
         has_first_members = self._quorum.number == 0
         is_new_cluster = message.free_slot == 0 and has_first_members and self._may_found
-        # A founder goes by the nodes' offers, so it cannot begin if it has heard none.
+        # The bootstrap depends on the nodes' offers, so it cannot start before any has been received.
         if not is_new_cluster or not self._releases.offered:
             return self._draw_if_due()
         self._silence_end = self._time.milliseconds + self._silence_milliseconds
         effects = self._found()
         if self._cluster_id.is_awaited and not self._has_drawn:
-            # The founder still lacks offers, and every report has one.
+            # Some offers are still missing, and every report contains one.
             effects += sending(EVERYONE, AskReport())
         return effects
 
     def _found(self) -> Effects:
-        """As the founder, draw the id once enough members were heard. Look again soon while commands wait for it."""
+        """As the bootstrap leader, generate the id once enough offers have arrived. Poll while commands wait for it."""
         self._cluster_id.is_awaited = self._can_expect_id()
         if not self._cluster_id.is_awaited:
             return NOTHING
@@ -159,21 +159,21 @@ class ClusterUpgrade:
         return effects
 
     def _can_expect_id(self) -> bool:
-        """Return whether an id of this founder may still come, so that commands should wait for it."""
+        """Return whether this bootstrap may still produce an id, in which case commands should wait for it."""
         if self._cluster_id.expected:
             # The id is decided, or the operator has given one.
             return False
         if self._has_drawn:
-            # The decision is under way, and will turn the cluster.
+            # The decision is in flight, and will finalize the upgrade.
             return True
         if self._lowest_offer() < ID_RELEASE:
             # An older node could not follow a cluster that has an id.
             return False
-        # Silent members may be older nodes too. If too many stay silent, commands go ahead without an id.
+        # Unresponsive members may be older nodes too. If too many do not respond, commands proceed without an id.
         return self._has_heard_enough() or not self._is_silence_over()
 
     def _has_heard_enough(self) -> bool:
-        """Return whether the founder knows the offers of all members or, after waiting, enough to begin a cluster."""
+        """Return whether all members have sent offers or, after the timeout, enough members to start a cluster."""
         heard = self._members.intersection(self._releases.offered)
         if heard == self._members:
             return True
@@ -184,8 +184,8 @@ class ClusterUpgrade:
         return self._time.milliseconds >= self._silence_end
 
     def _draw(self, release: int) -> Effects:
-        """Draw an id, once: the proposer of its decree goes on until one is decided."""
-        # A node that the operator has given an id belongs to a cluster that has this id already.
+        """Generate an id at most once. The proposer of its decree retries until an id is decided."""
+        # If the operator has configured an id, the node belongs to a cluster that already has that id.
         if self._has_drawn or self._cluster_id.given:
             return NOTHING
         self._has_drawn = True
@@ -194,46 +194,46 @@ class ClusterUpgrade:
     def _lowest_offer(self) -> int:
         return min([self._own_offer, *self._releases.offered.values()])
 
-    # ---- turning to a later release ----------------------------------------------------------------------------------
+    # ---- finalizing an upgrade ---------------------------------------------------------------------------------------
 
     def _heartbeat(self) -> Effects:
-        """Take the next step of a round: ask all nodes for their offers, wait, and turn if the offers allow it."""
+        """Advance the current round: request offers from all nodes, wait, and finalize if the offers allow it."""
         if self._time.milliseconds > self._leaving_until:
             self._leaving = frozenset()
         if self._has_drawn and not self._cluster_id.known:
-            # The decision of the id will turn the cluster.
+            # Deciding the id will finalize the upgrade.
             return NOTHING
         count = self._heartbeat_count
         if count == 0 and not self._is_worth_asking():
             return NOTHING
         self._heartbeat_count = (count + 1) % _ROUND_HEARTBEATS
         if count == 0:
-            # Only what nodes say from now on counts: one may have been set back, or be gone.
+            # Only new offers count, because a node may have been downgraded or removed.
             self._releases.offered.clear()
             return sending(EVERYONE, AskReport())
         return self._turn_if_offered() if count == _ANSWER_HEARTBEATS else NOTHING
 
     def _is_worth_asking(self) -> bool:
-        """Return whether a round could turn the cluster, if the members repeat their last offers."""
+        """Return whether a round could finalize an upgrade, assuming that the members repeat their last offers."""
         if not self._members_offer_more():
             return False
         offers = [self._releases.offered.get(member, 0) for member in self._members]
-        # Even if no slot may be taken, drawing an id turns the cluster, provided that all members offer ID_RELEASE.
+        # Even if no slot may be used, deciding an id finalizes the upgrade if all members offer ID_RELEASE.
         could_draw_id = self._releases.cluster < ID_RELEASE <= min([self._own_offer, *offers])
         return self._may_take_slot() or could_draw_id
 
     def _turn_if_offered(self) -> Effects:
-        """Turn the cluster to the lowest offer, if every member has answered and no node is too old."""
+        """Finalize the upgrade to the lowest offer, if every member has responded and no node is too old."""
         members_offer = self._members_offer_more()
-        # Leaving members were excused for this round only.
+        # Leaving members were exempt for this round only.
         self._leaving = frozenset()
         present = self._releases.cluster
-        # Nodes that are no members count here too, because they also have to decode the log.
+        # Non-members count here too, because they also have to decode the log.
         lowest = self._lowest_offer()
         if not members_offer or lowest <= present:
             return NOTHING
         if present < ID_RELEASE <= lowest and self._next_slot() == 0:
-            # The id's decision turns the cluster, and leaves slot 0 to the first value.
+            # Deciding the id finalizes the upgrade, and leaves slot 0 for the first value.
             return self._draw(lowest)
         if not self._may_take_slot():
             return NOTHING
@@ -241,15 +241,15 @@ class ClusterUpgrade:
         return sending_local(Propose((Upgrade(lowest, DEFAULT_QUOTA_BYTES if gets_quota else 0),)))
 
     def _has_missed_founding(self) -> bool:
-        """Return whether the cluster is new, and only turns through its log because commands went ahead of its id.
+        """Return whether the cluster is new, and upgrades through its log only because commands preceded its id.
 
-        In an older cluster that has never turned, the stores of the first members are too old to found one.
+        In an older cluster that has never been upgraded, the stores of the initial members are too old to bootstrap.
         """
         is_first_member = self._quorum.number == 0 and self._node in self._members
         return self._releases.cluster == FIRST_RELEASE and is_first_member and self._may_found
 
     def _members_offer_more(self) -> bool:
-        """Return whether every member that stays offers a later release than the cluster runs as."""
+        """Return whether every remaining member offers a later release than the cluster's current one."""
         staying = self._members - self._leaving
         return all(self._releases.offered.get(member, 0) > self._releases.cluster for member in staying)
 

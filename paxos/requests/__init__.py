@@ -1,19 +1,19 @@
-"""What clients ask a node, one file for each kind of request.
+"""Handlers for client requests, with one file for each kind of request.
 
-commands          put values into the log
-backlog           the published proposals that a node keeps in case it leads next
-waiting_commands  keeps the commands that wait for their outcome
-early_decisions   remembers decisions that overtook their published proposal
-decrees           decide named values, each once, and list their names
-key_expiry        ends keys that have a time to live
-backups           hands out pages of a backup, and loads its log
-retention         which proposed values the log forgets, on request or by the settings
+commands          appends values to the log
+backlog           the published proposals that a node keeps in case it becomes the leader
+waiting_commands  tracks the commands that are waiting for their outcome
+early_decisions   remembers decisions that arrived before their published proposal
+decrees           decides write-once named values, and lists their names
+key_expiry        expires keys that have a time to live
+backups           serves the pages of a backup, and loads a backup's log
+retention         trims old entries from the log, on request or according to the settings
 decree_fast_path  decides an uncontested decree in fewer steps
-operations        change the state machines, within a session
+operations        proposes state machine operations within a session
 classes           runs the calls and reads of replicated classes
-queries           read the state machines without a write
-watches           read the state machines when they change
-answers           makes the answers to queries and watches, and limits those of one cycle
-log_pages         read the log
-json_reads        read the log over the JSON channels
+queries           reads the state machines without writing to the log
+watches           reads the state machines when they change
+answers           builds the responses to queries and watches, and limits their size per cycle
+log_pages         reads the log
+json_reads        reads the log over the JSON channels
 """

@@ -1,8 +1,9 @@
-"""The published proposals with an id that a node keeps in case it leads next.
+"""The published proposals with an id that a node keeps in case it becomes the leader.
 
-A burst may take the leader much longer than the patience, so a proposal does not expire by its age. The leader works in
-order of arrival. So a proposal is *overdue* at a sweep if a later one was executed, or none since the last sweep. It
-expires when it has been overdue for the whole patience. No method looks at more proposals than it returns.
+The leader may need much longer than the request timeout to process a burst, so proposals do not expire by age. The
+leader works in arrival order, so a proposal is *overdue* at a sweep if a later one was executed, or if none was
+executed since the last sweep. It expires after being overdue for the whole request timeout. No method scans more
+proposals than it returns.
 """
 
 from collections import OrderedDict, deque
@@ -16,14 +17,14 @@ from redpaxos.paxos.requests.waiting_commands import Duplicate
 from redpaxos.paxos.values import Command, LogCommand
 
 SWEEPS_PER_TIMEOUT = 4
-# What a proposal counts as beside its size in a batch and its reply name.
+# The overhead of a proposal, excluding its size in a batch and its reply name.
 _PROPOSAL_BYTES = 192
-# Proposals without an id may be ahead of the whole backlog. They count as progress for so many sweeps in a row.
+# Proposals without an id may be ahead of the whole backlog. They count as progress for this many consecutive sweeps.
 _ANONYMOUS_SWEEP_COUNT = 20
 
 
 class KeptProposal(Struct, gc=False):
-    """A proposal in the backlog. Its value is empty if there was room only for the id."""
+    """A proposal in the backlog. Its value is empty if only the id fit."""
 
     command: LogCommand
     reply: str
@@ -33,28 +34,31 @@ class KeptProposal(Struct, gc=False):
 
 
 def has_value(command: LogCommand) -> bool:
-    """Return False for what is left of a proposal when the backlog had room only for its id."""
+    """Return False if the backlog was full and kept only the proposal's id."""
     return type(command) is not Command or bool(command.value)
 
 
 class Backlog:
-    """Proposals in order of arrival. Beyond `limit_bytes` only ids are kept, up to as much again, to refuse them."""
+    """Proposals in arrival order.
+
+    Beyond `limit_bytes`, and up to twice that size, only ids are kept, so that their proposals can be rejected.
+    """
 
     def __init__(self, limit_bytes: int) -> None:
         self._limit_bytes = limit_bytes
         self._size_bytes = 0
         self.by_id: OrderedDict[str, KeptProposal] = OrderedDict()
         self._added_number = 0
-        # The proposal that was last removed since the last sweep; 0 if none was.
+        # The number of the proposal most recently removed since the last sweep, or 0.
         self._removed_number = 0
         # Whether a proposal without an id was executed since the last sweep.
         self.has_anonymous_progress = False
         self._stalled_sweep_count = 0
-        # Up to which number proposals were overdue at each of the latest sweeps.
+        # The highest overdue proposal number at each of the latest sweeps.
         self._overdue_numbers = deque([0] * SWEEPS_PER_TIMEOUT, maxlen=SWEEPS_PER_TIMEOUT)
 
     def add(self, command: LogCommand, reply: str) -> bool:
-        """Keep a proposal whose id is not here yet. Return False if there is no room even for the id."""
+        """Add a proposal with a new id. Return False if not even the id fits."""
         size_bytes = _PROPOSAL_BYTES + action_size(command) + len(reply)
         if self._size_bytes + size_bytes > self._limit_bytes:
             command = Command(command.id, b"")
@@ -67,7 +71,7 @@ class Backlog:
         return True
 
     def add_all(self, commands: tuple[LogCommand, ...], replies: tuple[str, ...]) -> bool:
-        """Keep proposals whose ids are distinct and not here yet. Keep none unless all have room."""
+        """Add proposals with distinct, new ids. Add none and return False unless all of them fit."""
         sizes = [_PROPOSAL_BYTES + size for size in map(add, map(action_size, commands), map(len, replies))]
         if self._size_bytes + sum(sizes) > self._limit_bytes:
             return False
@@ -78,7 +82,7 @@ class Backlog:
         return True
 
     def add_duplicate(self, kept: KeptProposal, duplicate: Duplicate) -> bool:
-        """Keep a proposal behind the one with its id. Return False if there is no room."""
+        """Queue a duplicate behind the proposal with the same id. Return False if it does not fit."""
         command, reply = duplicate
         size_bytes = _PROPOSAL_BYTES + action_size(command) + len(reply)
         if self._size_bytes + size_bytes > self._limit_bytes:
@@ -109,7 +113,7 @@ class Backlog:
         return kept
 
     def sweep(self) -> None:
-        """Note which proposals are overdue."""
+        """Record which proposals are overdue."""
         is_stalled = bool(self.by_id) and not self._removed_number
         self._stalled_sweep_count = self._stalled_sweep_count + 1 if is_stalled else 0
         is_excused = self.has_anonymous_progress and self._stalled_sweep_count <= _ANONYMOUS_SWEEP_COUNT

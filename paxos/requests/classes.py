@@ -1,20 +1,21 @@
-"""Hands the calls and reads of replicated classes to their runners, and proposes what the calls have changed.
+"""Dispatches the calls and reads of replicated classes to their runners, and proposes the resulting changes.
 
-Each class has one runner on each node (paxos/machines/classes/runner.py), which gets one job at a time:
-- A job has all reads and calls that wait. It begins on the replica's state, so reads see only what is executed.
-- The leader gives it calls only when the slots of former leaders are executed, which may have their results.
-- The leader proposes each change under its call's session and number, so a call counts once, however often it runs.
-- The next job begins when these changes are executed.
+Each class has one runner on each node (paxos/machines/classes/runner.py), which runs one job at a time:
+- A job contains all pending reads and calls. It starts from the replica's state, so reads see only executed changes.
+- The leader adds calls only after executing the slots of earlier leaders, which may contain their results.
+- The leader proposes each change under its call's session and number, so a call takes effect once even if it is rerun.
+- The next job starts when these changes have been executed.
 
-A change is *stale* if it does not fit the replica's version, or if the log has run a call since its job began. It does
-nothing and leaves no result in the session. So its call is still open: this leader runs it again, or the client sends
-it to the next leader.
+A change is *stale* if it does not match the replica's version, or if the log has run a call since its job started. A
+stale change has no effect and leaves no result in the session. Its call remains pending: this leader runs it again, or
+the client sends it to the next leader.
 
 A class is *broken* on a node that lacks its code or cannot load its state. A leader then looks for a successor
-(paxos/election/leadership_transfer.py). It holds the calls back at the start of its term, and later rejects them.
+(paxos/election/leadership_transfer.py). It defers the calls at the start of its term, and later rejects them.
 
-Once the upgrade to release 5 is finalized, the leader converts a class's old state: it proposes one change that has all
-fields (paxos/replica/conversions.py). Until then it proposes the calls themselves, and every replica runs them.
+Once the upgrade to release 5 is finalized, the leader converts a class's old state by proposing one change that
+contains all fields (paxos/replica/conversions.py). Until then it proposes the calls themselves, and every replica runs
+them.
 
 Queueing calls in the log instead would take two slots for each call, and would preserve a call that crashes its
 process. Running them in the client would make every client load the state, and let the oldest deployed code keep
@@ -43,13 +44,13 @@ from redpaxos.paxos.values import ClassChange, Operations, merge_operations, ope
 
 ClassMessage = JobDone | Elected | Deposed
 
-# The report names a class whose job has taken longer.
+# The node's report lists a class whose job has run for longer than this.
 _SLOW_MILLISECONDS = 2000
-# A job has no more reads than this, because it may answer only the first ones.
+# A job contains at most this many reads, because it may serve only the first ones.
 _READ_COUNT = 1000
-# For so long after a job, it tells whether the class is broken even though the state has changed since.
+# For this long after a job, its outcome determines whether the class is broken, even if the state has changed.
 _TRIED_MILLISECONDS = 1000
-# For so many election timeouts, a new leader does not reject the calls of a broken class.
+# A new leader waits this many election timeouts before it rejects the calls of a broken class.
 _TRANSFER_TIMEOUTS = 2
 
 
@@ -61,13 +62,13 @@ def _convert(name: str, converter: Callable[[], bytes]) -> JobDone:
     try:
         return JobDone(name, [], [converter()])
     except BaseException as error:
-        # Besides a field that cannot be stored, this may be a call that changes the state just now.
+        # The cause may be a field that cannot be stored, or a call that is changing the state concurrently.
         raised = Raised.of(error)
         return JobDone(name, [], [], problem=raised.text or raised.type_name)
 
 
 class ClassQueue:
-    """What waits for the runner of one class on one node."""
+    """The pending calls and reads for one class's runner on one node."""
 
     def __init__(self, name: str, machine: StoredClass, context: NodeContext, executor: Executor) -> None:
         self._name = name
@@ -75,38 +76,38 @@ class ClassQueue:
         self._context = context
         self._executor = executor
         self._runner = Runner(machine.blueprint)
-        # The calls and reads that have no result yet, in order. The first ones may be in the present job.
+        # The calls and reads that have no result yet, in order. The first ones may be in the current job.
         self._calls: deque[Operations] = deque()
         self._reads: dict[Caller, Read] = {}
         self._waiting_bytes = 0
-        # The reads whose clients were told what they wait for.
+        # The reads whose clients have been notified of a delay.
         self._told: set[Caller] = set()
-        # When the present job began, by this node's clock; None if the runner has no job.
+        # When the current job started, by this node's clock; None if the runner is idle.
         self._job_began_at: int | None = None
-        # How many calls of this term the job has, and the end of the log in the state on which it began.
+        # The number of this term's calls in the job, and the end slot of the state that the job started from.
         self._job_call_count = 0
         self._job_end_slot = 0
-        # The machine counts the changes that it meets in the log. When that count has reached this one, all changes
-        # that this leader has proposed are executed.
+        # The machine counts the changes that it sees in the log. Once its count reaches this value, all changes
+        # proposed by this leader have been executed.
         self._awaited_count = 0
-        # Whether the runner has had a job in this term, so that it has tried to load the state.
+        # Whether the runner has had a job in this term, and has therefore tried to load the state.
         self._has_run = False
-        # Whether the present job converts the old state.
+        # Whether the current job converts the old state.
         self._is_converting = False
-        # How many calls and reads had run on the old state when that job began. One more makes its outcome worthless.
-        # The end of the term sets this to None, which has the same effect.
+        # The number of calls and reads that had run on the old state when that job started. Any further one invalidates
+        # the conversion. The end of the term sets this to None, which has the same effect.
         self._converted_use_count: int | None = None
-        # Why this leader cannot convert the machine's old state; empty if it has found no reason.
+        # Why this leader cannot convert the machine's old state; empty if no problem is known.
         self._why_old = ""
-        # Whether the class was broken in the last job, the version on which that ran, and until when that counts for
-        # other versions too.
+        # Whether the class was broken in the last job, the state version of that job, and until when this outcome also
+        # applies to other versions.
         self.is_broken = bool(machine.blueprint.why_missing)
         self._tried_version: int | None = None
         self._tried_until = 0
         self._job_version = 0
-        # Whether a job is due only to find that out.
+        # Whether a job is needed only to check if the class is broken.
         self._needs_trial = False
-        # Until then, by this node's clock, the calls of a broken class wait for another leader.
+        # Until this time on the node's clock, the calls of a broken class wait for another leader.
         self.transfer_deadline = 0
 
     def try_loading(self) -> bool:
@@ -122,19 +123,19 @@ class ClassQueue:
 
     @property
     def is_full(self) -> bool:
-        """Whether too much waits for this class. Other classes, keys and locks have their own room."""
+        """Whether this class's queue is full. Other classes, keys and locks have separate limits."""
         return self._waiting_bytes > self._context.settings.waiting_bytes
 
     @property
     def takes_reads(self) -> bool:
         """Whether reads go to the runner, and not to the replica."""
         is_upgraded = max(self._context.releases.cluster, self._executor.release) >= CHANGES_RELEASE
-        # Reads wait for the runner during a conversion too, because a read on the old state would void it.
+        # Reads wait for the runner during a conversion too, because a read on the old state would invalidate it.
         return self._is_converting or (is_upgraded and not self._machine.has_old_state)
 
     @property
     def trouble(self) -> str:
-        """What an operator should know of this class; empty if nothing."""
+        """A description of this class's problem for operators, or an empty string."""
         if self._busy_milliseconds >= _SLOW_MILLISECONDS:
             seconds = self._busy_milliseconds // 1000
             return f"has been busy for {seconds} s, now in {self._activity}; its calls and reads wait"
@@ -144,7 +145,7 @@ class ClassQueue:
 
     @property
     def warning(self) -> str:
-        """Which attributes of the class calls have changed on this node without storing them; empty if none."""
+        """A warning about attributes that calls changed on this node but did not store, or an empty string."""
         return "; ".join(self._runner.warnings)
 
     @property
@@ -157,15 +158,15 @@ class ClassQueue:
         return f"{method}()" if method else "loading or storing its fields"
 
     def add_calls(self, run: Operations) -> None:
-        """Take new operations, as the leader."""
+        """As the leader, enqueue new operations."""
         for place in range(len(run.bodies)):
             call = run.part(place, place + 1)
             self._calls.append(call)
             self._waiting_bytes += operations_size(call)
 
     def add_read(self, client: str, read: Read) -> Effects:
-        """Take a read for which the replica has executed enough, or refuse it if too much waits."""
-        # A client that repeats its read has waited already, so it is told of a job of any length.
+        """Enqueue a read for which the replica is sufficiently up to date, or refuse it if the queue is full."""
+        # A client that retries has already waited, so notify it however briefly the job has been running.
         if (client, read.number) in self._reads:
             return self._tell_delay(client, read.number) if self._busy_milliseconds else NOTHING
         if self.is_full:
@@ -175,9 +176,9 @@ class ClassQueue:
         return self._tell_delay(client, read.number) if self._busy_milliseconds >= _SLOW_MILLISECONDS else NOTHING
 
     def _tell_delay(self, client: str, number: int) -> Effects:
-        """Tell a client what its read waits for, which keeps its place.
+        """Notify a client why its read is delayed. The read keeps its place in the queue.
 
-        The client is told only once, because it then pauses before it asks again, and may miss the answer meanwhile.
+        The client is notified only once, because it then pauses before it retries, and may miss the response meanwhile.
         """
         if (client, number) in self._told:
             return NOTHING
@@ -186,7 +187,7 @@ class ClassQueue:
         return Effects(send=(Send(client, Answer(number, known=False, body=b"", delay=delay)),))
 
     def end_term(self) -> None:
-        """Drop the calls, which their clients send to the next leader, and stop waiting for their changes."""
+        """Drop the calls and stop waiting for their changes. Clients resend the calls to the next leader."""
         self._take_calls()
         self._job_call_count = 0
         self._awaited_count = 0
@@ -195,7 +196,10 @@ class ClassQueue:
         self._why_old = ""
 
     def advance(self, *, is_leading: bool) -> Effects:
-        """Begin the next job if one is due. `is_leading` if this node leads, and has executed all former slots."""
+        """Start the next job if one is due.
+
+        `is_leading` means that this node leads and has executed all earlier slots.
+        """
         # The runner is busy, or the state still lacks changes of its last job.
         if self._job_began_at is not None or self._machine.met_count < self._awaited_count:
             return NOTHING
@@ -206,13 +210,16 @@ class ClassQueue:
             return self._begin_conversion()
         effects = self._propose_calls() if is_leading and is_old else NOTHING
         if not self.takes_reads or (self._has_run and self._awaits_transfer):
-            # These reads have waited for a conversion, an old state has come since, or another node is about to lead.
-            # Their clients ask again.
+            # These reads were waiting for a conversion, the class has gained an old state, or another node is about to
+            # lead. Their clients retry.
             return effects + cannot_answer([caller for caller, _ in self._take_reads(len(self._reads))])
         return effects + self._begin_job(has_calls=is_leading and not is_old)
 
     def _begin_conversion(self) -> Effects:
-        """Begin a job that makes a change of the whole old state. Calls and reads wait, since they would disturb it."""
+        """Start a job that converts the whole old state to one change.
+
+        Calls and reads would interfere, so they wait.
+        """
         self._job_began_at = self._context.time.milliseconds
         self._job_end_slot = self._executor.end_slot
         self._is_converting = True
@@ -228,7 +235,7 @@ class ClassQueue:
         self._why_old = done.problem
         if done.problem:
             return NOTHING
-        # A conversion belongs to no client, so its call has no session and no body.
+        # A conversion has no client, so its call has no session and no body.
         no_call = Operations(0, 0, 0, self._name, ())
         return self._propose([ClassChange(no_call, done.outcomes[0], self._job_end_slot)])
 
@@ -241,7 +248,7 @@ class ClassQueue:
         return sending_local(Propose(tuple(changes)))
 
     def _open_calls(self) -> list[bytes]:
-        """Drop the calls that have a result, or for which no client waits any more. Return the others."""
+        """Drop the calls that have a result or no waiting client, and return the rest."""
         for call in self._take_calls():
             session = self._executor.sessions.find(call.session)
             if session is not None and session.awaits(call.number):
@@ -263,9 +270,9 @@ class ClassQueue:
         return taken
 
     def _begin_job(self, *, has_calls: bool) -> Effects:
-        """Begin a job if anything waits. A new leader begins one anyway, to learn whether it can load the state."""
+        """Start a job if any work is pending. A new leader always starts one, to check that it can load the state."""
         calls = self._open_calls() if has_calls and self._calls else []
-        # A machine that still takes calls from the log has had no change, and so has no stored fields to load.
+        # A machine that still runs calls from the log has never had a change, so it has no stored fields to load.
         is_first = has_calls and not self._has_run and not self._machine.takes_calls
         if not (calls or self._reads or is_first or self._needs_trial):
             return NOTHING
@@ -279,7 +286,7 @@ class ClassQueue:
         return sending_local(RunJob(self._name, partial(_run, self._name, self._runner, job)))
 
     def end_job(self, done: JobDone) -> Effects:
-        """Send the job's answers, and propose its changes unless the term of their calls has ended."""
+        """Send the job's read results, and propose its changes unless the leadership term has ended."""
         self._job_began_at = None
         if self._is_converting:
             return self._end_conversion(done)
@@ -308,17 +315,17 @@ class ClassHandler(Flushing):
     handles = get_args(ClassMessage)
 
     def __init__(self, context: NodeContext, executor: Executor, *, may_transfer: bool = False) -> None:
-        """`may_transfer` if another node could take over from a leader with a broken class."""
+        """`may_transfer` is true if another node could take over from a leader with a broken class."""
         self._executor = executor
         self._time = context.time
         transfer_seconds = _TRANSFER_TIMEOUTS * context.settings.election_timeout_seconds if may_transfer else 0
         self._transfer_milliseconds = round(1000 * transfer_seconds)
         self.queues = {name: ClassQueue(name, machine, context, executor) for name, machine in executor.classes.items()}
-        # The leader runs calls when every slot below is executed; END_SLOT while this node does not lead.
+        # The leader runs calls once all slots below this one are executed; END_SLOT while this node does not lead.
         self._ready_slot = END_SLOT
 
     def handle(self, source: str, message: ClassMessage) -> Effects:
-        """Take the outcome of a job, or begin or end a term."""
+        """Process the outcome of a job, or start or end a term."""
         match message:
             case JobDone():
                 return self.queues[message.machine].end_job(message)
@@ -326,14 +333,14 @@ class ClassHandler(Flushing):
                 self._ready_slot = message.free_slot if isinstance(message, Elected) else END_SLOT
                 for queue in self.queues.values():
                     queue.end_term()
-                    # A deposed leader may still have reads, which its successor should answer.
+                    # A deposed leader may still have reads, which its successor should serve.
                     queue.transfer_deadline = self._time.milliseconds + self._transfer_milliseconds
                 return NOTHING
             case _:
                 assert_never(message)
 
     def flush(self) -> Effects:
-        """End the cycle before the proposer does: begin the jobs that are due."""
+        """Start the jobs that are due. This runs at the end of the cycle, before the proposer's flush."""
         is_leading = self._executor.end_slot >= self._ready_slot
         effects = NOTHING
         for queue in self.queues.values():
@@ -341,18 +348,18 @@ class ClassHandler(Flushing):
         return effects
 
     def known_broken(self) -> frozenset[str]:
-        """Return the classes that were broken when this node last tried them."""
+        """Return the classes that were broken when this node last tried to load them."""
         return frozenset(name for name, queue in self.queues.items() if queue.is_broken)
 
     def check_broken(self) -> frozenset[str] | None:
-        """Return the classes that are broken now, or None if a job has to find out."""
+        """Return the classes that are currently broken, or None if a job must run to determine that."""
         are_known = [queue.try_loading() for queue in self.queues.values()]
         return self.known_broken() if all(are_known) else None
 
     def warnings(self) -> dict[str, str]:
-        """Return the attributes whose changes were not stored, by the name of the class's machine."""
+        """Return the warnings about unstored attributes, keyed by machine name."""
         return {name: warning for name, queue in self.queues.items() if (warning := queue.warning)}
 
     def troubles(self) -> dict[str, str]:
-        """Return what an operator should know, by the name of the class's machine."""
+        """Return the problem descriptions for operators, keyed by machine name."""
         return {name: trouble for name, queue in self.queues.items() if (trouble := queue.trouble)}

@@ -1,12 +1,12 @@
-"""The fast path of a decree that is proposed once, from its proposal to the decision.
+"""The fast path for an uncontested decree, from its proposal to its decision.
 
 Almost every decree is proposed once, at its first ballot (paxos/consensus/first_ballots.py), and needs none of its
-seven roles. This class returns the same effects as they would. If any other message arrives, it makes the roles, and
-replays to them what has happened. It ignores their effects, which were carried out before.
+seven roles. This class returns the same effects as the roles would. If any other message arrives, it creates the roles
+and replays the earlier messages to them. It discards the resulting effects, which have already been applied.
 tests/properties/test_decree_fast_path.py compares both paths.
 
-A decree has only slot 0, and its entry has revision 1. The *budget* limits the bytes of all requests that wait for
-decrees on this node.
+A decree has only slot 0, and its entry has revision 1. The budget limits the total size of this node's pending decree
+requests.
 """
 
 from typing import Protocol
@@ -29,16 +29,16 @@ from redpaxos.paxos.values import Entry, value_digest
 
 
 class RoleGroupMaker(Protocol):
-    """Makes all the roles of a decree.
+    """Creates all roles of a decree.
 
-    With `replays_first_ballot` they may use the first ballot again, whatever is on disk.
+    With `replays_first_ballot`, the roles may reuse the first ballot regardless of what is on disk.
     """
 
     def __call__(self, *, replays_first_ballot: bool) -> RoleGroup: ...
 
 
 class DecreeFastPath(RoleGroup):
-    """Stands in for a new decree's roles at the proposer that owns its first ballot."""
+    """Replaces a new decree's roles at the proposer that owns its first ballot."""
 
     def __init__(
         self, group: str, context: NodeContext, ballot: Ballot, budget: DecreeBudget, make_role_group: RoleGroupMaker
@@ -49,16 +49,16 @@ class DecreeFastPath(RoleGroup):
         self._ballot = ballot
         self._budget = budget
         self._make_role_group = make_role_group
-        # All roles, made when a message arrives that the fast path does not handle.
+        # All roles, created when a message arrives that the fast path does not handle.
         self._role_group: RoleGroup | None = None
         # The client and its proposal.
         self._client = ""
         self._submit: Submit | None = None
-        # The value that was sent to the acceptors, at the end of the cycle in which the proposal came.
+        # The value sent to the acceptors at the end of the cycle in which the proposal arrived.
         self._value = b""
-        # The digest of that value, by which a vote names it.
+        # The digest of that value, which identifies it in votes.
         self._digest = 0
-        # How often the value was sent again.
+        # The number of times that the value was resent.
         self._retry_count = 0
         # The vote of each acceptor.
         self._votes: dict[str, Accepted] = {}
@@ -68,16 +68,16 @@ class DecreeFastPath(RoleGroup):
 
     @property
     def roles(self) -> tuple[Role, ...]:
-        """All roles; they are made if they do not exist yet."""
+        """All roles, which are created on first access."""
         return self._all_roles().roles
 
     def handle(self, source: str, message: Message) -> Effects:
-        """Take the proposal and the votes for it, and pass anything else to the roles."""
+        """Handle the proposal and its votes, and pass any other message to the roles."""
         if self._role_group is None:
             if isinstance(message, Accepted) and self._is_for_ours(source, message):
                 return self._accepted(source, message)
             if isinstance(message, Suspected) and not self._is_decided:
-                # The member's store may have forgotten writes, so its vote no longer counts.
+                # The member's store may have lost writes, so its vote no longer counts.
                 self._votes.pop(message.member, None)
                 return NOTHING
             if isinstance(message, Submit) and self._is_plain(message):
@@ -89,7 +89,7 @@ class DecreeFastPath(RoleGroup):
         return self._all_roles().handle(source, message)
 
     def flush(self) -> Effects:
-        """End the cycle: propose the value, or tell the learners the decision."""
+        """End the cycle: propose the value, or send the decision to the learners."""
         if self._role_group is not None:
             return self._role_group.flush()
         if self._submit is not None and not self._value:
@@ -97,10 +97,10 @@ class DecreeFastPath(RoleGroup):
         return self._end() if self._is_decided and not self._is_over else NOTHING
 
     def _is_plain(self, message: Submit) -> bool:
-        """Whether this is the first proposal, and it can be proposed as it is."""
+        """Return whether this is the first proposal and can be proposed without further handling."""
         if self._submit is not None or self._is_over:
             return False
-        # A request for another start of this node, or with several commands, is left to the roles.
+        # The roles handle a request for another incarnation of this node, or one with several commands.
         if message.incarnation != self._context.incarnation or len(message.commands) != 1:
             return False
         (command,) = message.commands
@@ -109,7 +109,7 @@ class DecreeFastPath(RoleGroup):
         return not rejection_reason(command, self._context.settings)
 
     def _take(self, source: str, message: Submit) -> Effects:
-        """Keep the proposal for the end of the cycle, and write down that the first ballot is used."""
+        """Keep the proposal until the end of the cycle, and persist that the first ballot is used."""
         self._client = source
         self._submit = message
         self._budget.left_bytes -= request_bytes(message.commands[0])
@@ -123,7 +123,7 @@ class DecreeFastPath(RoleGroup):
         return self._send_accept()
 
     def _repeat(self) -> Effects:
-        """Send the proposal again. This is common while thousands of decrees are open."""
+        """Resend the proposal. This is common while thousands of decrees are in flight."""
         self._retry_count += 1
         return self._send_accept()
 
@@ -135,7 +135,7 @@ class DecreeFastPath(RoleGroup):
         return Send(ACCEPTORS, Accept(self._ballot, slot=0, value=self._value, chosen_through=0))
 
     def _is_for_ours(self, source: str, message: Accepted) -> bool:
-        """Whether an acceptor voted for the value that was proposed here; the roles handle any other vote."""
+        """Return whether an acceptor voted for the value proposed here. The roles handle any other vote."""
         # The digest is 0 until the value is proposed.
         if self._digest == 0 or source not in self._context.quorum.members:
             return False
@@ -143,7 +143,7 @@ class DecreeFastPath(RoleGroup):
         return is_ours and (message.first_slot, message.last_slot) == (0, 0)
 
     def _accepted(self, source: str, message: Accepted) -> Effects:
-        """Count distinct acceptors; a quorum decides."""
+        """Count an acceptor's vote, and decide once a quorum has voted."""
         # The vote is late: a quorum has decided already.
         if self._is_decided or self._submit is None:
             return NOTHING
@@ -166,7 +166,7 @@ class DecreeFastPath(RoleGroup):
         )
 
     def _end(self) -> Effects:
-        """Tell the other learners the decision; from here on the store has it."""
+        """Send the decision to the other learners, and drop it from memory because the store now has it."""
         decided = Decided(self._ballot, 0, self._value)
         self._is_over = True
         self._submit = None
@@ -183,24 +183,25 @@ class DecreeFastPath(RoleGroup):
         return self._role_group
 
     def _replay(self, role_group: RoleGroup, message: Submit) -> None:
-        """Replay the proposal and the votes.
+        """Replay the proposal and the votes to the roles.
 
-        Raise InvariantViolation if the roles propose another value, since the ballot is used.
+        Raise InvariantViolation if the roles propose a different value, because the ballot is already used.
         """
-        # The roles reserve these bytes again, and must find them even if other decrees have used up the rest.
+        # The roles reserve these bytes again, which must succeed even if other decrees have used the rest of the
+        # budget.
         size = request_bytes(message.commands[0])
         self._budget.left_bytes += size
         role_group.handle(self._client, message)
-        # If the value was sent already, the roles have to end that cycle too, and must come to the same proposal.
+        # If the value was already sent, the roles must end that cycle too, and must produce the same proposal.
         if self._value and role_group.flush().send != (self._accept(),):
             raise InvariantViolation(
                 f"{self._group}: not all roles would have proposed what was proposed at {self._ballot.shown}"
             )
-        # Each retry has lengthened the next wait, which the roles have to know too.
+        # Replay the retries too, because each one lengthens the next delay.
         for _ in range(self._retry_count):
             role_group.handle(self._context.node, Expired(RETRY))
         for acceptor, vote in self._votes.items():
             role_group.handle(acceptor, vote)
         if self._is_decided:
-            # The decision has given the bytes back twice: once on the fast path, and once in the roles.
+            # The decision released the bytes twice: once on the fast path, and once in the roles.
             self._budget.left_bytes -= size

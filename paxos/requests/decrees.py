@@ -1,15 +1,16 @@
-"""Decides decrees: named values, each decided once.
+"""Decides decrees: named, write-once values.
 
-Every client that proposes a value gets the one that was chosen, its own or another. A decree is a group of which only
-slot 0 is used. It has no leader: any node may propose.
+Every client that proposes a value gets the chosen value, which may be another client's. A decree is a group that uses
+only slot 0. It has no leader, so any node may propose.
 
-Acceptors list the decrees: any quorum of them has a vote for every decided decree, which no single learner need know.
+Acceptors list the decrees, because any quorum of them has a vote for every decided decree, whereas no single learner
+has to know them all.
 
-The decision is the group's only entry, with revision 1. A forgotten decree has lost that entry on purpose, and is never
-decided again. The *patience* is the time after which waiting requests fail.
+The decision is the group's only entry, with revision 1. A forgotten decree has had that entry deliberately removed, and
+is never decided again. Pending requests fail after the request timeout.
 
-Every node hears a request on the JSON channel. The leader of the log is *eager*, and proposes at once. The other nodes
-*defer* the proposal for a while, so that they do not compete. A *query* only asks for the decision.
+Every node receives each request on the JSON channel. The leader of the log is *eager*, and proposes immediately. The
+other nodes defer the proposal for a while, so that they do not compete. A query only asks for the decision.
 """
 
 from typing import assert_never, get_args
@@ -46,18 +47,18 @@ DecreeMessage = Expired | Submit | Query | JsonRequest | Executed | Undecided | 
 
 PATIENCE = "patience"
 DEFERRED = "held"
-# Stands for the client of a request that came on the JSON channel. Such a request has the attempt 0.
+# The client name for requests from the JSON channel. Their attempt number is 0.
 JSON_CHANNEL = ""
 _MAX_TIMEOUTS = 6
 _DEFERRED_COUNT = 8
 """Only one of the deferred proposals can be chosen, so it is enough to keep a few."""
 _WAITING_BYTES = 1024 * 1024
-"""The size of the requests that may wait for one decree; the first may be larger."""
+"""The size limit for one decree's pending requests. The first request may exceed it."""
 _REQUEST_BYTES = 200
 
 
 class WaitingRequest(Struct, frozen=True):
-    """A request of a client's attempt or of JSON_CHANNEL, to propose a command or, without one, to get the decision."""
+    """A pending request from a client or the JSON channel: a proposal, or a query if it has no command."""
 
     client: str
     attempt: int
@@ -67,7 +68,7 @@ class WaitingRequest(Struct, frozen=True):
 
 
 class DecreeBudget:
-    """The bytes that are left for requests to all decrees of one node."""
+    """The remaining bytes available to one node's pending requests, across all decrees."""
 
     def __init__(self, settings: Settings) -> None:
         # At least what a single decree may use.
@@ -86,30 +87,30 @@ class DecreeHandler:
         self._store_reader = store_reader
         self._context = context
         self._settings = context.settings
-        # Members are decided with the default limits, however small users' values must be.
+        # Membership changes use the default limits, however low the limit for user values is.
         self._limits = Settings() if decides_members(group) else context.settings
         self._incarnation = context.incarnation
         self.requests: list[WaitingRequest] = []
         self._waiting_bytes = 0
         self._budget = budget or DecreeBudget(context.settings)
-        # The queries that the running FindDecision will answer: those that came before it began.
+        # The queries served by the FindDecision in progress: those that arrived before it started.
         self._being_answered: list[WaitingRequest] = []
         # The decision, as soon as it is executed; the store has it only after the actor's next write.
         self._decided: Entry | None = None
         self._is_forgotten = store_reader.truncated(group) > 0
-        # Whether the patience timer runs.
+        # Whether the request timeout timer is running.
         self._is_timer_running = False
-        # How often that timer has expired without a decision.
+        # How many times that timer has expired without a decision.
         self._timeout_count = 0
-        # Proposals from the JSON channel that another node should propose; this one does if the decision takes too
-        # long. With each, whether this node replies to it even if another node gets the decision.
+        # Published proposals that another node should propose. This node proposes them if the decision takes too long.
+        # Each maps to whether this node replies even if another node gets the decree decided.
         self._deferred: dict[WaitingRequest, bool] = {}
 
     def handle(self, source: str, message: DecreeMessage) -> Effects:
-        """Take a request, or a message that decides its outcome."""
+        """Handle a request, or a message that determines a request's outcome."""
         match message:
             case Submit() | Query() if message.incarnation != self._incarnation:
-                # The request is for another run of this node, which may have carried it out already.
+                # The request is for another incarnation of this node, which may already have executed it.
                 return NOTHING
             case Submit():
                 return self._submit(source, message.attempt, message.commands)
@@ -141,7 +142,7 @@ class DecreeHandler:
         return effects
 
     def _propose(self, request: WaitingRequest, command: Command) -> Effects:
-        """Answer a proposal at once if its outcome is known. Otherwise let it wait, and propose its command once."""
+        """Respond immediately if the outcome is known. Otherwise queue the request, and propose its command once."""
         if self._is_forgotten:
             return self._refuse([request], OutcomeKind.REJECTED, FORGOTTEN_REASON)
         if (entry := self._winner()) is not None:
@@ -149,20 +150,21 @@ class DecreeHandler:
         if reason := rejection_reason(command, self._limits):
             return self._refuse([request], OutcomeKind.REJECTED, reason)
         if decides_members(self.group):
-            # A change of members has to follow the members that this node counts, and fit the cluster's release.
+            # A membership change must build on this node's current members, and be supported by the cluster's release.
             reason = objection(self.group, command, self._context, self._store_reader)
             if reason:
                 return self._refuse([request], OutcomeKind.NOT_DONE, reason)
         is_repeated = any(waiting.command == command for waiting in self.requests)
         if not self._has_room(request):
-            # An earlier attempt with this command waits, so "not done" could be wrong. That attempt gets the answer.
+            # An earlier attempt with this command is pending, so "not done" could be wrong. That attempt gets the
+            # response.
             is_answered_later = is_repeated and not request.reply
             return NOTHING if is_answered_later else self._refuse([request], OutcomeKind.NOT_DONE, OVERLOADED)
         self._wait(request)
         return (NOTHING if is_repeated else sending_local(Propose((command,)))) + self._start_timer()
 
     def _query(self, request: WaitingRequest) -> Effects:
-        """Answer a query with the decision, or let it wait until the proposer has asked a quorum."""
+        """Respond to a query with the decision, or queue it until the proposer has consulted a quorum."""
         if self._is_forgotten:
             return self._refuse([request], OutcomeKind.REJECTED, FORGOTTEN_REASON)
         if (entry := self._winner()) is not None:
@@ -182,12 +184,12 @@ class DecreeHandler:
         self._set_waiting_bytes(self._waiting_bytes + _size_bytes(request))
 
     def _set_waiting_bytes(self, size_bytes: int) -> None:
-        """Set the size of all waiting requests, and charge the difference to the node's budget."""
+        """Set the size of all pending requests, and charge the difference to the node's budget."""
         self._budget.left_bytes += self._waiting_bytes - size_bytes
         self._waiting_bytes = size_bytes
 
     def _find_decision(self) -> Effects:
-        """Let the proposer find out whether there is a decision for the waiting queries, unless it already does."""
+        """Ask the proposer to look up the decision for the pending queries, unless a lookup is in progress."""
         queries = [request for request in self.requests if request.command is None]
         if self._being_answered or not queries:
             return NOTHING
@@ -195,10 +197,11 @@ class DecreeHandler:
         return sending_local(FindDecision())
 
     def _json_request(self, message: JsonRequest) -> Effects:
-        """Take a request from the JSON channel, which every node receives.
+        """Handle a request from the JSON channel, which every node receives.
 
-        Until the decree is decided, only the leader proposes at once. The others defer the proposal, and all do
-        if there is no leader. Any other request is answered by the leader, or without one by all (`answers`).
+        While the decree is undecided, only the leader proposes immediately. The other nodes defer the proposal, as do
+        all nodes if there is no leader. The leader responds to any other request, or all nodes do if there is no leader
+        (`answers`).
         """
         command = message.command
         request = WaitingRequest(JSON_CHANNEL, 0, message.id if command is None else command.id, command, message.reply)
@@ -207,39 +210,39 @@ class DecreeHandler:
             is_open = self._winner() is None and not self._is_forgotten
             if is_open and not rejection_reason(command, self._settings):
                 return self._defer(request, answers=message.answers)
-        # Another node answers on the JSON channel.
+        # Another node responds on the JSON channel.
         if not (message.eager or message.answers):
             return NOTHING
         return self._query(request) if command is None else self._propose(request, command)
 
     def _defer(self, request: WaitingRequest, *, answers: bool) -> Effects:
-        """Keep a proposal, to propose it here if no decision comes soon. Only the first one starts the timer."""
+        """Keep a proposal, to propose it here if no decision arrives soon. Only the first one starts the timer."""
         if request in self._deferred:
             return NOTHING
         if len(self._deferred) >= _DEFERRED_COUNT or not self._has_room(request):
-            # If a rival proposal is kept, the decree gets its decision, which answers this one too.
+            # If a competing proposal is kept, the decree will be decided, and that decision serves this request too.
             may_vanish = request.id and not self._deferred
             return self._refuse([request], OutcomeKind.NOT_DONE, OVERLOADED) if answers or may_vanish else NOTHING
         self._deferred[request] = answers
         self._set_waiting_bytes(self._waiting_bytes + _size_bytes(request))
         if len(self._deferred) > 1:
             return NOTHING
-        # The leader gets time for a few retries. The jitter keeps the other nodes from all proposing at once.
+        # Give the leader time for a few retries. The jitter keeps the other nodes from proposing simultaneously.
         seconds = self._settings.retry_seconds * 4
         return Effects(timers=(StartTimer(DEFERRED, seconds, jitter_seconds=seconds),))
 
     def _winner(self) -> Entry | None:
-        """Return the decided entry, or None if this node knows no decision."""
+        """Return the decided entry, or None if this node has not learned a decision."""
         return self._decided or entry_at(self.group, 1, self._store_reader)
 
     def _answer_all(self, entry: Entry) -> Effects:
-        """Give the decision to every request that waits, and stop the timers."""
+        """Send the decision to every pending request, and stop the timers."""
         self._decided = entry
         waiting = self.requests
         self.requests = []
         self._being_answered = []
         self._set_waiting_bytes(0)
-        # No request waits any more, and with a running timer the node would count as busy.
+        # No requests remain, and a running timer would make the node count as busy.
         effects = Effects(timers=(CancelTimer(PATIENCE),)) if self._is_timer_running else NOTHING
         if self._deferred:
             effects += Effects(timers=(CancelTimer(DEFERRED),))
@@ -255,35 +258,35 @@ class DecreeHandler:
         return effects
 
     def _answer(self, request: WaitingRequest, entry: Entry) -> Effects:
-        """Tell the sender of a request the decision."""
+        """Respond to a request with the decision."""
         if request.client == JSON_CHANNEL:
             return Effects(announce=with_replies(repetition(self.group, entry), (request.reply,)))
         outcome = Outcome(request.id, OutcomeKind.DONE, (entry,), reason="", leader="", attempts=(request.attempt,))
         return Effects(send=(Send(request.client, outcome),))
 
     def _undecided(self) -> Effects:
-        """Answer the queries for which the proposer has found no decision, and have it ask again for later ones."""
+        """Respond to the queries for which the proposer found no decision, and start another lookup for newer ones."""
         answered = self._being_answered
         self._being_answered = []
         return self._end(answered, OutcomeKind.UNDECIDED, "nothing was proposed") + self._find_decision()
 
     def _expired(self, message: Expired) -> Effects:
-        """Propose the deferred commands, or end the requests that have waited too long for a quorum."""
+        """Propose the deferred commands, or fail the requests that have waited too long for a quorum."""
         if message.timer == DEFERRED:
             deferred = self._deferred
             self._deferred = {}
             self._set_waiting_bytes(sum(map(_size_bytes, self.requests)))
-            # The deferred commands have just given back their bytes, and are counted again as waiting requests.
+            # The deferred commands have just released their bytes, and are charged again as pending requests.
             return sum((self._propose(request, request.command) for request in deferred if request.command), NOTHING)
         if message.timer != PATIENCE:
             return NOTHING
         self._is_timer_running = False
         if not self.requests:
             return NOTHING
-        # Wait twice as long next time: where phase 1 takes longer than the patience, no attempt could ever succeed.
+        # Double the timeout. Otherwise, no attempt could succeed if phase 1 takes longer than the timeout.
         self._timeout_count = min(self._timeout_count + 1, _MAX_TIMEOUTS)
-        # Queries fail at once. A proposal may be chosen still, so it fails only if the proposer reports it as
-        # `Withdrawn`. `Withdraw` also ends the proposer's search for a decision, so it is sent even without commands.
+        # Queries fail immediately. A proposal may still be chosen, so it fails only if the proposer reports it as
+        # `Withdrawn`. `Withdraw` also cancels the proposer's lookup, so it is sent even without commands.
         queries = [request for request in self.requests if request.command is None]
         self._being_answered = []
         commands = tuple(request.command for request in self.requests if request.command is not None)
@@ -296,14 +299,14 @@ class DecreeHandler:
         return self._end(unproposed, OutcomeKind.NOT_DONE, NO_QUORUM)
 
     def _end(self, requests: list[WaitingRequest], kind: OutcomeKind, reason: str) -> Effects:
-        """Remove these requests from those that wait, and refuse them."""
+        """Remove these pending requests, and fail them."""
         left_bytes = self._waiting_bytes - sum(_size_bytes(request) for request in self.requests if request in requests)
         self.requests = [request for request in self.requests if request not in requests]
         self._set_waiting_bytes(left_bytes)
         return self._refuse(requests, kind, reason)
 
     def _refuse(self, requests: list[WaitingRequest], kind: OutcomeKind, reason: str) -> Effects:
-        """Tell the senders of these requests an outcome that has no decision."""
+        """Respond to these requests with an outcome that contains no decision."""
         effects = NOTHING
         for request in requests:
             if request.client == JSON_CHANNEL:
@@ -317,7 +320,7 @@ class DecreeHandler:
         return effects
 
     def _start_timer(self) -> Effects:
-        """Start the patience timer, unless it runs: a new request must not delay the answers to others."""
+        """Start the timeout timer unless it is running, because a new request must not extend earlier deadlines."""
         if self._is_timer_running or not self.requests:
             return NOTHING
         self._is_timer_running = True
@@ -327,16 +330,16 @@ class DecreeHandler:
 def answer_if_decided(
     group: str, source: str, message: Submit | Query | JsonRequest, store_reader: StoreReader
 ) -> Effects | None:
-    """Return the answer to a request for a decided decree, which needs none of its roles; None if it is undecided."""
-    # The learned slots end at 0, so this node knows no decision.
+    """Return the response to a request for a decided decree, without creating its roles. Return None if undecided."""
+    # No slot is learned, so this node has no decision.
     if store_reader.learned_end(group)[0] == 0:
         return None
     entry = entry_at(group, 1, store_reader)
-    # The decree is forgotten, and its roles say so.
+    # The decree is forgotten, which its roles report.
     if entry is None:
         return None
     if isinstance(message, JsonRequest):
-        # On the JSON channel only the leader answers, or every node if no leader is known.
+        # On the JSON channel, only the leader responds, or every node if no leader is known.
         if not (message.eager or message.answers):
             return NOTHING
         return Effects(announce=with_replies(repetition(group, entry), (message.reply,)))
@@ -348,21 +351,21 @@ def answer_if_decided(
 
 
 def request_ids(message: Submit | Query) -> tuple[str, ...]:
-    """Return the ids that the answers to a client's request name."""
+    """Return the ids that the responses to a client's request must carry."""
     return (message.id,) if isinstance(message, Query) else tuple(command.id for command in message.commands)
 
 
 def learn_without_roles(group: str, source: str, message: Decided, store_reader: StoreReader) -> Effects | None:
-    """Return what to write for a decision that needs none of the learner's roles, as most do.
+    """Return the records for a decision that needs none of the learner's roles, which is the common case.
 
     Return None if the roles must handle the decision.
     """
     is_from_its_proposer = message.ballot.node == source and message.slot == 0
-    # Only the ballot's owner is believed, and a decree that is learned already must not be written again.
+    # Only the ballot's owner is trusted, and a decree that is already learned must not be written again.
     if not is_from_its_proposer or store_reader.learned_end(group)[0] > 0:
         return None
     actions = decode_batch(message.value).actions
-    # Anything but one command is no usual decree, and is left to the roles.
+    # The roles handle any value other than a single command.
     if len(actions) != 1 or not isinstance(actions[0], Command):
         return None
     learned = Learned(group, message.slot, message.ballot, message.value, first_revision=1, command_count=1, new_ids=())
@@ -379,7 +382,7 @@ def _size_bytes(request: WaitingRequest) -> int:
 
 
 class DecreeLister:
-    """Answers requests for a page of decrees, beside the log's acceptor."""
+    """Serves pages of decree names. It runs alongside the log's acceptor."""
 
     handles = (ListDecrees,)
 
@@ -388,14 +391,14 @@ class DecreeLister:
         self._store_reader = store_reader
 
     def handle(self, source: str, message: ListDecrees) -> Effects:
-        """Send the next page. The first one begins with the name that is the prefix itself, with or without a vote."""
+        """Send the next page. The first page starts with the prefix itself as a name, even if that has no vote."""
         prefix = decree_group(message.prefix)
         group = self._store_reader.next_group(decree_group(message.after)) if message.after else prefix
         decrees: list[ListedDecree] = []
         while group.startswith(prefix) and len(decrees) < NAME_COUNT:
             decrees.append(self._listed(group))
             group = self._store_reader.next_group(group)
-        # The pages of so many acceptors together have every decided decree.
+        # Together, the pages of this many acceptors contain every decided decree.
         count = max(self._quorum.prepare_count, self._quorum.accept_count)
         return sending(source, DecreesPage(message.number, tuple(decrees), count, self._quorum.fingerprint))
 

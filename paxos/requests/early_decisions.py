@@ -1,8 +1,8 @@
 """Remember the decisions that a node executed before the published proposal itself arrived.
 
-A proposal and its decision travel on different connections. A late proposal whose id is in the log is simply a repeat.
-One without an id, or one that was refused, leaves no such trace, and a follower would keep it and propose it again if
-it led next.
+A proposal and its decision travel on different connections. A late proposal whose id is in the log is recognized as a
+retry. A proposal without an id, or one that was refused, leaves no such trace, so a follower would keep it and propose
+it again if it became the leader.
 """
 
 import math
@@ -16,35 +16,35 @@ _LIMIT_COUNT = 10_000
 
 
 class EarlyDecisions:
-    """Counts such decisions by checksum, for a limited time: a node never gets the proposal of a client's command."""
+    """Counts early decisions by checksum. They expire, because a client's command is never published."""
 
     def __init__(self, time: CycleTime, kept_seconds: float) -> None:
         self._time = time
         self._kept_milliseconds = 1000 * kept_seconds
-        # Each count and when it expires, the oldest first.
+        # Each count and its expiry time, oldest first.
         self.counts: OrderedDict[int, tuple[int, float]] = OrderedDict()
-        # Until this time, a decision that found no room could still be waiting for its proposal.
+        # Until this time, the proposal of an evicted decision may still arrive.
         self._incomplete_until = -math.inf
 
     @property
     def is_incomplete(self) -> bool:
-        """Whether take() may miss a decision, because there were too many."""
+        """Whether take() may miss a decision because it was evicted."""
         return self._time.milliseconds < self._incomplete_until
 
     def add(self, checksum: int) -> None:
-        """Count a decision, and forget the oldest if there are too many."""
+        """Record a decision, and evict the oldest if there are too many."""
         count, _ = self.counts.pop(checksum, (0, 0))
         self.counts[checksum] = count + 1, self._time.milliseconds + self._kept_milliseconds
         if len(self.counts) > _LIMIT_COUNT:
             _, (_, self._incomplete_until) = self.counts.popitem(last=False)
 
     def expire(self) -> None:
-        """Forget the decisions whose proposals have not come in time."""
+        """Drop the decisions whose proposals have not arrived in time."""
         while self.counts and next(iter(self.counts.values()))[1] <= self._time.milliseconds:
             self.counts.popitem(last=False)
 
     def take(self, checksum: int) -> bool:
-        """Return whether a decision waits for a proposal with this checksum, and count it as arrived."""
+        """Consume one early decision with this checksum, and return whether there was one."""
         count, expiry = self.counts.get(checksum, (0, 0))
         if count > 1:
             self.counts[checksum] = count - 1, expiry

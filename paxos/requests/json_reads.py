@@ -1,13 +1,13 @@
-"""Answers published reads of the log, `{"read": REVISION, "reply": NAME}`, with a page or a refusal.
+"""Serves published reads of the log, `{"read": REVISION, "reply": NAME}`, with a page or a rejection.
 
-Revision 0 stands for the oldest entry that is not trimmed. A page has the id of the cluster, because a revision means
-nothing in the log of another cluster with the same name.
+Revision 0 means the oldest untrimmed entry. A page includes the cluster id, because a revision is meaningless in the
+log of another cluster with the same name.
 
-Only the leader sends pages. A read waits for a quorum confirmation that began after it arrived (queries.py), and then
-until the store has every slot that the confirmation names. So a page's end is above every entry that was chosen before
-the read, even if another node has taken over unnoticed.
+Only the leader sends pages. A read waits for a quorum confirmation that started after it arrived (queries.py), and then
+until the store has every slot that the confirmation covers. A page's end is therefore above every entry that was chosen
+before the read, even if another node has taken over unnoticed.
 
-Writes come first: reads are answered one at a time, and each page is followed by a pause in proportion to its cost. A
+Writes have priority: reads are served one at a time, and each page is followed by a pause proportional to its cost. A
 timer drives all of this, so the role observes no slots and adds nothing to the write path.
 """
 
@@ -42,9 +42,9 @@ _LIMITED_PAGE_BYTES = 1024 * 1024
 # The store is read in steps of this size.
 _SCAN_BYTES = 32 * 1024
 _WAITING_COUNT = 1000
-# One consumer cannot fill the queue.
+# This prevents one consumer from filling the queue.
 _WAITING_COUNT_PER_NAME = 64
-# The estimated cost of a page to the leader, by its parts.
+# The components of a page's estimated cost to the leader.
 _READ_SECONDS = 500e-6
 _SLOT_SECONDS = 12e-6
 _ENTRY_SECONDS = 1e-6
@@ -52,7 +52,8 @@ _BYTE_SECONDS = 8e-9
 # A page ends with the slot that reaches this cost, which bounds how long a write waits behind it. Each read also waits
 # for the writes in flight, so with much smaller pages a consumer could not catch up with a busy publisher.
 _PAGE_SECONDS = 0.02
-# The pause after a page equals its cost. It is longer while the log grows, and longer again while many reads wait.
+# The pause after a page equals its cost. It is longer while the log grows, and longer still while many reads are
+# pending.
 _WRITE_PAUSE_FACTOR = 3
 _FLOOD_COUNT = 32
 _FLOOD_PAUSE_FACTOR = 4
@@ -110,7 +111,7 @@ class JsonReadHandler:
         # Reply names are served round-robin, so that one consumer's flood does not starve the others.
         self._waiting: OrderedDict[str, deque[_WaitingRead]] = OrderedDict()
         self._waiting_count = 0
-        # The log's end at the last answer, which shows whether anyone writes.
+        # The end of the log at the last response, used to detect writes.
         self._last_end_slot = 0
         # Reads are numbered as they arrive. A confirmation covers all reads up to its number.
         self._last_number = 0
@@ -120,7 +121,7 @@ class JsonReadHandler:
         self._is_timer_running = False
 
     def handle(self, source: str, message: JsonReadMessage) -> Effects:
-        """Take a read, or a message that reads wait for."""
+        """Handle a read, or a message that pending reads are waiting for."""
         match message:
             case JsonRead():
                 return self._add(message)
@@ -162,7 +163,7 @@ class JsonReadHandler:
         return read
 
     def _refuse_due(self, milliseconds: float, reason: str) -> Effects:
-        """Refuse the reads whose deadline is not after this time."""
+        """Reject the reads whose deadline is at or before this time."""
         refusals = []
         for name, queue in list(self._waiting.items()):
             while queue and queue[0].deadline_milliseconds <= milliseconds:
@@ -170,7 +171,7 @@ class JsonReadHandler:
         return merge_effects(refusals)
 
     def _serve_next(self) -> Effects:
-        """Answer the next read, or wait for its confirmation or its slots."""
+        """Serve the next read, or wait for its confirmation or its slots."""
         if not self._waiting:
             return NOTHING
         name = next(iter(self._waiting))
@@ -197,7 +198,7 @@ class JsonReadHandler:
         return Effects(timers=(StartTimer(NEXT_READ, seconds),))
 
     def _answer(self, read: JsonRead, end_revision: int) -> tuple[Effects, float]:
-        """Return the page, or a refusal that says where a trimmed log begins, and its cost in seconds."""
+        """Return the response and its cost in seconds. For a trimmed revision, it reports where the log starts."""
         first_revision = self._store_reader.horizon(LOG).first_revision
         start = read.first_revision or first_revision
         cluster_id = self._cluster_id.known
@@ -211,7 +212,7 @@ class JsonReadHandler:
         return _reply(read, page), cost_seconds
 
     def _read_entries(self, start: int, end_revision: int, limit: int) -> tuple[list[Entry], float]:
-        """Return a page of entries from `start` on, and its cost in seconds."""
+        """Return a page of entries starting at `start`, and its cost in seconds."""
         entries: list[Entry] = []
         cost_seconds = _READ_SECONDS
         first = self._store_reader.learned_at_revision(LOG, start) if start < end_revision else None
@@ -230,7 +231,7 @@ class JsonReadHandler:
         return entries[:limit_count], cost_seconds
 
     def _slots_from(self, first_slot: int) -> Iterator[Learned]:
-        """Yield the stored slots from this one on."""
+        """Yield the stored slots, starting at `first_slot`."""
         while slots := self._store_reader.learned(LOG, first_slot, _SCAN_BYTES):
             yield from slots
             first_slot = slots[-1].slot + 1

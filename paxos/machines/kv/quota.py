@@ -63,7 +63,7 @@ class Quota:
 
     def __init__(self, items: Items) -> None:
         self.items = items
-        # 0 stands for no quota.
+        # 0 means no quota.
         self.limit_bytes = 0
         # Up to this item size every command fits, so the store can skip the quota check.
         self.safe_bytes = math.inf

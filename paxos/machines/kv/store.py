@@ -328,7 +328,7 @@ class KeyValue:
         missing = self._missing_features
         is_too_new = missing and command is not None and traits_of(command).feature in missing
         if command is None or is_too_new:
-            # Not the decoder's own message, which may differ between replicas.
+            # Do not use the decoder's message, which may differ between replicas.
             return encode(Malformed(_NO_COMMAND))
         may_not_fit = self._items.used_bytes > self.quota.safe_bytes and not self.is_restoring
         if may_not_fit and not self.quota.admits(command, self._revision + 1):
@@ -491,7 +491,7 @@ class KeyValue:
         """Write a claim for each free key that the command asks for."""
         claimed: list[ClaimedKey] = []
         for free, attachment in self._free_keys.find(command):
-            # Not a put, since the key keeps its session and its time to live.
+            # This is not a put, because the key keeps its session and its time to live.
             item = replace(free, revision=self._revision + 1, version=free.version + 1)
             self._items.put(item)
             self._note(item)

@@ -1,7 +1,7 @@
 """Generated replicated classes, compared with plain Python objects across restarts, failovers, deploys and rollbacks.
 
-    sources    draws a design, and writes the source of its old and new version
-    comparing  draws steps, and runs them on the replicated class and on a plain object
+    sources    generates a design, and writes the source of its old and new version
+    comparing  generates steps, and runs them on the replicated class and on a plain object
     remote     runs comparisons in a process of an earlier release
 
 `python -m tests.properties.classes FIRST END` searches a range of seeds.
