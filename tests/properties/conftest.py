@@ -1,7 +1,8 @@
-"""Profiles: `fast` by default, `ci` derandomized, `thorough` for a night (with `--timeout=0`); choose with
-REDPAXOS_HYPOTHESIS. REDPAXOS_EXAMPLES makes `thorough` shorter or longer.
+"""Hypothesis profiles, selected with REDPAXOS_HYPOTHESIS.
 
-`explicit` runs only the examples that are written out. The coverage has to hold with it, or it would depend on luck.
+`fast` is the default, `ci` is derandomized, and `thorough` is for overnight runs (with `--timeout=0`).
+REDPAXOS_EXAMPLES sets the length of `thorough`. `explicit` runs only the explicit examples. The coverage target must be
+met with it, so that coverage does not depend on luck.
 """
 
 import os

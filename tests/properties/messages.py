@@ -1,6 +1,6 @@
-"""Strategies for what crosses the wire.
+"""Hypothesis strategies for wire messages.
 
-They draw with the fuzzer's generator, and Hypothesis makes and shrinks its choices.
+They use the fuzzer's generator, whose choices Hypothesis makes and shrinks.
 """
 
 from functools import partial

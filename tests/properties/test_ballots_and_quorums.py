@@ -15,7 +15,7 @@ MEMBERS = st.sets(st.text("abcdefg", min_size=1, max_size=2), min_size=1, max_si
 
 @given(first=BALLOTS, second=BALLOTS, third=BALLOTS)
 def test_ballots_are_totally_ordered(first: Ballot, second: Ballot, third: Ballot) -> None:
-    """The first test that draws text waits while Hypothesis builds its table of characters."""
+    """The first test that generates text is slow, because Hypothesis builds its character table."""
     assert (first < second) + (first == second) + (first > second) == 1
     lowest, middle, highest = sorted((first, second, third))
     assert lowest <= middle <= highest

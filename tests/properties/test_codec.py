@@ -1,4 +1,4 @@
-"""The codec with any message and any bytes."""
+"""Property tests of the codec, with arbitrary messages and bytes."""
 
 import contextlib
 from typing import get_args
@@ -27,12 +27,12 @@ def decode_or_refuse(codec: Codec, frame: bytes) -> None:
 
 @pytest.mark.parametrize("codec", CODECS, ids=["unsigned", "signed"])
 @given(envelope=ENVELOPES)
-def test_every_envelope_comes_back_as_it_was(codec: Codec, envelope: Envelope) -> None:
+def test_every_envelope_round_trips(codec: Codec, envelope: Envelope) -> None:
     """Hypothesis builds hundreds of envelopes, of every type of message."""
     assert codec.decode(codec.encode(envelope, "channel"), "channel") == envelope
 
 
-def test_the_strategies_leave_no_message_out() -> None:
+def test_the_strategies_cover_every_message_type() -> None:
     assert len({kind.__struct_config__.tag for kind in get_args(WireMessage)}) == len(get_args(WireMessage)) == 76
 
 
@@ -84,18 +84,18 @@ def test_a_frame_with_a_part_replaced_by_anything_is_refused_or_decodes(
 
 
 @given(envelope=ENVELOPES, cluster=st.text(max_size=8).filter(lambda name: name != "demo"))
-def test_an_envelope_of_another_cluster_is_never_taken(envelope: Envelope, cluster: str) -> None:
+def test_an_envelope_of_another_cluster_is_never_accepted(envelope: Envelope, cluster: str) -> None:
     frame = Codec(cluster).encode(msgspec.structs.replace(envelope, cluster=cluster))
     with pytest.raises(MalformedError, match="other cluster"):
         CODECS[0].decode(frame)
 
 
 @given(batch=BATCHES)
-def test_every_batch_comes_back_as_it_was(batch: Batch) -> None:
+def test_every_batch_round_trips(batch: Batch) -> None:
     assert decode_batch(encode_batch(batch.ballot, batch.actions, batch.timestamp)) == batch
 
 
 @given(value=st.binary(max_size=60))
-def test_a_value_that_is_no_batch_is_a_violated_invariant_and_nothing_else(value: bytes) -> None:
+def test_a_value_that_is_not_a_batch_raises_only_an_invariant_violation(value: bytes) -> None:
     with contextlib.suppress(InvariantViolation):
         assert isinstance(decode_batch(value), Batch)

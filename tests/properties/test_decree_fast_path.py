@@ -1,4 +1,4 @@
-"""The fast path of a decree: whatever it receives, in whatever order, it answers as all roles would."""
+"""The decree fast path behaves like the full set of roles, for any messages in any order."""
 
 from typing import Any
 
@@ -90,7 +90,7 @@ class Node:
         self._running: dict[str, StartTimer] = {}
 
     def take(self, step: Step) -> object:
-        """Return all that the actor would do, or the error with which the node stops."""
+        """Return everything that the actor would do, or the error that stops the node."""
         if step == DROPPED and not self._unwritten and not self._running:
             self.role_group = self._make_role_group()
         if step == FULL:

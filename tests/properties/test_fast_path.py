@@ -1,7 +1,7 @@
-"""An actor with its fast path sends, writes and times what one without does, whatever comes and in whatever order.
+"""An actor produces the same messages, writes and timers with and without its fast path, for any input order.
 
-Two real actors get the same frames. The leader's fast path may tell its decisions to the other learners later, so
-these are compared as a whole.
+Two real actors get the same frames. The leader's fast path may send its decisions to the other learners later, so
+decisions are compared as a whole.
 """
 
 import json
@@ -70,12 +70,12 @@ from tests.unit.node_context import context, empty_store
 MACHINES = (*STANDARD_MACHINES, ("sum", Sum))
 STEP_COUNT = 350
 SHARED = ("_store_reader", "_context")
-# These are set anew before they are read.
+# These are always reassigned before they are read.
 LEFT_OVER = ("_first_new", "_checked_in_flight", "_voters")
 
 
 class Side(FastPathStage):
-    """One of the two actors. Its timers expire when the test says so."""
+    """One of the two actors. The test controls when its timers expire."""
 
     def __init__(self, *arguments, **options):
         super().__init__(*arguments, **options)
@@ -91,7 +91,7 @@ class Side(FastPathStage):
         return sorted(name for _, name in self._running)
 
     def expire(self, name):
-        """Let the timer of this name expire. If it does not run, one expires that no role knows."""
+        """Expire the named timer. If it is not running, expire a timer that no role knows."""
         if name not in self.timer_names:
             self.tell(Expired("unknown"))
             return
@@ -100,9 +100,7 @@ class Side(FastPathStage):
         self.run_cycles()
 
     def outcome(self):
-        """Return what the actor has done since the last call, in order, and which timers it has started and has
-        running.
-        """
+        """Return the actor's effects since the last call, in order, and its started and running timers."""
         messages = self.messages()
         self.decisions += [message for _, _, message in messages if type(message) is Decided]
         writes, syncs, parts = self.writes, self.storage.syncs[:], len(self.saved_parts)
@@ -141,7 +139,7 @@ def fields_of(value, path):
         yield from [(path, value)] if value != set() else []
         return
     if isinstance(value, dict):
-        # A watch is a key by its identity, so its position stands in for it.
+        # Watches are keyed by identity, so use the position instead.
         parts = {place if callable(key) else key: part for place, (key, part) in enumerate(value.items())}
     elif isinstance(value, list | deque):
         parts = dict(enumerate(value))
@@ -165,7 +163,7 @@ class Pair:
         self.counts = counts
 
     def step(self, act, shown):
-        """Let both do the same, compare what follows, and return the messages among it."""
+        """Apply the same action to both actors, compare their effects, and return the messages sent."""
         is_taken = act(self.quick)
         act(self.plain)
         expected = self.plain.outcome()
@@ -198,7 +196,7 @@ class Pair:
 
 
 class Leader(Side):
-    """A proposer. With `votes_at_once` its own acceptor votes inline, as soon as it is handed a proposal."""
+    """A proposer. With `votes_inline`, its own acceptor votes as soon as it receives a proposal."""
 
     def __init__(self, members, settings, release, *, votes_at_once):
         super().__init__(
@@ -239,7 +237,7 @@ class Leader(Side):
 
 
 class Surroundings:
-    """The acceptors and the client of two leaders. Answers wait, and come late, twice or never."""
+    """Simulates the acceptors and the client of both leaders. Responses may be delayed, duplicated or lost."""
 
     def __init__(self, seed, counts, *, is_mixed):
         # Whether commands, watches and readers of the log come between the operations.
@@ -288,7 +286,7 @@ class Surroundings:
         assert BROADCAST in pair.quick.timer_names or not holds_back_more
 
     def call(self):
-        """Return a call: mostly the next operation, and at times one that is repeated, raises, or is rejected."""
+        """Return a call: usually the next operation, and sometimes one that is a retry, raises, or is rejected."""
         chance = self.chance
         self.number += chance.choices((1, 0, 2), (30, 2, 1))[0]
         put = encode(Put("k", b"%d" % self.number))
@@ -331,7 +329,7 @@ class Surroundings:
         self.waiting.append((CLIENT, Call((opening,), 0, self.pair.plain.context.incarnation)))
 
     def expire(self):
-        """Let a timer expire. That of the decisions may run on one side alone."""
+        """Expire a timer. The timer for decisions may be running on only one side."""
         names = [name for name in self.pair.plain.timer_names if name != BROADCAST]
         name = (
             THRIFTY_TIMEOUT
@@ -340,8 +338,8 @@ class Surroundings:
         )
         self.counts[name] += 1
         sent = self.pair.expire(name)
-        # Echoes soon hide a vote that the candidate has missed, so the end of the run would be too late to compare
-        # this.
+        # Heartbeat responses soon hide a vote that the candidate has missed, so this cannot wait until the end of the
+        # run.
         assert self.pair.quick.role(Candidate).phase == self.pair.plain.role(Candidate).phase
         return sent
 
@@ -360,7 +358,7 @@ class Surroundings:
         return chance.choice([*acts * 2, *[self.pause] * 5, self.depose])()
 
     def pause(self):
-        """Let so much time pass that a short session ends, and the partners are chosen again."""
+        """Advance time until a short session expires and the thrifty quorum is chosen again."""
         self.pair.wait(1000)
         return self.pair.expire(HEARTBEAT)
 
@@ -370,7 +368,7 @@ class Surroundings:
         return self.pair.tell(StartCampaign(higher))
 
     def answer(self, sent):
-        """Let the acceptors and the client answer these messages."""
+        """Generate the responses of the acceptors and the client to these messages."""
         for act, target, message in sent:
             for member in self.acceptors_at(act, target):
                 self.answer_as_acceptor(act, member, message)
@@ -428,7 +426,7 @@ def compare_leaders(seeds, *, is_mixed):
             surroundings.step()
         pair = surroundings.pair
         pair.expire(BROADCAST)
-        # A message that is not of the steady state makes the fast path and the observers catch up.
+        # A message outside the steady state makes the fast path and the observers catch up.
         pair.tell(Suspected("n9"))
         assert pair.quick.decisions == pair.plain.decisions, seed
         assert pair.quick.state() == pair.plain.state(), seed
@@ -446,7 +444,7 @@ def test_commands_and_watches_get_the_same_answers_on_the_fast_path(seed_count):
 
 
 def test_a_leader_with_its_fast_path_does_what_one_without_does():
-    """The runs take over two seconds together, and only together show that each rare case has come."""
+    """The runs take over two seconds together, and only together reach each rare case."""
     counts = compare_leaders(range(15), is_mixed=False)
     assert counts["Call", True] > 500
     assert counts["Accepted", True] > 500
@@ -485,7 +483,7 @@ def handlers_of(roles, kind):
         (Executed, {"OperationHandler", "LogProposer", "DecisionBroadcaster", "Retention"}),
     ],
 )
-def test_the_leaders_fast_path_knows_every_role_that_it_passes(kind, known):
+def test_the_leaders_fast_path_accounts_for_every_role_that_it_bypasses(kind, known):
     assert (
         handlers_of(assemble_proposer(context(settings=Settings(retention_bytes=1)), LOG, empty_store()), kind) == known
     )
@@ -494,7 +492,7 @@ def test_the_leaders_fast_path_knows_every_role_that_it_passes(kind, known):
 # ---- the acceptor ----------------------------------------------------------------------------------------------------
 
 
-def test_the_acceptors_fast_path_knows_every_role_that_it_passes():
+def test_the_acceptors_fast_path_accounts_for_every_role_that_it_bypasses():
     node, store = context("a1"), empty_store("a1")
     roles = assemble_acceptor(node, LOG, store, admission_of(node, store, "store-1", has_replica=True))
     assert handlers_of(roles, Accept) == {"Acceptor", "ElectionResponder"}

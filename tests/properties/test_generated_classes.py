@@ -1,4 +1,4 @@
-"""A replicated class answers as a plain object does, or rejects the call for a reason that the manual gives."""
+"""A replicated class behaves like a plain object, or rejects the call for a documented reason."""
 
 from collections import Counter
 
@@ -12,10 +12,10 @@ from tests.properties.classes.sources import TABLES
 pytestmark = pytest.mark.timeout(300)
 
 SEEDS = range(200)
-# So many steps run in one release before the other takes over.
+# This many steps run in one release before the other takes over.
 FIRST_STEP_COUNT = 16
 # A known difference between the releases: this seed deletes an attribute that `__post_init__` derives. Release 5 stores
-# no mark of that, so this release derives it again. Release 5 in turn loads this release's mark as an attribute.
+# no deletion marker, so this release derives it again. Release 5 in turn loads this release's marker as an attribute.
 DELETING_SEED = 123
 
 
@@ -33,7 +33,7 @@ def test_each_call_is_equal_or_rejected(seed):
     assert counts_of(seed)["equal", "show"]
 
 
-def test_the_seeds_draw_every_option():
+def test_the_seeds_cover_every_option():
     designs = [draw(seed)[0] for seed in SEEDS]
     assert [set(drawn) for drawn in zip(*designs, strict=True)] == [set(table) for table in TABLES]
 
@@ -54,7 +54,7 @@ def outcomes_of_release_5(releases):
 
 @pytest.fixture
 def stored_by_release_5(outcomes_of_release_5):
-    """The comparisons in which release 5 has made no mistake, by seed."""
+    """The comparisons that release 5 passed, by seed."""
     stored = {seed: saved for seed, saved in outcomes_of_release_5.items() if not isinstance(saved, str)}
     assert len(stored) > len(SEEDS) / 10
     return stored

@@ -1,4 +1,4 @@
-"""The JSON channels with any JSON value and any bytes."""
+"""Property tests of the JSON channels, with arbitrary JSON values and bytes."""
 
 import contextlib
 import json
@@ -73,7 +73,7 @@ def propose_and_announce(text: bytes, command_id: str, space: str) -> None:
 
 
 @given(value=PLAIN, command_id=TEXT.filter(bool), space=SPACE, ascii_only=st.booleans())
-def test_any_json_value_comes_back_as_it_went_in(value: Any, command_id: str, space: str, ascii_only: bool) -> None:
+def test_any_json_value_round_trips(value: Any, command_id: str, space: str, ascii_only: bool) -> None:
     text = json.dumps(value, ensure_ascii=ascii_only).encode()
     propose_and_announce(text, command_id, space)
     assert check_json(text) == text
@@ -81,7 +81,7 @@ def test_any_json_value_comes_back_as_it_went_in(value: Any, command_id: str, sp
 
 @pytest.mark.slow
 @given(text=ODD, space=SPACE)
-def test_any_json_text_comes_back_byte_for_byte_as_it_went_in(text: str, space: str) -> None:
+def test_any_json_text_round_trips_byte_for_byte(text: str, space: str) -> None:
     propose_and_announce(text.encode(), "id", space)
 
 

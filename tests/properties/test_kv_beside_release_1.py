@@ -1,6 +1,4 @@
-"""The key-value store removes many keys at once, and agrees byte for byte with that of release 1, which removes them
-one by one.
-"""
+"""Bulk deletion gives byte-for-byte the same results as release 1, which deletes keys one by one."""
 
 import importlib
 import sys
@@ -38,7 +36,7 @@ from tests.unit.kv.test_lifetimes import NEW_COMMANDS
 
 @pytest.fixture(scope="module")
 def old_store() -> Iterator[type[KeyValue]]:
-    """The store's class from the wheel of release 1. This release gets limits that a few keys reach."""
+    """The store class from the wheel of release 1. The current store's limits are lowered to a few keys."""
     wheel = str(wheel_of(1))
     with patch.dict(sys.modules), patch.object(sys, "path", [wheel, *sys.path]):
         sys.modules.pop("paxos", None)
@@ -119,7 +117,7 @@ def test_results_answers_digests_and_snapshots_are_the_same(
 
 @pytest.mark.slow
 @given(st.integers(0), st.integers(1, 20), st.integers(20, 1500), st.sampled_from([1, 3, 40, 300]))
-def test_the_history_is_as_if_each_deletion_had_been_noted(
+def test_the_history_is_as_if_each_deletion_had_been_recorded_separately(
     seed: int, count: int, size_bytes: int, longest: int
 ) -> None:
     chance = Random(seed)
@@ -136,14 +134,14 @@ def test_the_history_is_as_if_each_deletion_had_been_noted(
         together.note_deletions(revision, removed)
         for key in removed:
             one_by_one.note(Change(revision, key, None))
-        # The dropped keys are known only roughly, so there the two may differ. But no dropped key may be overlooked.
+        # The dropped keys are approximate, so the two may differ there, but no dropped key may be missed.
         assert vars(together) | {"dropped": None} == vars(one_by_one) | {"dropped": None}
         if together.start > revision:
             kept = {change.key for change in together.changes}
             assert all(together.dropped.may_concern(key, revision) for key in set(removed) - kept)
 
 
-def test_before_the_turn_new_commands_have_the_results_of_release_1(old_store: type[KeyValue]) -> None:
+def test_before_finalization_new_commands_have_the_results_of_release_1(old_store: type[KeyValue]) -> None:
     new, old, commands = KeyValue(), old_store(), list(map(encode, NEW_COMMANDS))
     assert new.execute_some(commands) == old.execute_some(commands)
     assert (new.digest(), list(new.snapshot())) == (old.digest(), list(old.snapshot()))

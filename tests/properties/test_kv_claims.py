@@ -1,4 +1,4 @@
-"""Sums, claims and the waiters for free keys agree with a plain dict."""
+"""Counters, claims and the waiters for free keys agree with a plain dict."""
 
 import re
 
@@ -58,7 +58,7 @@ class Model:
 
 
 @given(st.lists(st.tuples(steps, st.integers(1, 2)), min_size=5), ranges)
-def test_the_store_does_what_the_model_does_and_wakes_a_waiter_just_when_a_key_is_free(asked, awaited):
+def test_the_store_matches_the_model_and_wakes_a_waiter_exactly_when_a_key_is_free(asked, awaited):
     store, model = TurnedStore(), Model()
     for step, session in asked:
         waiters = [] if model.free(awaited) else store.wait_for(awaited)

@@ -1,4 +1,4 @@
-"""The key-value store executes many commands together with the same results as one by one."""
+"""The key-value store gives the same results for a batch of commands as for the commands one by one."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -21,7 +21,9 @@ commands = st.one_of(
 @given(
     st.lists(commands | st.binary(max_size=4), min_size=1), st.integers(1, 9), st.sampled_from([70, 100, 200, 10_000])
 )
-def test_together_or_one_by_one_makes_no_difference(asked: list[bytes], history_count: int, history_bytes: int) -> None:
+def test_batched_and_individual_execution_give_the_same_results(
+    asked: list[bytes], history_count: int, history_bytes: int
+) -> None:
     together, one_by_one = KeyValue(history_count, history_bytes), KeyValue(history_count, history_bytes)
     results: list[bytes] = []
     while len(results) < len(asked):

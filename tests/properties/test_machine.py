@@ -1,6 +1,4 @@
-"""A rule-based machine with real roles: what "Paxos Made Simple" promises holds, whatever is lost, repeated, reordered
-or killed.
-"""
+"""The guarantees of "Paxos Made Simple" hold for real roles under loss, duplication, reordering and crashes."""
 
 import os
 from math import ceil
@@ -110,15 +108,15 @@ class Machine(RuleBasedStateMachine):
 
 
 class ForgetfulMachine(Machine):
-    """A planted bug: disks are lost at every restart."""
+    """A mutant that loses its disks at every restart."""
 
     disks_survive = False
 
 
 @pytest.mark.slow
 @pytest.mark.hypothesis
-def test_what_paxos_promises_holds_whatever_is_lost_repeated_reordered_or_killed() -> None:
-    """Hypothesis plays many long schedules."""
+def test_paxos_is_safe_under_loss_duplication_reordering_and_crashes() -> None:
+    """Hypothesis runs many long schedules."""
     budget = (
         settings(max_examples=ceil(0.6 * settings().max_examples), stateful_step_count=150)
         if THOROUGH
@@ -127,7 +125,7 @@ def test_what_paxos_promises_holds_whatever_is_lost_repeated_reordered_or_killed
     run_state_machine_as_test(Machine, settings=budget)
 
 
-def test_a_planted_bug_is_found_acceptors_that_forget() -> None:
+def test_a_mutant_whose_acceptors_lose_their_disks_is_found() -> None:
     budget = settings(
         max_examples=500, stateful_step_count=50, derandomize=True, database=None, phases=[Phase.generate]
     )
@@ -148,7 +146,7 @@ def decide_with(world: World, proposer: str, acceptor: str) -> None:
             world.network.pop(0)
 
 
-def test_a_planted_bug_is_found_one_acceptor_taken_for_a_quorum() -> None:
+def test_a_mutant_that_treats_one_acceptor_as_a_quorum_is_found() -> None:
     world = World(decree_group("colour"), Quorum(frozenset(ACCEPTOR_NAMES), 1, 1))
     decide_with(world, "p1", "a1")
     world.check()

@@ -15,7 +15,7 @@ BODIES = st.lists(st.binary(max_size=30), min_size=1, max_size=20).map(tuple)
 
 
 def single_operations(ranges: list[Operations]) -> list[tuple[int, int, bytes]]:
-    """Return each operation by itself."""
+    """Split the ranges into individual operations."""
     return [
         (operations.session, number, body)
         for operations in ranges

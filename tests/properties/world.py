@@ -34,7 +34,7 @@ SETTINGS = Settings(batch_bytes=1, window_slots=2)
 
 
 class Packet(NamedTuple):
-    """A message on its way to one node."""
+    """A message in flight to one node."""
 
     source: str
     target: str
@@ -52,7 +52,7 @@ class World:
         self.proposed: set[Command] = set()
         self.stores = {name: MemoryStorage("demo", name, name) for name in (*ACCEPTOR_NAMES, *PROPOSER_NAMES)}
         self.role_groups = {name: self._role_group(name) for name in self.stores}
-        # All that has happened so far, for the invariants.
+        # The history so far, for checking the invariants.
         self.voters: defaultdict[tuple[int, Ballot, bytes], set[str]] = defaultdict(set)
         self.accepts: dict[tuple[int, Ballot], bytes] = {}
         self.learned: dict[int, bytes] = {}
@@ -124,7 +124,7 @@ class World:
                 )
 
     def _require_persisted(self, source: str, message: Message) -> None:
-        """Check that what the message says is on disk."""
+        """Check that the state that the message reports has been persisted."""
         store = self.stores[source]
         match message:
             case Prepare(ballot):

@@ -1,4 +1,4 @@
-"""What unit tests build roles from: a node context, a store in memory, and values."""
+"""Helpers for building roles in unit tests: a node context, an in-memory store, and values."""
 
 from collections.abc import Iterable, Iterator
 from typing import Protocol
@@ -66,13 +66,13 @@ def empty_store(node: str = "p1") -> MemoryStorage:
 
 
 def keep(store_reader: MemoryStorage, effects: Effects) -> Effects:
-    """Write what the effects persist, as the actor does at the end of a cycle. Return the effects."""
+    """Persist the effects' records, as the actor does at the end of a cycle, and return the effects."""
     store_reader.write(effects.persist, sync=True)
     return effects
 
 
 def end_cycle(store_reader: MemoryStorage, role: Flushing, effects: Effects) -> Effects:
-    """Flush the role at the end of a cycle, and write what it and the effects persist."""
+    """Flush the role at the end of a cycle, and persist its records and those of the effects."""
     return keep(store_reader, effects + role.flush())
 
 

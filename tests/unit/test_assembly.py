@@ -221,7 +221,7 @@ def test_a_fresh_read_on_the_leader_waits_for_what_it_has_proposed() -> None:
     assert [type(send.message) for send in answers[1].send if send.target == "c"] == [Outcome, Answer]
 
 
-def test_the_logs_clock_goes_on_after_a_restart() -> None:
+def test_the_log_clock_continues_after_a_restart() -> None:
     store_reader = restarted_store(value=encode_batch(COMPETING_BALLOT, (BLUE,), timestamp=5_000))
     role_group = assemble_proposer(context(), LOG, store_reader)
     ballot = Ballot(2, "p1")
@@ -233,7 +233,7 @@ def test_the_logs_clock_goes_on_after_a_restart() -> None:
     assert decode_batch(accept.value).timestamp == 5_000
 
 
-def test_a_restarted_leader_that_has_learned_all_slots_proposes_at_once() -> None:
+def test_a_restarted_leader_that_has_learned_all_slots_proposes_immediately() -> None:
     store_reader = empty_store()
     role_group = assemble_proposer(context(), LOG, store_reader)
     for slot in range(2):

@@ -25,7 +25,7 @@ def test_two_nodes_never_own_the_same_ballot() -> None:
     assert Ballot(1, "a") != Ballot(1, "b")
 
 
-def test_a_ballot_above_another_is_one_round_up_and_belongs_to_the_asking_node() -> None:
+def test_a_ballot_above_another_is_one_round_up_and_belongs_to_the_calling_node() -> None:
     assert Ballot(7, "z").above("a") == Ballot(8, "a")
 
 

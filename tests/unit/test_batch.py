@@ -16,14 +16,14 @@ HUGE = Command("huge", b'"' + b"x" * 1_000_000 + b'"')
     "commands",
     [(), (BLUE,), (BLUE, RED, GREEN), (Command("", b"null"),), (Command("0", b""),), (Command("", b"0"),), (HUGE,)],
 )
-def test_commands_come_back_as_they_were(commands: tuple[Command, ...]) -> None:
+def test_commands_round_trip(commands: tuple[Command, ...]) -> None:
     assert decode_batch(encode_batch(FIRST, commands)) == Batch(FIRST, commands)
 
 
 @pytest.mark.parametrize(
     "value", [b"", b"\xc0", b"\x90", batch(BLUE)[:-1], b"\x92\x92\x01\xa1\xff\x90", batch(BLUE) + b"\x00"]
 )
-def test_a_chosen_value_that_is_no_batch_stops_the_node(value: bytes) -> None:
+def test_a_chosen_value_that_is_not_a_batch_stops_the_node(value: bytes) -> None:
     with pytest.raises(InvariantViolation, match="is not a batch"):
         decode_batch(value)
 
@@ -74,7 +74,7 @@ def test_an_entry_after_a_repeated_command_is_found_by_its_revision() -> None:
     assert entry_at(LOG, 2, store_reader) == Entry(2, 1, FIRST, RED.id, RED.value)
 
 
-def test_a_page_takes_what_fits_and_a_larger_thing_is_a_page_of_its_own():
+def test_a_page_takes_what_fits_and_a_larger_item_gets_its_own_page():
     assert list(in_pages(["a", "bb", "c", "large", "dd", "e"], len, 3)) == [
         ("a", "bb"),
         ("c",),

@@ -1,4 +1,4 @@
-"""Effects are values: they can be compared and added, and cannot ask for a send before the write."""
+"""Effects are values: they can be compared and added, and cannot order a send before the write."""
 
 from redpaxos.paxos.effects import (
     ACCEPTORS,

@@ -11,7 +11,7 @@ def test_a_decree_has_its_own_group_which_contains_its_name(name: str) -> None:
     assert decree_name(decree_group(name)) == name
 
 
-def test_the_log_is_no_decree_and_has_no_name() -> None:
+def test_the_log_is_not_a_decree_and_has_no_name() -> None:
     assert not is_decree(LOG)
     assert decree_name(LOG) == ""
     assert decree_name("a log with a longer name") == ""

@@ -64,7 +64,7 @@ def test_a_membership_succeeds_another_by_one_new_member_only() -> None:
     assert not any(members.succeeds(founders) for members in others)
 
 
-def test_a_name_that_returns_gets_a_new_seat_each_time_with_rounds_above_all_before() -> None:
+def test_a_name_that_rejoins_gets_a_new_member_id_each_time_with_higher_rounds() -> None:
     once = FOUNDERS.joined("n3", "second", 1, lost="n3")
     twice = once.joined("n3", "third", 2, lost="n3")
     after_removal = FOUNDERS.without("n3", 1).joined("n3", "second", 2)
@@ -84,7 +84,7 @@ def test_a_name_that_returns_gets_a_new_seat_each_time_with_rounds_above_all_bef
     assert [once.succeeds(FOUNDERS), twice.succeeds(once), twice.succeeds(FOUNDERS)] == [True, True, False]
 
 
-def test_the_stores_of_a_former_seat_are_not_those_of_the_present_one() -> None:
+def test_the_stores_of_a_former_member_id_are_not_those_of_the_current_one() -> None:
     members = FOUNDERS.joined("n3", "second", 1, lost="n3")
     recorded = {
         "n1/log": "kept",
@@ -99,7 +99,7 @@ def test_the_stores_of_a_former_seat_are_not_those_of_the_present_one() -> None:
     assert members.present_stores("n3", recorded) == recorded
 
 
-def test_a_member_is_removed_unless_it_is_the_only_one_or_none() -> None:
+def test_a_member_is_removed_unless_it_is_the_last_one_or_unknown() -> None:
     four = FOUNDERS.joined("n4", "store", 1)
     assert four.without("n4", 2) == Membership(2, FOUNDERS.members, (), ("n4",), has_shrunk=True)
     assert [four.without("n4", 2).succeeds(four), four.without("n4", 2).without("n3", 3).succeeds(four)] == [
@@ -156,11 +156,11 @@ def test_no_node_uses_first_ballots_after_a_change_of_members() -> None:
 
 
 Counts = tuple[int, int, int]
-"""Of the members: how many know a chosen value, how many vote and do not know it, and how many do not vote yet."""
+"""The numbers of members that know a chosen value, that vote without knowing it, and that do not vote yet."""
 
 
 def after(counts: Counts) -> Iterator[Counts]:
-    """Return the counts after one more change, if the new member asks first the members that know nothing."""
+    """Return the counts after one more change, if the new member first asks the members that lack the value."""
     knowing, ignorant, waiting = counts
     if knowing:
         yield knowing - 1, ignorant, waiting + 1
@@ -185,13 +185,14 @@ def test_no_quorum_misses_what_was_chosen_however_members_change(size: int) -> N
 
 
 def after_removal(counts: Counts) -> Iterator[tuple[Counts, bool]]:
-    """Return the counts while the members refresh, each with whether a quorum may have refreshed, so that the next
-    change may come.
+    """Return the counts while the members refresh.
+
+    Each comes with whether a quorum may have refreshed, which allows the next change.
     """
     for place in (place for place, count in enumerate(counts) if count and sum(counts) > 1):
         knowing, ignorant, waiting = (count - (index == place) for index, count in enumerate(counts))
         members = Membership(1, tuple(map(str, range(sum(counts) - 1))), has_shrunk=True)
-        # Of the members that one asks, itself included, one has to know.
+        # At least one of the members that a node asks, including itself, must know the value.
         assert ignorant < members.transfer_count
         can_ask = knowing + ignorant >= members.transfer_count
         for admitted in range(waiting * can_ask + 1):

@@ -1,4 +1,4 @@
-"""Operation ranges: consecutive operations are merged, and none is lost, doubled or moved."""
+"""Operation ranges: consecutive operations are merged, and none is lost, duplicated or reordered."""
 
 import pytest
 

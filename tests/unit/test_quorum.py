@@ -1,6 +1,4 @@
-"""Quorums. "Paxos Made Simple", section 2.2: any two majorities have an acceptor in common; "Flexible Paxos" for the
-rest.
-"""
+"""Quorums intersect. See "Paxos Made Simple", section 2.2, for majorities, and "Flexible Paxos" for other sizes."""
 
 import pytest
 

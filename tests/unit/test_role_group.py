@@ -1,4 +1,4 @@
-"""Role groups: the local messages of a role are handled before the next message is taken."""
+"""A role's local messages are handled before the role group accepts the next message."""
 
 import pytest
 

@@ -55,5 +55,5 @@ def test_sizes_that_would_not_fit_a_frame_are_refused(name: str) -> None:
         msgspec.structs.replace(largest, **{name: FRAME_BYTES // 2 - rest + 1}).checked()
 
 
-def test_a_time_of_a_whole_day_is_taken() -> None:
+def test_a_time_of_a_whole_day_is_accepted() -> None:
     Settings(request_timeout_seconds=86_400).checked()

@@ -1,4 +1,4 @@
-"""In the steady state, roles that only observe the log are told of its last slot alone, and never too late."""
+"""In the steady state, roles that only observe the log receive only its last slot, and never too late."""
 
 import pytest
 
@@ -80,12 +80,12 @@ def test_an_idle_observer_gets_only_the_last_slot_before_a_timer() -> None:
     assert observer.got == [executed(1), TIMER, "flush"]
 
 
-def test_an_observer_that_has_missed_nothing_is_told_of_no_slot() -> None:
+def test_an_observer_that_has_missed_nothing_receives_no_slot() -> None:
     run(observer := Observer()).handle("n1", TIMER)
     assert observer.got == [TIMER]
 
 
-def test_an_observer_that_waits_gets_every_slot_at_once() -> None:
+def test_an_observer_that_waits_gets_every_slot_immediately() -> None:
     run(observer := Observer(is_idle=False), executed(0), executed(1))
     assert observer.got == [executed(0), "flush", executed(1), "flush"]
 
@@ -106,7 +106,7 @@ def test_an_observer_that_needs_entries_gets_each_slot_with_entries_once(answer)
     assert observer.got == [first, second, TIMER]
 
 
-def test_what_an_observer_does_as_it_catches_up_is_carried_out() -> None:
+def test_the_effects_of_an_observer_that_catches_up_are_returned() -> None:
     answer = sending("n2", AskReport()) + sending_local(Deposed(COMPETING_BALLOT))
     assert run(observer := Observer(answer=answer), executed(0)).handle("n1", TIMER) == answer
     assert observer.got == [executed(0), Deposed(COMPETING_BALLOT), TIMER]
@@ -119,7 +119,7 @@ def test_what_an_observer_does_as_it_catches_up_is_carried_out() -> None:
         pytest.param(Read(1, KEY_VALUE, encode(Get("key")), linearizable=False, from_slot=3), id="read"),
     ],
 )
-def test_what_waits_is_answered_in_the_cycle_of_its_slot(read) -> None:
+def test_a_pending_request_is_answered_in_the_cycle_of_its_slot(read) -> None:
     role_group = assemble_proposer(context(), LOG, empty_store())
 
     def cycle(source, message) -> Effects:

@@ -1,4 +1,4 @@
-"""What roles learn of a damaged copy of a chosen value."""
+"""How a corrupt copy of a chosen value is reported to roles."""
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG

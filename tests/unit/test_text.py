@@ -1,4 +1,4 @@
-"""Text is read as people save it, and what cannot be meant is refused with the cause."""
+"""Text is read in common encodings, and invalid text is rejected with the reason."""
 
 import pytest
 
@@ -24,5 +24,5 @@ def test_content_that_cannot_be_read_is_refused_with_the_cause(content, cause):
         decode_text(content)
 
 
-def test_a_mark_and_a_carriage_return_at_the_ends_are_no_part_of_the_text():
+def test_a_byte_order_mark_and_a_carriage_return_at_the_ends_are_stripped():
     assert trimmed("\ufeffone\r\ntwo\r") == "one\r\ntwo"

@@ -1,4 +1,4 @@
-"""The digests that tell values apart on the wire."""
+"""The digests that identify values on the wire."""
 
 import pytest
 

@@ -1,7 +1,7 @@
-"""Run the same calls on a replicated class and on a plain object: each call is equal or rejected, never different.
+"""Run the same calls on a replicated class and a plain object. Each call must match or be rejected.
 
-The plain object is of the new version, which can do all that the old one can, and it is never stored or copied. It
-skips the calls that were rejected. Results are compared as text, so the check shares no code with the product.
+The plain object uses the new version, which is a superset of the old one, and is never stored or copied. It skips the
+calls that were rejected. Results are compared as text, so the check shares no code with the product.
 """
 
 import linecache
@@ -35,7 +35,7 @@ _TOKEN = re.compile(r"token-\w+")
 
 
 class DifferenceError(AssertionError):
-    """The replicated class has answered otherwise than the plain object."""
+    """The replicated class returned a different result than the plain object."""
 
 
 class NeedlessRejectionError(AssertionError):
@@ -52,7 +52,7 @@ def draw(seed):
 
 
 def describe(value, hidden):
-    """Return all that a method can see of a value, except for attributes and keys with the hidden name."""
+    """Describe everything that a method can see of a value, except attributes and keys with the hidden name."""
     kind = value.__class__
     declarations = ("__dataclass_fields__", "__struct_fields__", "_fields")
     if names := [name for declaration in declarations for name in getattr(kind, declaration, ())]:
@@ -76,7 +76,7 @@ def _code(design, is_new):
 
 
 def _imported(design, is_new):
-    """Import a version afresh, as a new process does, so that nothing survives in its classes."""
+    """Import a fresh copy of a version, as a new process does, so that its classes keep no state."""
     module = sys.modules[_MODULE] = ModuleType(_MODULE)
     module.hidden = "" if is_new else "extra"
     module.describe = lambda value: describe(value, module.hidden)
@@ -87,7 +87,7 @@ def _imported(design, is_new):
 
 
 class Node:
-    """A replica and a runner, which have nothing but the source and a snapshot."""
+    """A replica and a runner, built only from the source and a snapshot."""
 
     def __init__(self, design, is_new, release, snapshot):
         self.is_new = is_new
@@ -133,7 +133,7 @@ class Comparison:
         self._calls = []
         # The values of `is_new` with which calls have run.
         self._versions = set(versions)
-        # The replicated class's random default for each one of the plain object.
+        # Maps each random default of the plain object to that of the replicated class.
         self._tokens = {}
         self.counts = Counter()
         for call in calls:
@@ -189,7 +189,7 @@ class Comparison:
         if name == "use_constants" or len(self._versions) == 1 or design.deploy in ("field", "constant"):
             return False
         if self._leader.is_new:
-            # A read cannot store the default that it would draw.
+            # A read cannot store the default that it would generate.
             return design.deploy == "random factory" and name == "read_row" and "extra" in reason
         if design.deploy in ("enum member", "subclass"):
             return any(called == "use_new" for called, _ in self._calls)
@@ -207,7 +207,7 @@ def failure_of(design, steps, release, saved=None):
 
 
 def report(seed, release):
-    """Describe a failing seed, without the steps that its failure does not need."""
+    """Describe a failing seed, with only the steps needed to reproduce the failure."""
     design, steps = draw(seed)
     kind = type(failure_of(design, steps, release))
     for length in (16, 4, 1):

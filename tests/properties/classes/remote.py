@@ -11,7 +11,7 @@ from tests.properties.classes.comparing import Comparison, DifferenceError, Need
 
 
 def run_in(release, tasks):
-    """Take steps and a saved comparison by seed. Return by seed the saved comparison, or the name of its error."""
+    """Run each seed's steps on its saved comparison. Return each seed's new saved comparison or error name."""
     # The repository comes last in the path, so it supplies the tests but not the product.
     code = f"import sys; sys.path.append({str(Path(__file__).parents[3])!r}); from {__name__} import main; main()"
     request = encode((release.number, tasks))

@@ -1,4 +1,4 @@
-"""Draw the design of a class, and write its source in an old and a new version."""
+"""Generate a random class design, and write its source in an old and a new version."""
 
 from random import Random
 from typing import NamedTuple
@@ -234,7 +234,7 @@ def _row_source(design, is_new):
 
 
 def source_of(design: Design, *, is_new: bool) -> str:
-    """Return a module with the class `Store`. Whoever runs it supplies the function `describe`."""
+    """Return the source of a module with the class `Store`. The caller must supply the function `describe`."""
     container = CONTAINERS[design.container]
     annotation, initial, change = VALUES[design.value]
     other, declaration = DECLARATIONS[design.declaration]

@@ -18,7 +18,7 @@ from redpaxos.paxos.machines.kv.messages import (
 from tests.unit.kv.test_store import Store, filled
 
 VALUE = b"1234567"
-# The size of an item with a key of one letter and this value.
+# The size of an item with a one-character key and this value.
 ITEM_BYTES = 40
 
 
@@ -55,7 +55,7 @@ def test_the_next_page_of_a_range_begins_after_the_last_key_of_this_one() -> Non
     assert keys == [["a"], ["c"], ["b", "c"]]
 
 
-def test_few_keys_wait_unsorted_so_a_read_in_order_is_never_slow(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_few_keys_stay_unsorted_so_an_ordered_read_is_never_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.paxos.machines.kv.keys._UNSORTED_COUNT", 3)
     keys = SortedKeys()
     for number in range(20):

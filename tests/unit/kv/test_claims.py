@@ -1,4 +1,4 @@
-"""Sums and claims: each is one command, and a key that becomes free wakes one of the clients that wait for it."""
+"""Add and ClaimFree are single commands, and each key that becomes free wakes one waiting client."""
 
 import pytest
 
@@ -49,7 +49,7 @@ class TurnedStore(Store):
         return [one.item.key for one in self.do(ClaimFree(Free(*arguments, **options))).keys]
 
     def wait_for(self, question, count=1):
-        """Return waiters that have looked once, and found nothing yet."""
+        """Return waiters that have been called once and found nothing."""
         waiters = [self.registry.waiter(encode(question)) for _ in range(count)]
         assert not any(waiter() for waiter in waiters)
         return waiters
@@ -60,7 +60,7 @@ def keys_in(answer):
 
 
 @pytest.mark.parametrize("command", [Add("a", 1), ClaimFree(Free(""))])
-def test_before_the_turn_they_are_no_commands(command):
+def test_add_and_claim_are_rejected_before_finalization(command):
     store = Store()
     store.machine.turn_to(CLAIM_RELEASE - 1)
     store.do(Put("a", b"1"))
@@ -75,13 +75,13 @@ def test_an_addition_begins_at_0_and_has_no_overflow():
 
 
 @pytest.mark.parametrize("value", [b"", b"many", b"1.5", b" 1", b"1\n", b"+1", b"1_0", b"9" * 601])
-def test_an_addition_leaves_alone_what_is_no_plain_number(value):
+def test_an_addition_does_not_change_a_value_that_is_not_a_plain_number(value):
     store = TurnedStore()
     store.do(Put("a", value))
     assert (store.do(Add("a", 1)), store.machine.revision) == (Refused(Item("a", value, 1, 1, 1)), 1)
 
 
-def test_a_claim_counts_in_the_version_and_brings_the_attachment():
+def test_a_claim_increments_the_version_and_returns_the_attachment():
     store = TurnedStore()
     store.do(Transaction((), (Append("order/", b""), Append("value/", b"mail")), ()))
     key = "order/0000000000000001"
@@ -134,7 +134,7 @@ def test_a_claimed_key_keeps_its_session_and_its_time_to_live():
     assert store.ask(Get("a")).items == store.ask(Get("b")).items == ()
 
 
-def test_no_more_is_claimed_than_the_result_can_tell():
+def test_only_as_many_keys_are_claimed_as_fit_in_the_result():
     store = TurnedStore()
     for key in "abcd":
         store.do(Put(key, b"x" * 100_000))
@@ -148,7 +148,7 @@ def test_a_command_beyond_the_limits_is_malformed(command):
     assert isinstance(TurnedStore("a").do(command), Malformed)
 
 
-def test_a_search_passes_a_claimed_key_only_once(monkeypatch):
+def test_a_search_scans_a_claimed_key_only_once(monkeypatch):
     store, looked_at = TurnedStore(*(f"{number:03}" for number in range(500)), history_count=5000), []
     assert (len(store.claim("", limit=500)), store.claim("")) == (500, [])
     monkeypatch.setattr(
@@ -168,14 +168,14 @@ def test_many_keys_that_become_free_together_are_claimed_in_order(history_count)
     assert [key for _ in range(15) for key in store.claim("", limit=7)] == keys
 
 
-def test_a_range_whose_search_is_forgotten_is_searched_anew():
+def test_a_range_whose_search_was_evicted_is_searched_again():
     store = TurnedStore("a", "b")
     assert store.claim("") == ["a"]
     assert not any(store.claim(f"other/{number}") for number in range(1000))
     assert store.claim("") == ["b"]
 
 
-def test_keys_that_a_restore_brings_are_found_though_they_are_not_in_the_history():
+def test_restored_keys_are_found_although_they_are_not_in_the_history():
     store = TurnedStore()
     for step, key in enumerate("ba"):
         store.do(Restore("backup", step, (SavedKey(key, b"", 1, 1, 1, 0),), revision=1))
@@ -237,7 +237,7 @@ def test_a_waiter_whose_key_was_taken_before_its_answer_is_woken_again():
         assert waiters[0]() == b""
 
 
-def test_a_waiter_that_was_passed_over_learns_of_a_key_that_stayed_free():
+def test_a_skipped_waiter_learns_of_a_key_that_stayed_free():
     store = TurnedStore()
     passed_over, dead = store.wait_for(Free("q/"), 2)
     assert keys_in(store.registry.so_far(passed_over)) == []
@@ -246,7 +246,7 @@ def test_a_waiter_that_was_passed_over_learns_of_a_key_that_stayed_free():
     assert keys_in(store.registry.so_far(passed_over)) == ["q/a"]
 
 
-def test_all_waiters_look_if_changes_were_dropped():
+def test_all_waiters_are_woken_if_changes_were_dropped():
     store = TurnedStore(history_count=2)
     waiters = store.wait_for(Free("q/"), 2)
     store.put("q/a", *"rstuv")

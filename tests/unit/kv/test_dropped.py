@@ -1,4 +1,4 @@
-"""A watch ends only if the history has dropped a change that it needs, and then always."""
+"""A watch fails if and only if the history has dropped a change that it needs."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -17,7 +17,7 @@ def fill(store, keys):
         store.execute(encode(Put(key, b"")))
 
 
-def test_a_waiting_watch_outlasts_the_removal_of_more_keys_than_the_history_keeps():
+def test_a_waiting_watch_survives_the_deletion_of_more_keys_than_the_history_keeps():
     store = WatchedStore()
     fill(store, (f"cache/{number}" for number in range(300)))
     waiter, concerned = store.wait_for("settings/", 301), store.wait_for("cache/1", 301)
@@ -29,7 +29,7 @@ def test_a_waiting_watch_outlasts_the_removal_of_more_keys_than_the_history_keep
     assert decoded(waiter()) == Changed((Change(302, "settings/rate", b""),), 303)
 
 
-def test_a_waiting_watch_outlasts_the_end_of_a_session_whose_keys_lie_all_around_it():
+def test_a_waiting_watch_survives_the_end_of_a_session_whose_keys_surround_its_prefix():
     store = WatchedStore()
     store.enter_session(1)
     for number in range(0, 4000, 2):
@@ -40,7 +40,7 @@ def test_a_waiting_watch_outlasts_the_end_of_a_session_whose_keys_lie_all_around
     assert [decoded(store.registry.so_far(waiter)) for waiter in waiters] == [Changed((), 2002)] * 3
 
 
-def test_a_busy_consumer_goes_on_after_many_writes_to_other_keys():
+def test_a_busy_consumer_continues_after_many_writes_to_other_keys():
     store = WatchedStore(history_count=2000)
     store.put("app/settings/rate")
     fill(store, (f"app/{kind}/{number}" for number in range(1500) for kind in ("cache", "users")))
@@ -66,7 +66,7 @@ def test_a_watch_that_has_read_all_of_its_compacted_changes_gets_the_later_ones(
     assert changes(store, "a", 1, 2).changes == (Change(3, "a", b""),)
 
 
-def test_a_place_within_a_revision_is_lost_with_a_part_of_that_revision():
+def test_a_position_within_a_revision_is_lost_if_part_of_that_revision_is_dropped():
     store = WatchedStore(history_count=4)
     store.put("b1", "b2", "b3", "b4", "a1", "a2")
     page = changes(store, "a", 1, limit=1)

@@ -1,4 +1,4 @@
-"""Ephemeral keys: each is removed when the session ends that wrote it last."""
+"""An ephemeral key is deleted when the session that last wrote it ends."""
 
 import pytest
 

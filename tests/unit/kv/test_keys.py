@@ -32,7 +32,7 @@ def test_keys_are_in_order_after_any_additions_and_removals(
     assert backwards == found[::-1]
 
 
-def test_a_few_keys_that_are_no_neighbours_leave_and_the_rest_is_read_in_both_directions() -> None:
+def test_scattered_keys_are_removed_and_the_rest_is_read_in_both_directions() -> None:
     keys = SortedKeys("abcde")
     keys.remove_all(["b", "d"])
     assert list(keys.between("", None)) == ["a", "c", "e"]

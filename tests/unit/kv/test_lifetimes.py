@@ -1,4 +1,4 @@
-"""Keys with a time to live, and the steps of a restore, in the store."""
+"""TTLs and the steps of a restore in the key-value store."""
 
 import math
 
@@ -66,13 +66,13 @@ def keys_at(store, clock):
     return "".join(item.key[0] for item in ask(store, Range("")).items)
 
 
-def test_new_commands_mean_nothing_before_the_turn():
+def test_new_commands_are_rejected_before_finalization():
     store = KeyValue()
     assert {store.execute(encode(command)) for command in NEW_COMMANDS} == {store.execute(b"?")}
     assert list(store.snapshot()) == list(KeyValue().snapshot())
 
 
-def test_a_time_runs_from_the_tick_that_names_its_write():
+def test_a_ttl_starts_at_the_tick_that_covers_its_write():
     store = turned(
         BRIEF, Expiring(CompareAndSet("b", 0, b""), 1), Transaction((), (Expiring(Append("c", b""), 2),), ())
     )
@@ -81,7 +81,7 @@ def test_a_time_runs_from_the_tick_that_names_its_write():
     assert ask(store, Changes("a", 2)).changes == (Change(4, "a", None),)
 
 
-def test_the_last_write_decides_whether_a_key_ends():
+def test_the_last_write_decides_whether_a_key_expires():
     plain = Put("a", b"2")
     for later in (
         [plain],
@@ -96,7 +96,7 @@ def test_the_last_write_decides_whether_a_key_ends():
         assert keys_at(store, 2000) == keys_at(store, 4000) == "a"
 
 
-def test_a_write_that_is_refused_leaves_the_time_as_it_is():
+def test_a_refused_write_does_not_change_the_ttl():
     store = turned(BRIEF)
     swap, append = Expiring(CompareAndSet("a", 7, b""), 9), Append("q", b"")
     assert isinstance(do(store, swap), Refused)
@@ -108,7 +108,7 @@ def test_a_write_that_is_refused_leaves_the_time_as_it_is():
 
 
 def left_at(store, clock, key="a"):
-    """Return the time left, which a command, a transaction and a question all have to tell."""
+    """Return the remaining TTL, on which a command, a transaction and a query must agree."""
     store.log_clock = lambda: clock
     told = do(store, GetTtl(key))
     assert do(store, Transaction((), (GetTtl(key),), ())).results == (told,)
@@ -117,7 +117,7 @@ def left_at(store, clock, key="a"):
     return told.ttl
 
 
-def test_release_4_neither_reads_nor_keeps_a_time():
+def test_release_4_neither_reads_nor_keeps_a_ttl():
     store = KeyValue()
     store.turn_to(4)
     for operation in (GetTtl("a"), KeepTtl(Put("a", b""))):
@@ -126,7 +126,7 @@ def test_release_4_neither_reads_nor_keeps_a_time():
     assert store.revision == 0
 
 
-def test_the_time_left_is_whole_until_a_tick_starts_it_and_never_below_zero():
+def test_the_remaining_ttl_is_full_until_a_tick_starts_it_and_never_negative():
     store = turned(BRIEF, Put("b", b""))
     assert [left_at(store, 5000, key) for key in "abc"] == [1.0, math.inf, None]
     store.tick(1, 5000)
@@ -137,12 +137,12 @@ def test_the_time_left_is_whole_until_a_tick_starts_it_and_never_below_zero():
     assert left_at(store, 5400) is None
 
 
-def test_a_time_is_told_although_a_transaction_has_no_room_for_the_value():
+def test_a_ttl_is_reported_even_if_the_value_does_not_fit_in_the_transaction_result():
     store = turned(Expiring(Put("a", bytes(1_500_000)), 1))
     assert do(store, Transaction((), (Get("a"), GetTtl("a")), ())).results[1] == TimeLeft((), 1, True, 1.0)
 
 
-def test_a_write_may_keep_the_time_of_its_key():
+def test_a_write_may_keep_the_ttl_of_its_key():
     put = KeepTtl(Put("a", b"2"))
     for keeping in (put, Transaction((), (put,), ()), KeepTtl(CompareAndSet("a", 2, b"2"))):
         store = turned(BRIEF, KeepTtl(Put("a", b"before the tick")))
@@ -155,7 +155,7 @@ def test_a_write_may_keep_the_time_of_its_key():
     assert written_bytes(encode(put)) == 1
 
 
-def test_a_key_that_is_missing_or_does_not_end_has_no_time_to_keep():
+def test_a_missing_or_permanent_key_has_no_ttl_to_keep():
     for earlier in (Put("a", b""), Delete("a"), Delete("", prefix=True)):
         store = turned(BRIEF)
         keys_at(store, 0)
@@ -163,7 +163,7 @@ def test_a_key_that_is_missing_or_does_not_end_has_no_time_to_keep():
         assert (left_at(store, 0), keys_at(store, 2000)) == (math.inf, "a")
 
 
-def test_a_write_that_is_to_keep_a_time_may_be_refused():
+def test_a_write_that_keeps_a_ttl_may_be_refused():
     store = turned(BRIEF, SetQuota(300))
     swap = KeepTtl(CompareAndSet("a", 7, b""))
     assert isinstance(do(store, swap), Refused)
@@ -174,14 +174,14 @@ def test_a_write_that_is_to_keep_a_time_may_be_refused():
     assert (keys_at(store, 0), keys_at(store, 1001), store.quota.used_bytes) == ("a", "", 0)
 
 
-def test_a_snapshot_has_the_times():
+def test_a_snapshot_includes_the_ttls():
     store = turned(BRIEF, Expiring(Put("b", b""), 1))
     store.tick(1, 0)
     store = restarted(store)
     assert [keys_at(store, clock) for clock in (1000, 1001, 2001)] == ["ab", "b", ""]
 
 
-def test_a_backup_has_the_keys_of_its_moment_with_the_time_that_is_left():
+def test_a_backup_has_a_point_in_time_copy_of_the_keys_with_their_remaining_ttls():
     store = turned(BRIEF, Expiring(Put("b", bytes(300_000)), 2), Put("c", b""))
     store.enter_session(1)
     do(store, Put("lock", b"", ephemeral=True))
@@ -193,7 +193,7 @@ def test_a_backup_has_the_keys_of_its_moment_with_the_time_that_is_left():
     assert frozen.page(position) == ((SavedKey("c", b"", 3, 3, 1, 0),), 4)
 
 
-def test_a_restore_takes_each_step_once_and_nothing_else_until_its_last():
+def test_a_restore_executes_each_step_once_and_rejects_other_commands_until_it_finishes():
     first = Restore(
         "x", 1, (SavedKey("a", b"1", 7, 3, 2, 50), SavedKey("b", b"2", 8, 8, 1, 0), SavedKey("b", b"3", 8, 8, 1, 0))
     )

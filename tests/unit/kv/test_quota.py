@@ -1,4 +1,4 @@
-"""The quota: what counts, which writes are rejected beyond it, and that every replica decides the same."""
+"""The quota: what counts against it, which writes it rejects, and that all replicas agree."""
 
 import msgspec
 import pytest
@@ -38,7 +38,7 @@ from redpaxos.paxos.values import MAX_OPERATION_COUNT
 from tests.unit.kv.test_store import Store
 
 VALUE = b"x" * 43
-# A key of one letter with this value.
+# The size of a one-character key with this value.
 KEY_BYTES = 300
 NEVER = Condition("a", Subject.VERSION, "=", 99)
 
@@ -129,7 +129,7 @@ def test_a_write_that_grows_is_rejected_as_a_whole(command, limit_bytes):
     ],
     ids=repr,
 )
-def test_claims_and_all_that_does_not_grow_go_on(command, kind, limit_bytes):
+def test_claims_and_writes_that_do_not_grow_the_state_are_allowed(command, kind, limit_bytes):
     assert type(full(limit_bytes).do(command)) is kind
 
 
@@ -141,7 +141,7 @@ def test_a_counter_that_exists_may_gain_a_digit():
 
 
 @pytest.mark.parametrize("remedy", [Delete("a"), CompareAndSet("a", 1, None), SetQuota(0), SetQuota(4 * KEY_BYTES)])
-def test_writes_go_on_at_once_after_a_removal_or_with_another_quota(remedy):
+def test_writes_resume_immediately_after_a_deletion_or_a_quota_change(remedy):
     store = full()
     assert is_rejected(store.do(Put("d", VALUE)))
     store.do(remedy)
@@ -154,7 +154,7 @@ def test_puts_that_are_executed_together_stop_at_the_quota():
     assert [is_rejected(decode_result(result)) for result in results] == [False, False, True, False]
 
 
-def test_a_write_frees_only_the_leftovers_that_it_needs():
+def test_a_write_frees_only_as_much_garbage_as_it_needs():
     store = turned()
     store.machine.execute_some([encode(Put(f"k{number}", b"")) for number in range(1000)])
     store.do(SetQuota(store.machine.quota.used_bytes))
@@ -172,7 +172,7 @@ commands = operations | st.builds(Add, keys, st.just(5)) | st.lists(operations, 
 
 @settings(max_examples=60)
 @given(st.lists(st.lists(commands, min_size=1, max_size=3), max_size=8), st.integers(1, 14_000))
-def test_replicas_decide_as_the_true_size_says_however_many_leftovers_they_have(runs, limit_bytes):
+def test_replicas_decide_by_the_live_size_regardless_of_their_garbage(runs, limit_bytes):
     lazy, restarted = turned(), turned()
     for store in (lazy, restarted):
         store.machine.execute_some([encode(Put(f"k{number}", b"")) for number in range(40)])
@@ -228,14 +228,14 @@ def test_a_backup_is_restored_whatever_its_size_and_then_counts():
     assert is_rejected(store.do(Put("b", b"")))
 
 
-def test_before_the_turn_a_store_refuses_a_quota_and_writes_what_release_4_writes():
+def test_before_finalization_a_store_refuses_a_quota_and_writes_what_release_4_writes():
     store = turned(4)
     assert store.machine.execute(encode(SetQuota(1))) == store.machine.execute(b"no command")
     store.do(Expiring(Put("a", b""), 1.0))
     assert msgspec.msgpack.decode(next(store.machine.snapshot())) == [1, 1, 1, 1, 1, None]
 
 
-def test_an_exempt_transaction_passes_the_quota_and_its_keys_count():
+def test_an_exempt_transaction_bypasses_the_quota_but_its_keys_count():
     store = full()
     store.machine.turn_to(6)
     assert is_rejected(store.do(txn(Put("d", VALUE))))

@@ -1,4 +1,4 @@
-"""A large removal leaves items behind for a while, and notes its deletions together. Neither shows in the result."""
+"""A large deletion leaves garbage for a while, and is recorded as a batch. Neither affects results."""
 
 from redpaxos.paxos.machines.kv.history import CHANGE_BYTES, History
 from redpaxos.paxos.machines.kv.items import Items
@@ -11,7 +11,7 @@ def full():
     return Items(Item(key, b"old", 1, 1, 1) for key in KEYS)
 
 
-def test_a_key_that_is_written_again_before_its_leftover_is_freed_stays_and_counts_once():
+def test_a_key_that_is_rewritten_before_its_garbage_is_freed_stays_and_counts_once():
     items, new = full(), Item(KEYS[-1], b"new", 3, 3, 1)
     items.discard(items.keys.remove_prefix("k"))
     assert new.key in items.by_key

@@ -1,6 +1,4 @@
-"""The key-value store: commands agree with a plain dict, every change has a revision, and no result is larger than a
-page.
-"""
+"""The key-value store agrees with a plain dict, gives every change a revision, and limits results to a page."""
 
 import msgspec
 import pytest
@@ -182,7 +180,7 @@ def test_an_append_whose_key_would_be_too_long_is_refused() -> None:
     assert isinstance(result_of(Append("a" * 1009, b"")), Malformed)
 
 
-def test_a_page_of_large_values_is_cut() -> None:
+def test_a_page_of_large_values_is_truncated() -> None:
     store = Store()
     for key in "abcd":
         store.do(Put(key, b"x" * 100_000))
@@ -303,7 +301,7 @@ def test_pages_of_changes_miss_nothing_and_repeat_nothing_even_within_a_revision
     assert seen == [f"a{number}" for number in range(6)]
 
 
-def test_a_page_of_large_changes_is_cut() -> None:
+def test_a_page_of_large_changes_is_truncated() -> None:
     store = Store()
     for _ in range(4):
         store.do(Put("a", b"x" * 100_000))
@@ -335,7 +333,7 @@ def test_a_position_within_a_revision_is_kept_by_a_store_that_is_behind() -> Non
     assert [change.key for change in ahead.changes(found.next_revision, skip=found.next_skip).changes] == ["b"]
 
 
-def test_a_waiter_for_another_question_answers_at_once() -> None:
+def test_a_waiter_for_another_kind_of_query_returns_immediately() -> None:
     assert decode_result(filled("a").machine.waiter(encode(Get("a")))()) == Found((item("a", 1),), 1)
 
 
@@ -351,7 +349,7 @@ WRITES = st.one_of(
 
 
 def apply(model: dict[str, tuple[bytes, int]], write: Put | Delete | CompareAndSet, revision: int) -> bool:
-    """Carry out a write on a dict of values and revisions, and return whether it changed anything."""
+    """Apply a write to a dict of values and revisions, and return whether it changed anything."""
     match write:
         case Put(key, value):
             model[key] = (value, revision)

@@ -14,7 +14,7 @@ from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.rpc.kv_messages import encode_command
 
 PUT = kv.Put("a", b"123")
-# The releases are numbers and not gates, so that a changed gate fails the tests.
+# The releases are literal numbers, so that changing a gate fails the tests.
 COMMANDS = [
     (PUT, 1),
     (kv.Append("a/", b"1"), 1),

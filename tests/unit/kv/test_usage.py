@@ -1,4 +1,4 @@
-"""Keys and bytes by prefix."""
+"""Counting keys and bytes by prefix."""
 
 import pytest
 

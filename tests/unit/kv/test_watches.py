@@ -24,7 +24,7 @@ class WatchedStore(KeyValue):
         self.execute(encode(Transaction((), tuple(Put(key, b"") for key in keys), ())))
 
     def wait_for(self, prefix: str, revision: int, skip: int = 0, limit: int = 1000) -> Waiter:
-        """Return a watch that has looked once, and found nothing yet."""
+        """Return a watch that has been called once and found nothing."""
         waiter = self.registry.waiter(encode(Changes(prefix, revision, skip, limit)))
         assert waiter() == b""
         return waiter
@@ -36,7 +36,7 @@ def decoded(answer: bytes) -> Changed:
     return found
 
 
-def test_a_change_wakes_only_the_watches_that_it_concerns() -> None:
+def test_a_change_wakes_only_the_watches_that_it_affects() -> None:
     store = WatchedStore()
     waiters = [store.wait_for(prefix, 1) for prefix in ("a", "ab", "b", "", "a")]
     store.put("abc")
@@ -102,7 +102,7 @@ def test_a_watch_misses_nothing_when_changes_of_other_keys_are_dropped() -> None
     assert decoded(waiter()) == Changed((Change(21, "a", b""),), 22)
 
 
-def test_a_watch_that_may_have_missed_dropped_changes_is_told_so() -> None:
+def test_a_watch_that_may_have_missed_dropped_changes_reports_the_loss() -> None:
     store = WatchedStore(history_count=4)
     store.wait_for("c", 1)
     store.put("b")
@@ -131,7 +131,7 @@ def test_a_new_registry_has_none_of_the_earlier_watches() -> None:
     assert store.registry.roused() == [waiter]
 
 
-def test_a_waiter_for_a_key_answers_at_once() -> None:
+def test_a_waiter_for_a_key_returns_immediately() -> None:
     store = WatchedStore()
     waiter = store.registry.waiter(encode(Get("a")))
     assert waiter() == store.query(encode(Get("a")))

@@ -1,4 +1,4 @@
-"""A command that raises starts a consistency check, and its caller is told only what other replicas do not deny."""
+"""A command that raises starts a consistency check. Its caller gets the result only if no replica disputes it."""
 
 from types import SimpleNamespace
 
@@ -42,7 +42,7 @@ class Stage:
             self.hear(Elected(FIRST, 0))
 
     def hear(self, message, source="a1"):
-        """Return the local messages, and note the clients that were told."""
+        """Return the local messages, and record the clients that got a reply."""
         effects = self.check.handle(source, message)
         assert all(send.message == Results((RAISED,)) for send in effects.send)
         self.told += [send.target for send in effects.send]
@@ -62,7 +62,7 @@ def checking(members=MEMBERS, **options):
     return stage
 
 
-def test_the_caller_is_told_as_soon_as_most_members_agree():
+def test_the_caller_gets_its_reply_as_soon_as_most_members_agree():
     stage = checking()
     stage.hear(StateDigest(4, 77), "no member")
     stage.hear(StateDigest(4, 77, is_unconfirmed=True), "a3")
@@ -73,11 +73,11 @@ def test_the_caller_is_told_as_soon_as_most_members_agree():
     assert stage.told == ["c"]
 
 
-def test_the_only_member_tells_at_once():
+def test_a_single_member_replies_immediately():
     assert checking(("a1",)).told == ["c"]
 
 
-def test_a_leader_that_alone_raised_stops_at_once_and_tells_nothing():
+def test_a_leader_that_alone_raised_stops_immediately_without_replying():
     stage = checking()
     stage.hear(StateDigest(4, 5), "a2")
     with pytest.raises(StateDiffersError):
@@ -85,7 +85,7 @@ def test_a_leader_that_alone_raised_stops_at_once_and_tells_nothing():
     assert stage.told == []
 
 
-def test_one_replica_against_another_tells_nothing():
+def test_a_tie_between_two_replicas_sends_no_reply():
     stage = checking()
     for slot in (4, 5):
         stage.hear(StateDigest(slot, 5), "a2")
@@ -106,13 +106,13 @@ def test_with_a_member_down_a_copy_is_asked_at_the_end_of_the_check(digest, told
         assert stage.told == told
 
 
-def test_the_only_replica_tells_at_the_end_of_the_check():
+def test_the_only_replica_replies_at_the_end_of_the_check():
     stage = checking()
     assert stage.hear(TIME_IS_OVER) == ()
     assert stage.told == ["c"]
 
 
-def test_one_check_whose_reports_are_lost_tells_nothing():
+def test_a_check_whose_reports_are_lost_sends_no_reply():
     stage = Stage()
     stage.begin(3)
     stage.hear(StateDigest(3, 77), "a2")
@@ -138,7 +138,7 @@ def test_no_regular_check_ends_one_for_which_a_caller_waits():
     assert [stage.hear(executed(clock)) for clock in (0, 10 * PERIOD)] == [(), ()]
 
 
-def test_a_deposed_leader_tells_nothing():
+def test_a_deposed_leader_sends_no_reply():
     stage = checking()
     stage.hear(Deposed(FIRST))
     assert stage.hold() == stage.hear(AskCheck(3), "a2") == ()
@@ -149,7 +149,7 @@ def test_a_deposed_leader_tells_nothing():
     assert stage.told == []
 
 
-def test_a_follower_that_alone_raised_gets_the_digest_of_the_others_at_once():
+def test_a_follower_that_alone_raised_gets_the_majority_digest_immediately():
     stage = Stage()
     assert stage.hear(AskCheck(3), "a2") == (REQUEST,)
     stage.begin()
@@ -176,7 +176,7 @@ def test_a_follower_asks_for_a_check_until_the_log_confirms_its_digest():
     assert stage.check.handle("a1", Executed(5, FIRST, ())).send == (Send("a2", AskCheck(5)),)
 
 
-def test_a_new_leader_checks_an_exception_that_is_still_in_doubt():
+def test_a_new_leader_checks_an_unconfirmed_exception():
     stage = Stage(leads=False)
     stage.executor.digests.raised_slot = 3
     assert stage.hear(Elected(FIRST, 0)) == (REQUEST,)

@@ -1,4 +1,4 @@
-"""The last calls of a user's machine before a silence are checked too, and then the cluster rests."""
+"""The last calls to a user-defined machine are checked too, after which the cluster stays idle."""
 
 from types import SimpleNamespace
 
@@ -20,7 +20,7 @@ REQUEST = Propose((DigestRequest(),))
 
 
 class Stage:
-    """The leader a1, which has a machine of a user."""
+    """The leader a1, which has a user-defined machine."""
 
     def __init__(self):
         self.time = CycleTime()
@@ -47,7 +47,7 @@ class Stage:
         return proposed
 
     def compare(self, **differences):
-        """Carry out a check in which these replicas report, and return what the leader proposes at its end."""
+        """Run a check in which these replicas report, and return what the leader proposes at its end."""
         slot = self.execute(DigestRequest())
         digest = self.executor.digests.after(slot)
         self.check.handle("a1", Executed(slot, FIRST, (), digest=digest))
@@ -56,12 +56,12 @@ class Stage:
         return self.check.handle("a1", Expired(CONSISTENCY_CHECK)).send_local
 
     def report_late(self, replica, difference):
-        """Have a replica report after the end of the last check, and return what the leader proposes."""
+        """Deliver a replica's report after the last check has ended, and return what the leader proposes."""
         slot = self.executor.end_slot - 1
         return self.check.handle(replica, StateDigest(slot, self.executor.digests.after(slot) + difference)).send_local
 
 
-def test_a_silence_after_a_call_takes_one_check_whose_result_goes_into_the_log():
+def test_an_idle_period_after_a_call_triggers_one_check_whose_result_is_logged():
     stage = Stage()
     for _ in range(2):
         stage.call()

@@ -1,4 +1,4 @@
-"""After a large removal the leader has the history shortened, and an idle node saves a small snapshot."""
+"""After a large deletion, the leader compacts the history, and an idle node saves a small snapshot."""
 
 from itertools import count
 
@@ -91,7 +91,7 @@ class Leader(Node):
             self.hear(SnapshotSaved(self.replica.next_slot, 0), "a1")
 
     def watch_from(self, revision):
-        """Return what a watch would get from a node that has started from a snapshot of this moment."""
+        """Return what a watch would get from a node that started from a snapshot of the current state."""
         restarted = KeyValue()
         restarted.restore(self.kv.snapshot())
         return page_of(restarted, Changes("", revision))
@@ -162,7 +162,7 @@ def test_compacted_changes_have_the_limits_of_the_history():
 @pytest.mark.parametrize(
     "commands", [[Put("more", b"")] * 13, [Delete("key/", prefix=True)]], ids=["writes", "one large removal"]
 )
-def test_a_watch_does_not_leap_from_compacted_changes_over_dropped_ones(commands):
+def test_a_watch_does_not_skip_dropped_changes_after_compacted_ones(commands):
     store = store_that_compacts_after_each_put()
     for command in commands:
         store.execute(encode(command))
@@ -211,7 +211,7 @@ def test_a_restart_right_after_the_removal_does_not_forget_to_compact(saves):
     assert 0 < node.snapshot_bytes < SMALL_BYTES
 
 
-def test_times_to_live_of_removed_keys_go_in_slices(monkeypatch):
+def test_the_ttls_of_deleted_keys_are_removed_in_slices(monkeypatch):
     monkeypatch.setattr(lifetimes, "_ORPHAN_COUNT", 15)
     node = Leader(lambda key: Expiring(Put(key, VALUE), 5000))
     node.execute(Expiring(Put("stays", b""), 5000), Delete("key/", prefix=True))

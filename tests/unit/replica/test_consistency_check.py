@@ -85,7 +85,7 @@ def test_the_majority_digest_goes_with_the_next_batch_if_all_replicas_agree() ->
     assert check.handle("p1", Expired(CONSISTENCY_CHECK)) == NOTHING, "proposed once"
 
 
-def test_a_majority_digest_is_proposed_at_once_if_a_replica_differs() -> None:
+def test_a_majority_digest_is_proposed_immediately_if_a_replica_differs() -> None:
     check = leading()
     check.handle("p1", digest_requested(4, 77))
     check.handle("p2", StateDigest(4, 5))
@@ -151,7 +151,7 @@ def test_silence_does_not_make_a_minority_a_majority() -> None:
     assert check.handle("p1", Expired(CONSISTENCY_CHECK)).send_local, "the others are gone for good"
 
 
-def test_replicas_of_the_check_before_still_count_after_its_timeout() -> None:
+def test_replicas_of_the_previous_check_still_count_after_its_timeout() -> None:
     check = leading()
     check.handle("p1", digest_requested(4, 77))
     for source in ("p2", "p3", "p4", "p5"):

@@ -1,4 +1,4 @@
-"""A replica reaches the leader's state at a conversion, whatever its version of the class makes of the old calls."""
+"""A replica reaches the leader's state at a conversion, however its version of the class executes the old calls."""
 
 import pytest
 from msgspec.structs import replace
@@ -59,7 +59,7 @@ def add(amount, number):
 
 
 class Node:
-    """A replica of a cluster that has run one old call and has turned."""
+    """A replica of a cluster that has run one old call and finalized its upgrade."""
 
     def __init__(self, kind=Sum):
         self.store = empty_store()
@@ -100,7 +100,7 @@ class Node:
         self.store.write([Truncated(LOG, self.replica.next_slot)], sync=True)
 
     def asked_slot(self):
-        """Return the slot from which on the replica asks for a snapshot."""
+        """Return the slot that the replica's requested snapshot must reach."""
         (send,) = SnapshotTransfer(context(), self.store, self.replica).handle("n", Begin()).send
         return send.message.from_slot
 
@@ -120,7 +120,7 @@ def test_a_replica_with_another_old_state_takes_the_conversion_and_the_changes_a
 
 @pytest.mark.parametrize("kind", [Sum, NoState])
 @pytest.mark.parametrize("between", [add(1, 2), add(0, 2), Operations(1, 2, 0, LOADER, (b"",))])
-def test_an_operation_that_the_leader_has_not_seen_outdates_the_conversion_also_after_a_restart(kind, between):
+def test_an_operation_that_the_leader_has_not_seen_makes_the_conversion_stale_even_after_a_restart(kind, between):
     conversion = Node().conversion()
     node = Node(kind)
     node.execute(between)
@@ -133,7 +133,7 @@ def test_an_operation_that_the_leader_has_not_seen_outdates_the_conversion_also_
 
 
 @pytest.mark.parametrize("kind", [Sum, NoState])
-def test_an_old_call_outdates_a_first_change_whatever_it_does_to_the_state(kind):
+def test_an_old_call_makes_a_first_change_stale_whatever_it_does_to_the_state(kind):
     executor = Executor({"sum": checked("sum", kind())})
     executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c", 1, 1000))))
     change = ClassChange(add(1, 2), Host(Sum).change("add", 1), executor.end_slot)
@@ -141,7 +141,7 @@ def test_an_old_call_outdates_a_first_change_whatever_it_does_to_the_state(kind)
     assert [result.number for _, result in replies] == [1]
 
 
-def test_an_old_call_of_another_class_does_not_outdate_a_change():
+def test_an_old_call_of_another_class_does_not_make_a_change_stale():
     executor = Executor({"sum": checked("sum", Sum()), "other": checked("other", Sum())})
     executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c", 1, 1000))))
     change = ClassChange(add(1, 2), Host(Sum).change("add", 1), executor.end_slot)
@@ -166,7 +166,7 @@ def test_a_version_that_cannot_restore_the_old_state_gets_it_from_the_conversion
     assert list(node.machine.snapshot()) == converted
 
 
-def test_a_version_that_cannot_restore_the_old_state_goes_on_from_a_snapshot_after_the_conversion():
+def test_a_version_that_cannot_restore_the_old_state_continues_from_a_snapshot_after_the_conversion():
     node = Node()
     node.save_and_truncate()
     node.execute(node.conversion())
@@ -207,7 +207,7 @@ def test_without_a_conversion_in_its_log_a_version_that_does_not_fit_stops_with_
         node.restart(Misfit)
 
 
-def test_a_conversion_that_the_snapshot_has_already_is_no_reason_to_ask_for_another_snapshot():
+def test_a_conversion_already_in_the_snapshot_does_not_trigger_a_snapshot_request():
     node = Node()
     node.execute(node.conversion())
     assert node.replica.snapshots.conversions_end(node.replica.next_slot) == 3

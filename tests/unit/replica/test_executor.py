@@ -158,7 +158,7 @@ def test_an_operation_without_a_machine_keeps_its_session_alive() -> None:
 
 
 def refused(number: int) -> tuple[str, Result]:
-    """The result for client c, which has settled too little."""
+    """The refusal for client c, which has too many unacknowledged results."""
     return "c", Result(1, number, ResultKind.REFUSED, (TOO_MANY_KEPT_RESULTS,))
 
 
@@ -170,7 +170,7 @@ def test_nothing_of_a_session_is_executed_after_it_was_closed() -> None:
     assert len(executor.sessions) == 0
 
 
-def test_an_operation_is_refused_for_good_if_too_many_bytes_are_unsettled() -> None:
+def test_an_operation_is_refused_permanently_if_too_many_bytes_are_unsettled() -> None:
     executor, machine = opened()
     executor.execute(1, batch(operation(1, b"x" * KEPT_RESULT_BYTES)))
     assert executor.execute(2, batch(operation(2))) == (refused(2),)
@@ -187,7 +187,7 @@ def test_the_results_of_one_slot_are_limited_in_bytes(monkeypatch: pytest.Monkey
     ]
     assert kinds == [ResultKind.DONE, ResultKind.DONE, ResultKind.REFUSED]
     assert len(machine.told) == 2
-    # Kept results are sent again as far as there is room.
+    # Cached results are resent up to the limit.
     asked_again = batch(*[operation(1, b"x" * 100)] * 5, operation(4, b"y"))
     assert executor.execute(2, asked_again) == (*[done(1, b"1:" + b"x" * 100)] * 3, refused(4))
     assert executor.execute(3, batch(operation(5, b"y"))) == (done(5, b"3:y"),)
@@ -226,7 +226,7 @@ def test_a_snapshot_from_a_generator_function_has_the_state_at_the_call() -> Non
 
 
 class Eager(Echoes):
-    """A machine that copies its state at once, and makes the parts later."""
+    """A machine that copies its state immediately, and encodes the parts later."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -294,7 +294,7 @@ def test_a_deposed_leader_that_does_not_know_it_ends_no_session() -> None:
 
 
 def test_an_operation_of_a_deposed_leader_voids_an_earlier_proposal_to_end_the_session() -> None:
-    """The log's clock does not advance with that operation, but the client was told that it is done."""
+    """The log clock does not advance with that operation, but the client got a success response."""
     executor, _ = opened()
     executor.execute(1, Batch(COMPETING_BALLOT, (operation(1),), 900))
     executor.execute(2, Batch(FIRST, (operation(2),), 1800))

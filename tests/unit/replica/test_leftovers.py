@@ -1,4 +1,4 @@
-"""A replica frees the items of a large removal in slices, and handles other messages in between."""
+"""A replica frees the items of a large deletion in slices, and handles other messages in between."""
 
 import pytest
 
@@ -52,7 +52,7 @@ def test_a_large_removal_is_freed_in_slices(removal: str) -> None:
     assert (node.machine.leftover_count(), node.machine.digest()) == (0, digest)
 
 
-def test_a_snapshot_waits_until_few_leftovers_remain(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_snapshot_waits_until_little_garbage_remains(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.paxos.replica.snapshots.SNAPSHOT_LEFTOVER_COUNT", 4000)
     node = Node()
     node.execute(REMOVALS["prefix"])
@@ -61,14 +61,14 @@ def test_a_snapshot_waits_until_few_leftovers_remain(monkeypatch: pytest.MonkeyP
     assert node.replica.begin_saving().save
 
 
-def test_freeing_goes_on_after_a_restart_in_the_process() -> None:
+def test_cleanup_continues_after_an_in_process_restart() -> None:
     node = Node()
     node.execute(REMOVALS["prefix"])
     assert node.replica.resume_with(node.storage)
     assert timers(node.replica.handle("n", Begin())) == [FREE]
 
 
-def test_puts_free_leftovers_faster_than_they_add_keys() -> None:
+def test_puts_free_garbage_faster_than_they_add_keys() -> None:
     node = Node()
     node.execute(REMOVALS["prefix"])
     node.machine.execute_some([encode(Put(f"new{number}", b"")) for number in range(2500)])

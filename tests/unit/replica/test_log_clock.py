@@ -1,4 +1,4 @@
-"""The log's clock advances only by the time that a node leads."""
+"""The log clock advances only while a node leads."""
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import decode_batch
@@ -20,7 +20,7 @@ def timestamps(effects: Effects) -> list[int]:
 
 
 def propose_at(proposer: LogProposer, milliseconds: int) -> list[int]:
-    """The timestamp of a command that is proposed when the node's own clock shows this."""
+    """Return the timestamp of a command that is proposed at this time on the node's clock."""
     proposer.handle("p1", Propose((BLUE,)))
     TIME.milliseconds = milliseconds
     return timestamps(proposer.flush())

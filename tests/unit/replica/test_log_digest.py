@@ -56,7 +56,7 @@ class Node:
 
 
 def with_stale_id(*actions):
-    """Return a node whose store has the id of BLUE already, as after a lost write of its slot."""
+    """Return a node whose store already has the id of BLUE, as it would after a lost write of its slot."""
     node = Node()
     node.store.revision_of = lambda group, command_id: int(command_id == BLUE.id)
     for action in actions:
@@ -126,7 +126,7 @@ def test_a_leader_whose_log_differs_writes_the_digest_that_stops_it_to_the_log()
         node.execute(majority)
 
 
-def test_a_state_that_differs_is_not_taken_for_a_log_that_does():
+def test_a_diverged_state_is_not_reported_as_a_diverged_log():
     def after_put(value):
         put = Operations(1, 1, 0, KEY_VALUE, (encode(Put("key", value)),))
         return Node(UPGRADE, BLUE, OpenSession("c", 1, 1000), put)

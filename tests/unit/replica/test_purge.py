@@ -1,4 +1,4 @@
-"""A trimmed slot keeps only what deduplication needs, and replicas that are behind still come to the same log."""
+"""A trimmed slot keeps only what deduplication needs, and lagging replicas still converge on the same log."""
 
 import zlib
 
@@ -82,7 +82,7 @@ def test_entries_without_ids_take_no_space_beside_ids_or_in_a_batch():
 
 @pytest.mark.parametrize("truncates", [False, True])
 @pytest.mark.parametrize("count", [1, 2, 3, 5])
-def test_a_retry_of_a_trimmed_batch_is_told_from_any_other_batch(count, truncates):
+def test_a_retry_of_a_trimmed_batch_is_distinguished_from_any_other_batch(count, truncates):
     values = VALUES[:count]
     leader = log_of((PLAIN, Append("a", values, is_batch=True)), (PLAIN,))
     trim(leader, 3, truncates=False)
@@ -102,7 +102,7 @@ def test_digests_from_a_backup_are_trimmed_to_themselves():
     assert trimmed_values(tuple(map(trimmed_value, kept))) == kept
 
 
-def test_the_values_of_a_refused_append_go_with_the_next_trim_and_its_slot_is_no_decision():
+def test_the_next_trim_drops_the_values_of_a_refused_append_and_its_slot_is_not_sent_as_a_decision():
     leader = log_of((command("a"),), (Append("b", VALUES[:2], if_last_revision=9),))
     trim(leader, truncates=False)
     assert b"secret" not in leader.stored()
@@ -120,7 +120,7 @@ def test_before_the_upgrade_every_trimmed_entry_keeps_its_digest():
     assert leader.stored().count(trimmed_value(PLAIN.value)) == 2
 
 
-def test_compaction_goes_on_after_a_restart_without_reading_the_tombstones_again(monkeypatch):
+def test_compaction_resumes_after_a_restart_without_reading_the_tombstones_again(monkeypatch):
     leader = log_of(*((command(str(number)),) for number in range(200)), page_bytes=1000)
     trim(leader, 151)
     leader.hear(Propose((Trim(201, 1),)))
@@ -131,7 +131,7 @@ def test_compaction_goes_on_after_a_restart_without_reading_the_tombstones_again
     assert len(read) < 15
 
 
-def test_tombstones_go_when_their_ids_expire():
+def test_tombstones_are_removed_when_their_ids_expire():
     leader = log_of((command("a"),), (command("b"), command("c")), (command("d"),), (PLAIN,))
     leader.store.write([Truncated(LOG, 6)], sync=True)
     leader.hear(Propose((Trim(6, 3),)))

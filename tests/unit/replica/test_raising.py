@@ -19,7 +19,7 @@ from tests.unit.replica.test_executor import OPEN, Echoes, batch, done, operatio
 
 
 class Picky(Echoes):
-    """Notes the command `bad`, and then raises."""
+    """Records the command `bad`, and then raises."""
 
     def __init__(self, error):
         super().__init__()
@@ -63,7 +63,7 @@ def test_a_repeated_command_gets_the_same_exception_also_after_a_snapshot():
 
 
 def compared(machine):
-    """What must be the same on all replicas after a command and its repetition."""
+    """Return the values that must match on all replicas after a command and its retry."""
     executor = turned(machine)
     executor.execute(1, batch(operation(1, b"bad"), operation(1, b"bad"), DigestRequest()))
     return executor.digests.after(1), executor.sessions.result_bytes
@@ -82,7 +82,7 @@ def test_replicas_differ_if_the_types_differ_or_one_has_a_result():
     assert len({compared(machine)[0] for machine in (Picky(ValueError()), Picky(TypeError()), Naming())}) == 3
 
 
-def test_settling_an_exception_frees_its_room():
+def test_settling_an_exception_frees_its_space():
     executor = turned(Picky(ValueError("no")))
     executor.execute(1, batch(run(1, b"bad", b"a")))
     executor.execute(2, batch(run(2, b"a", first_unanswered=2)))
@@ -99,7 +99,7 @@ def test_a_replica_that_alone_raised_stops_at_the_digest_of_the_others():
         lone.execute(2, batch(MajorityDigest(1, other.digest_after(1))))
 
 
-def test_an_exception_is_in_doubt_until_the_log_confirms_a_digest_that_has_it():
+def test_an_exception_is_unconfirmed_until_the_log_confirms_a_digest_that_covers_it():
     executor = turned(Picky(ValueError()))
     executor.execute(1, batch(DigestRequest()))
     executor.execute(2, batch(operation(1, b"bad"), DigestRequest()))
@@ -124,19 +124,19 @@ def test_a_lack_of_memory_or_an_error_of_the_system_stops_the_node(error):
         exception_of(turned(Picky(error)))
 
 
-def test_an_interrupt_passes():
+def test_an_interrupt_propagates():
     with pytest.raises(KeyboardInterrupt):
         exception_of(turned(Picky(KeyboardInterrupt())))
 
 
 @pytest.mark.parametrize("is_replay", [False, True])
 @pytest.mark.parametrize("error", [ValueError(), SystemExit()])
-def test_before_the_turn_an_exception_stops_the_node_even_in_the_slot_of_the_turn(error, is_replay):
+def test_before_finalization_an_exception_stops_the_node_even_in_the_slot_of_the_upgrade(error, is_replay):
     with pytest.raises(MachineError, match=type(error).__name__):
         turned(Picky(error), 3).execute(1, batch(operation(1, b"bad"), Upgrade(4)), is_replay=is_replay)
 
 
-def test_a_result_that_is_no_bytes_is_a_type_error():
+def test_a_result_that_is_not_bytes_is_a_type_error():
     class Parsing(Echoes):
         execute = staticmethod(json.loads)
 
@@ -191,7 +191,7 @@ class MuteError(Exception):
     ],
     ids=["raises", "fits", "huge", "surrogate", "controls"],
 )
-def test_any_text_can_be_told_and_saved(error, text):
+def test_any_exception_text_can_be_sent_and_saved(error, text):
     executor = turned(Picky(error))
     assert exception_of(executor) == Raised(type(error).__name__, text)
     Executor({"echo": Echoes()}).restore(executor.snapshot(1))
@@ -204,5 +204,5 @@ def test_the_reason_is_one_printable_line_that_has_the_whole_text(text):
     assert Raised.in_reason(raised.reason) == Raised("ValueError", text)
 
 
-def test_another_rejection_is_no_exception():
+def test_another_rejection_is_not_an_exception():
     assert raised_in(Result(1, 1, ResultKind.REJECTED, (b"no state machine is called 'x'",))) is None

@@ -1,4 +1,4 @@
-"""A copy of a replica executes votes for a backup, and the replica itself stays as it was."""
+"""A copy of a replica executes votes for a backup, without changing the original."""
 
 import pytest
 from msgspec.structs import replace

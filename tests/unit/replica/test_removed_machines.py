@@ -18,7 +18,7 @@ from tests.unit.node_context import FIRST, empty_store, end_cycle
 
 
 class Switch:
-    """Each command turns it on or off, so two commands bring back the first state."""
+    """Each command toggles it, so two commands restore the initial state."""
 
     is_on = False
 
@@ -115,7 +115,7 @@ def test_a_machine_that_got_its_state_without_a_call_cannot_be_removed():
 
 
 @pytest.mark.parametrize(("call_count", "unused"), [(0, ("switch",)), (1, ())])
-def test_after_a_snapshot_by_release_4_the_state_tells_whether_a_machine_was_called(call_count, unused):
+def test_after_a_release_4_snapshot_the_state_shows_whether_a_machine_was_called(call_count, unused):
     stage = Stage()
     for _ in range(call_count):
         stage.call("switch")

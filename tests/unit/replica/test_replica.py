@@ -164,7 +164,7 @@ SAVES = Settings(snapshot_bytes=250)
 
 
 class Node:
-    """A node with a replica that counts; a second one on the same store is the restarted node."""
+    """A node with a counting replica. A second instance on the same store simulates a restart."""
 
     def __init__(self, store_reader: MemoryStorage, settings: Settings = SAVES) -> None:
         self.store_reader = store_reader
@@ -468,7 +468,7 @@ def test_a_large_slot_is_deferred_and_so_are_the_slots_after_it() -> None:
     assert replica.handle("n", Chosen(3, FIRST, batch(BLUE))) != NOTHING
 
 
-def test_a_large_decree_is_executed_at_once_since_a_client_may_ask_in_the_same_cycle() -> None:
+def test_a_large_decree_is_executed_immediately_because_a_client_may_query_it_in_the_same_cycle() -> None:
     replica = Replica(decree_group("colour"), empty_store())
     effects = replica.handle("n", Chosen(0, FIRST, batch(Command("", b"x" * SLOW_VALUE_BYTES))))
     assert [type(told) for told in effects.send_local] == [Executed]

@@ -22,14 +22,14 @@ def leases_of(opened: Sessions) -> SessionLeases:
     return leases
 
 
-def test_a_session_expires_when_neither_the_leader_nor_the_log_has_heard_of_it() -> None:
+def test_a_session_expires_without_keep_alives_or_logged_operations() -> None:
     leases = leases_of(sessions(100, 150))
     assert leases.find_expired(5099, 99) == []
     assert leases.find_expired(5100, 100) == [ExpireSession(1, 100)]
     assert leases.find_expired(5150, 150) == [ExpireSession(2, 150)]
 
 
-def test_a_renewed_session_lasts_its_whole_time_from_then_on() -> None:
+def test_a_renewed_session_lasts_its_full_timeout_from_the_renewal() -> None:
     leases = leases_of(sessions(100))
     assert leases.renew(1)
     assert leases.find_expired(5060, 60) == []

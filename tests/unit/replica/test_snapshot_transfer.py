@@ -1,4 +1,4 @@
-"""A replica without state copies the snapshot of another one, completely or not at all."""
+"""A replica without state copies another replica's snapshot, completely or not at all."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -84,7 +84,7 @@ class Other:
         self.role_group.flush()
 
     def answer(self, message: WireMessage) -> Effects:
-        """Its answer to a request for its snapshot."""
+        """Return this node's response to a snapshot request."""
         (source,) = (role for role in self.role_group.roles if isinstance(role, SnapshotSource))
         assert isinstance(message, AskSnapshot)
         return source.handle("a1", message)
@@ -124,7 +124,7 @@ def role_group(store_reader: MemoryStorage) -> RoleGroup:
 
 
 def copy_snapshot(store_reader: MemoryStorage, role_group: RoleGroup, *others: Other) -> Iterator[Effects]:
-    """Ask for a snapshot until it is complete; all nodes that receive a request answer it."""
+    """Request a snapshot until it is complete. Every node that receives a request responds."""
     effects = transfer_of(role_group).handle("a1", Begin())
     for _ in range(200):
         yield effects
@@ -174,7 +174,7 @@ def test_a_node_without_state_never_leads(store_reader: MemoryStorage) -> None:
     assert not [send for effects in answers for send in effects.send if isinstance(send.message, Prepare)]
 
 
-def test_a_replica_without_state_copies_another_ones_and_continues(
+def test_a_replica_without_state_copies_a_snapshot_and_continues(
     store_reader: MemoryStorage, role_group: RoleGroup
 ) -> None:
     other = Other()
@@ -239,7 +239,7 @@ def test_a_newer_snapshot_of_the_source_is_copied_from_its_first_part(
     assert last.send_local == (Restored(6, "a2"),)
 
 
-def test_a_silent_source_is_given_up(role_group: RoleGroup) -> None:
+def test_an_unresponsive_source_is_abandoned(role_group: RoleGroup) -> None:
     other, transfer = Other(), transfer_of(role_group)
     other.save()
     started_effects = transfer.handle("a1", Begin())
@@ -257,7 +257,7 @@ def test_a_silent_source_is_given_up(role_group: RoleGroup) -> None:
     assert transfer.handle("a1", Expired("another")) is NOTHING
 
 
-def test_a_snapshot_that_became_too_old_is_given_up(store_reader: MemoryStorage, role_group: RoleGroup) -> None:
+def test_a_snapshot_that_became_too_old_is_abandoned(store_reader: MemoryStorage, role_group: RoleGroup) -> None:
     other, transfer = Other(), transfer_of(role_group)
     other.save()
     steps = copy_snapshot(store_reader, role_group, other)
@@ -340,7 +340,7 @@ def test_a_snapshot_that_is_no_longer_read_is_closed(monkeypatch: pytest.MonkeyP
 
 
 def pages_of(other: Other, asked: Effects) -> list[SnapshotPage]:
-    """The node's pages in answer to a request."""
+    """Return the pages that the node sends in response to a request."""
     return [send.message for send in other.answer(asked.send[0].message).send if isinstance(send.message, SnapshotPage)]
 
 

@@ -1,4 +1,4 @@
-"""Damage to any key or class in memory is found, and reaches neither a snapshot nor a backup."""
+"""Corruption of any key or class in memory is detected, and never reaches a snapshot or a backup."""
 
 import random
 
@@ -117,7 +117,7 @@ class Stage:
 
 
 @every_damage
-def test_an_idle_replica_finds_damage_in_its_next_pass(damage):
+def test_an_idle_replica_finds_damage_in_its_next_scan(damage):
     stage = Stage()
     assert stage.expire(HEARTBEAT) == NOTHING
     damage(stage.keys)
@@ -144,7 +144,7 @@ def test_damage_to_a_class_is_found_and_not_saved():
     stage.assert_saves_nothing()
 
 
-def test_a_pass_goes_on_in_slices_while_keys_change(monkeypatch):
+def test_a_scan_continues_in_slices_while_keys_change(monkeypatch):
     monkeypatch.setattr(state_check, "_SLICE_BYTES", 4000)
     stage = Stage()
     assert stage.expire("another timer") == NOTHING
@@ -204,7 +204,7 @@ def test_keys_from_a_backup_match_their_checksum():
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_replicas_agree_whatever_their_batches_leftovers_and_restarts(seed):
+def test_replicas_agree_whatever_their_batches_garbage_and_restarts(seed):
     chance = random.Random(seed)
     release = CHECKSUM_RELEASE - 1
     steady = filled(release)
@@ -224,7 +224,7 @@ def test_replicas_agree_whatever_their_batches_leftovers_and_restarts(seed):
         restarted = restored(restarted, release)
 
 
-def test_leftovers_at_the_upgrade_do_not_count():
+def test_garbage_at_the_upgrade_does_not_count():
     stores = [filled(CHECKSUM_RELEASE - 1) for _ in range(2)]
     for keys in stores:
         execute(keys, Delete("key/", prefix=True))

@@ -40,8 +40,9 @@ class Node:
         assert self.truncation.handle(source, SnapshotSaved(saved_slot, 0)) is NOTHING
 
     def execute(self, count: int = 1, *, saves: bool = True) -> list[Effects]:
-        """The effects of the truncation after each of the next slots; with `saves`, all slots before it are in a
-        snapshot.
+        """Execute slots, and return the truncation effects after each.
+
+        With `saves`, a snapshot covers all earlier slots.
         """
         effects = []
         for _ in range(count):
@@ -55,12 +56,12 @@ class Node:
 
 
 def truncates(saved_slot: int, slot: int) -> Effects:
-    """Truncates the log below this slot."""
+    """Return the effects that truncate the log below this slot."""
     return Effects(persist=(Truncated(LOG, slot),), send=(Send(EVERYONE, SnapshotSaved(saved_slot, slot)),))
 
 
 def reports(saved_slot: int, slot: int) -> Effects:
-    """Reports this node's snapshot to the others."""
+    """Return the effects that report this node's snapshot to the others."""
     return Effects(send=(Send(EVERYONE, SnapshotSaved(saved_slot, slot)),))
 
 
@@ -161,7 +162,7 @@ def test_old_calls_of_a_class_are_truncated_in_a_quiet_cluster_as_soon_as_enough
     assert node.truncation.handle("a3", SnapshotSaved(14, 13)) is NOTHING
 
 
-def test_slots_before_a_compaction_are_truncated_at_once_and_a_lone_learner_falls_silent():
+def test_slots_before_a_compaction_are_truncated_immediately_and_a_single_learner_stops_reporting():
     node = Node(kept_slots=6400)
     node.state.executor.compacted_end = 12
     assert node.execute(13)[0].timers == (StartTimer(OBSOLETE, 0.1),)
@@ -219,7 +220,7 @@ def test_a_slow_log_is_truncated_when_enough_learners_have_just_reported() -> No
     assert node.truncation.handle("l1", SnapshotSaved(9, 0)) == truncates(2, 2)
 
 
-def test_a_node_that_is_no_member_repeats_its_report_while_the_log_grows() -> None:
+def test_a_non_member_repeats_its_report_while_the_log_grows() -> None:
     for name, repeated in (("l1", reports(2, 0)), ("a1", NOTHING)):
         node = Node(name=name, kept_slots=3 * 32)
         assert node.execute(3)[-1] == reports(2, 0)

@@ -1,4 +1,4 @@
-"""The cluster turns to a release when every node has it, at a slot that the log names."""
+"""The cluster finalizes an upgrade at a slot of the log, once every node supports the release."""
 
 import pytest
 
@@ -36,7 +36,7 @@ class Leader:
         self.at_election = self.role.handle("p1", Elected(FIRST, next_slot))
 
     def beats(self, count, offers):
-        """Return the effects of so many heartbeats, before each of which nodes make these offers."""
+        """Return the effects of `count` heartbeats. Before each one, nodes make these offers."""
         effects = []
         for _ in range(count):
             self.context.releases.offered |= offers
@@ -53,7 +53,7 @@ def test_the_leader_asks_every_node_and_then_proposes_the_upgrade():
 
 
 @pytest.mark.parametrize("offers", [{"a1": 2, "a2": 2}, ALL_NEW | {"a3": 1}], ids=["silent", "old"])
-def test_one_member_keeps_the_cluster_back(offers):
+def test_one_member_blocks_the_upgrade(offers):
     assert Leader().beats(50, offers) == NOTHING
 
 
@@ -64,26 +64,26 @@ def test_an_empty_log_leaves_its_first_slot_to_clients_unless_one_needs_the_rele
     assert leader.beats(4, ALL_NEW) == ASKS + PROPOSES
 
 
-def test_an_offer_from_before_the_question_does_not_count():
+def test_an_offer_from_before_the_request_does_not_count():
     leader = Leader()
     assert leader.beats(1, ALL_NEW) == ASKS
     assert leader.beats(50, {"a1": 2, "a2": 2}) == NOTHING
 
 
-def test_an_old_node_that_is_no_member_keeps_the_cluster_back_until_it_is_gone():
+def test_an_old_non_member_blocks_the_upgrade_until_it_is_gone():
     leader = Leader()
     assert leader.beats(20, ALL_NEW | {"learner": 1}) == ASKS
     assert leader.beats(4, ALL_NEW) == ASKS + PROPOSES
 
 
-def test_the_cluster_turns_at_once_to_the_lowest_release_that_all_offer():
+def test_the_cluster_upgrades_directly_to_the_lowest_release_that_all_offer():
     latest = dict.fromkeys(ALL_NEW, 3)
     assert Leader().beats(4, latest) == ASKS + sending_local(Propose((Upgrade(3),)))
     assert Leader().beats(4, latest | {"learner": 2}) == ASKS + PROPOSES
     assert Leader(max_cluster_version=2).beats(4, latest) == ASKS + PROPOSES
 
 
-def test_a_member_that_is_about_to_leave_keeps_the_cluster_back_only_if_it_answers():
+def test_a_member_that_is_about_to_leave_blocks_the_upgrade_only_if_it_responds():
     silent, old = Leader(), Leader()
     for leader in (silent, old):
         leader.role.handle("client-1", FindLeader(2, ("a3",)))
@@ -92,14 +92,14 @@ def test_a_member_that_is_about_to_leave_keeps_the_cluster_back_only_if_it_answe
     assert old.beats(50, {"a1": 2, "a2": 2}) == NOTHING, "the client has stopped asking"
 
 
-def test_a_member_that_should_have_left_long_ago_keeps_the_cluster_back():
+def test_a_member_that_should_have_left_long_ago_blocks_the_upgrade():
     leader = Leader()
     leader.role.handle("client-1", FindLeader(2, ("a3",)))
     leader.context.time.milliseconds += 60_000
     assert leader.beats(50, {"a1": 2, "a2": 2}) == NOTHING
 
 
-def test_a_setting_keeps_the_cluster_back():
+def test_a_setting_blocks_the_upgrade():
     assert Leader(max_cluster_version=1).beats(50, ALL_NEW) == NOTHING
     with pytest.raises(ConfigurationError, match="at most 7"):
         Settings(max_cluster_version=8).checked()
@@ -126,7 +126,7 @@ class Plain(KeyValue):
     turn_to = None
 
 
-def test_machines_are_told_once_and_again_when_they_are_restored():
+def test_machines_are_notified_once_and_again_when_they_are_restored():
     executor, restored = (Executor({"new": Upgradable(), "plain": Plain()}) for _ in range(2))
     executor.execute(0, Batch(FIRST, (Upgrade(2), Upgrade(2), Upgrade(1))))
     restored.restore(executor.snapshot(0))

@@ -1,4 +1,4 @@
-"""A replica starts without the code of a class only if changes alone have made the state in its store."""
+"""A replica can start without a class's code only if the stored state was built entirely from changes."""
 
 from functools import partial
 

@@ -46,7 +46,7 @@ from tests.unit.requests.test_retention import Node
 
 
 class Announcing(Node):
-    """A proposer that notes what it announces."""
+    """A proposer that records its announcements."""
 
     def __init__(self, **settings):
         self.announced = []
@@ -63,7 +63,7 @@ class Announcing(Node):
 
 
 class Leader(Announcing):
-    """A leader of a cluster that has appends."""
+    """The leader of a cluster whose release supports appends."""
 
     def __init__(self, **settings):
         super().__init__(**settings)
@@ -75,7 +75,7 @@ class Leader(Announcing):
         self.context.releases.executed = APPEND_RELEASE
 
     def publish(self, *requests):
-        """Publish requests in one cycle, and return the answers on their reply channels."""
+        """Publish requests in one cycle, and return the responses on their reply channels."""
         self.announced = []
         self.hear(published(*requests))
         return [text for channel, text in self.announced if channel.startswith("reply:")]

@@ -1,4 +1,4 @@
-"""A node hands out the pages of a backup, and the leader loads its log."""
+"""A node serves the pages of a backup, and the leader loads a backup's log."""
 
 from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.machines.kv.messages import Delete, Put, Restore, encode
@@ -17,7 +17,7 @@ def read(node, section, backup=0):
     return node.hear(ReadBackup(7, backup, section), "c")[0]
 
 
-def test_a_node_keeps_the_moments_of_a_few_backups_for_a_while():
+def test_a_node_keeps_the_frozen_state_of_a_few_backups_for_a_while():
     node = leading("ab")
     moment = read(node, Section.MOMENT).moment
     node.replica.executor.key_value.execute(encode(Put("later", b"")))
@@ -107,7 +107,7 @@ def test_a_page_of_decrees_ends_when_it_is_full():
     assert (page.decrees, page.after) == ((SavedDecree("a", BLUE, FIRST),), "a")
 
 
-def test_no_backup_begins_while_the_store_has_many_leftovers(monkeypatch):
+def test_no_backup_begins_while_the_store_has_much_garbage(monkeypatch):
     monkeypatch.setattr("redpaxos.paxos.requests.backups._LEFTOVER_COUNT", 10)
     node = leading()
     store = node.replica.executor.key_value

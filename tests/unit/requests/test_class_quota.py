@@ -69,7 +69,7 @@ def test_a_call_that_does_not_fit_is_undone_and_the_calls_behind_it_run_again():
     assert (count_in(first), count_in(small)) == (2, 3)
 
 
-def test_keys_and_fields_leave_each_other_only_the_rest_of_the_quota():
+def test_keys_and_fields_share_the_quota():
     leader = Leader()
     leader.keys(SetQuota(3000))
     leader.calls(("write", "a", 2000))
@@ -81,7 +81,7 @@ def test_keys_and_fields_leave_each_other_only_the_rest_of_the_quota():
     assert count_in(leader.calls(("write", "a", 2000))[0]) == 2
 
 
-def test_calls_that_do_not_grow_go_on_beyond_the_quota():
+def test_calls_that_do_not_grow_the_state_are_allowed_above_the_quota():
     leader = Leader()
     leader.calls(("write", "a", 2000))
     leader.keys(SetQuota(1))

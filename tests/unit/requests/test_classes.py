@@ -60,7 +60,7 @@ def number_in(body):
 
 
 class Node:
-    """The handlers of one node. The test decides when a job runs, and what the log has."""
+    """The handlers of one node. The test controls when a job runs and what the log contains."""
 
     def __init__(self, kind=Sum, *, release=5, settings=None, may_transfer=False):
         self.context = context(settings=settings or Settings())
@@ -94,7 +94,7 @@ class Node:
         self.tell(Read(number or next(self._numbers), "sum", methods_of(Sum)["get"].encode(), linearizable=False))
 
     def run(self):
-        """Run the jobs, and return what is proposed since the last time."""
+        """Run the jobs, and return what has been proposed since the last call."""
         while self.jobs:
             self.tell(self.jobs.pop().work())
         proposed = self.proposed
@@ -116,7 +116,7 @@ class Node:
 
 
 def changes_of(*calls):
-    """Return what another leader proposes for these calls on the first state."""
+    """Return what another leader would propose for these calls on the initial state."""
     leader = Node().lead()
     leader.call(*calls)
     return leader.run()
@@ -136,7 +136,7 @@ def test_waiting_calls_run_in_one_job_and_the_next_job_waits_for_their_changes()
     assert (node.results, node.run(), node.operations.waiting_count) == ([(1, 1), (2, 3), (3, 7)], [], 0)
 
 
-def test_the_lane_and_the_short_way_take_no_call_of_a_class():
+def test_class_calls_take_neither_the_fast_path_nor_the_single_operation_shortcut():
     node = Node().lead()
     assert not node.operations.fits_fast_path("c1", Call((add(1, 1),), 1, 1))
     assert node.operations.fits_fast_path("c1", Call((Operations(1, 1, 0, "kv", (b"",)),), 1, 1))
@@ -161,7 +161,7 @@ def test_a_call_counts_once_though_two_leaders_changes_for_it_are_chosen():
     assert (node.results, node.answers) == ([(1, 1), (1, 1), (2, 3), (2, 3)], [3])
 
 
-def test_a_stale_change_tells_its_client_nothing_and_its_call_runs_again():
+def test_a_stale_change_sends_no_result_and_its_call_runs_again():
     node = Node().lead(free_slot=2)
     _, stale = changes_of(add(1, 1), add(2, 2))
     node.execute(*changes_of(add(10, 3)), stale)
@@ -220,7 +220,7 @@ def test_an_answer_names_the_slot_of_the_state_that_it_shows():
     assert (node.answers, node.sent[-1].end_slot) == ([0], 1)
 
 
-def test_a_class_that_hangs_is_named_and_fills_only_its_own_room():
+def test_a_class_that_hangs_is_reported_and_fills_only_its_own_queue():
     node = Node(settings=Settings(waiting_bytes=100)).lead()
     node.call(*(add(1, number) for number in range(1, 5)))
     assert node.classes.troubles() == {}
@@ -241,7 +241,7 @@ def test_a_new_leader_finds_without_a_call_that_its_class_cannot_load_the_state(
     assert "field 'total' cannot be loaded" in node.classes.troubles()["sum"]
 
 
-def test_before_the_turn_the_log_has_the_calls_and_then_the_leader_converts_the_state():
+def test_before_finalization_the_log_has_the_calls_and_then_the_leader_converts_the_state():
     node = Node(release=4).lead()
     node.call(add(1, 1))
     assert node.run() == [add(1, 1)]
@@ -264,7 +264,7 @@ def test_before_the_turn_the_log_has_the_calls_and_then_the_leader_converts_the_
     assert restored.conversions.old_calls_end == node.executor.conversions.old_calls_end
 
 
-def test_a_state_that_cannot_be_stored_at_the_turn_goes_on_as_before_and_is_named():
+def test_a_state_that_cannot_be_stored_at_finalization_keeps_working_and_is_reported():
     node = Node(release=4).lead()
     node.execute(Operations(2, 1, 0, "sum", (methods_of(Sum)["share"].encode(),)), Upgrade(5))
     node.sent.clear()
@@ -292,7 +292,7 @@ def test_a_conversion_runs_outside_the_actor_and_begins_again_if_a_call_or_an_el
     assert node.answers == [None, 3]
 
 
-def test_a_conversion_that_exits_leaves_the_old_state_and_is_named(monkeypatch):
+def test_a_conversion_that_exits_leaves_the_old_state_and_is_reported(monkeypatch):
     node = Node(release=4).lead()
     monkeypatch.setattr(node.executor.classes["sum"].blueprint, "whole_state", lambda _: sys.exit())
     node.execute(add(1, 1), Upgrade(5))
@@ -308,7 +308,7 @@ def test_a_session_does_not_expire_while_its_client_repeats_a_slow_call():
     assert [action.session for action in node.proposed] == [2]
 
 
-def test_reads_that_wait_when_an_old_state_comes_are_asked_again():
+def test_reads_that_are_pending_when_an_old_state_appears_must_be_retried():
     node = Node()
     node.ask()
     node.ask()
@@ -325,7 +325,7 @@ def test_a_replica_without_the_class_treats_a_change_as_a_call_of_a_missing_mach
 
 
 @pytest.mark.parametrize(("milliseconds", "told_at_first"), [(250, 0), (2000, 1)])
-def test_a_read_behind_a_slow_job_is_told_so_once_and_keeps_its_place(milliseconds, told_at_first):
+def test_a_read_behind_a_slow_job_is_notified_once_and_keeps_its_place(milliseconds, told_at_first):
     node = Node().lead()
     node.call(add(1, 1))
     node.context.time.milliseconds += milliseconds
@@ -355,7 +355,7 @@ def test_a_node_without_the_class_applies_its_changes_and_rejects_its_calls():
     assert node.executor.initial_digests == whole.executor.initial_digests
 
 
-def test_a_change_to_a_table_of_the_class_is_named_but_is_no_trouble():
+def test_a_change_to_a_class_level_table_is_a_warning_and_not_a_problem():
     class Doubled(Sum):
         DOUBLES = {}  # noqa: RUF012
 

@@ -92,7 +92,7 @@ def sweeps(handler: CommandHandler, count: int) -> Effects:
 # ---- requests --------------------------------------------------------------------------------------------------------
 
 
-def test_a_leader_proposes_at_once_and_starts_the_sweep_timer() -> None:
+def test_a_leader_proposes_immediately_and_starts_the_sweep_timer() -> None:
     assert leading().handle("c1", submit(BLUE, RED)) == sending_local(Propose((BLUE, RED))) + SWEEPING
 
 
@@ -242,7 +242,7 @@ def test_a_withdrawn_command_is_proposed_again_in_the_next_term() -> None:
 # ---- timeouts --------------------------------------------------------------------------------------------------------
 
 
-def test_a_command_that_was_never_proposed_is_not_done_after_the_patience() -> None:
+def test_a_command_that_was_never_proposed_is_not_done_after_the_timeout() -> None:
     handler = new_handler()
     handler.handle("c1", submit(BLUE))
     assert sweeps(handler, 3).send == ()

@@ -1,6 +1,4 @@
-"""Every node receives the proposals of the JSON channel; the leader proposes them, and the others keep them until they
-are executed.
-"""
+"""Every node receives published proposals. The leader proposes them, and followers keep them until executed."""
 
 import json
 import sys
@@ -67,7 +65,7 @@ def test_a_follower_drops_one_late_proposal_for_each_execution_that_overtook_it(
     assert [handler.handle("p1", json_request(GREEN)) for _ in range(3)] == [NOTHING, NOTHING, SWEEPING]
 
 
-def test_a_leader_takes_every_proposal_without_an_id_for_a_new_one() -> None:
+def test_a_leader_treats_every_proposal_without_an_id_as_new() -> None:
     handler = leading()
     handler.handle("p1", Executed(0, FIRST, (GREEN_ENTRY,)))
     assert handler.handle("p1", json_request(GREEN)).send_local == (Propose((GREEN,)),)
@@ -132,7 +130,7 @@ def test_one_node_rejects_an_invalid_json_proposal_with_the_reason(settings: Set
     handler = new_handler(settings=settings)
     assert rejections(handler.handle("p1", json_request(BLUE))) == [expected]
     handler.handle("p1", Following("p2"))
-    # A follower leaves a final refusal to the leader, but drops no valid proposal in silence.
+    # A follower leaves final rejections to the leader, but never drops a valid proposal silently.
     assert rejections(handler.handle("p1", json_request(BLUE))) == ([expected] if "unknown" in reason else [])
 
 

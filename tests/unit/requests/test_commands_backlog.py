@@ -1,4 +1,4 @@
-"""A follower keeps a whole burst for a failover, and no published proposal with an id is dropped in silence."""
+"""A follower keeps a whole burst for a failover, and no published proposal with an id is dropped silently."""
 
 from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.groups import LOG
@@ -54,14 +54,14 @@ def test_a_follower_keeps_a_burst_while_the_leader_works_on_it_and_then_proposes
     assert handler.json_room() == 550
 
 
-def test_a_proposal_that_a_busy_leader_has_passed_over_is_refused():
+def test_a_proposal_that_a_busy_leader_has_skipped_is_refused():
     handler = following()
     publish(handler, BLUE, *BURST, reply="me")
     effects = sum((execute(handler, command) + sweeps(handler, 1) for command in BURST[:4]), NOTHING)
     assert (refused_ids(effects), channels(effects)) == ([BLUE.id], ["rejected", "reply:me"])
 
 
-def test_proposals_without_an_id_delay_a_refusal_but_not_for_ever():
+def test_proposals_without_an_id_delay_a_refusal_but_not_forever():
     handler = following()
     publish(handler, BLUE)
     refused = [refused_ids(execute(handler, GREEN) + sweeps(handler, 1)) for _ in range(30)]
@@ -132,7 +132,7 @@ def test_too_many_reply_names_for_one_id_are_refused():
     assert channels(effects) == ["rejected", "reply:16"]
 
 
-def test_a_proposal_of_the_lane_gets_its_reply():
+def test_a_proposal_on_the_fast_path_gets_its_reply():
     handler = leading()
     request = JsonCommands((BLUE,), ("me",))
     assert handler.fits_fast_path(request)
@@ -140,7 +140,7 @@ def test_a_proposal_of_the_lane_gets_its_reply():
     assert channels(execute(handler, BLUE)) == ["reply:me"]
 
 
-def test_a_client_of_the_lane_gets_its_outcome():
+def test_a_client_on_the_fast_path_gets_its_outcome():
     handler = leading()
     assert handler.fits_fast_path(submit(BLUE))
     handler.note_proposed("c1", submit(BLUE))
@@ -148,7 +148,7 @@ def test_a_client_of_the_lane_gets_its_outcome():
     assert [send.target for send in execute(handler, BLUE).send] == ["c1"]
 
 
-def test_the_lane_takes_no_command_that_has_to_be_refused():
+def test_the_fast_path_takes_no_command_that_must_be_refused():
     handler = leading(settings=Settings(value_bytes=3))
     assert not handler.fits_fast_path(submit(BLUE))
     assert not handler.fits_fast_path(JsonCommands((BLUE,), ("",)))

@@ -89,7 +89,7 @@ def rejections(effects: Effects) -> list[dict[str, Any]]:
 # ---- clients ---------------------------------------------------------------------------------------------------------
 
 
-def test_a_proposal_goes_to_the_proposer_at_once() -> None:
+def test_a_proposal_goes_to_the_proposer_immediately() -> None:
     assert new_handler().handle("c1", submit(BLUE)) == sending_local(Propose((BLUE,))) + WAITING
 
 
@@ -211,7 +211,7 @@ def test_a_query_that_no_quorum_answers_in_time_is_not_done() -> None:
 # ---- the JSON channel ------------------------------------------------------------------------------------------------
 
 
-def test_one_node_proposes_a_json_proposal_at_once() -> None:
+def test_one_node_proposes_a_json_proposal_immediately() -> None:
     assert new_handler().handle("p1", JsonRequest(BLUE, eager=True)) == sending_local(Propose((BLUE,))) + WAITING
 
 
@@ -262,7 +262,7 @@ def test_an_invalid_json_proposal_is_rejected_on_the_json_channel() -> None:
     assert "at most 3" in rejected["reason"]
 
 
-def test_a_further_request_does_not_restart_the_patience_timer() -> None:
+def test_a_further_request_does_not_restart_the_timeout() -> None:
     handler = new_handler()
     assert PATIENCE in started(handler.handle("c1", submit(BLUE, 1)))
     assert PATIENCE not in started(handler.handle("c2", submit(RED, 1)))
@@ -289,12 +289,12 @@ def test_all_json_proposals_that_wait_too_long_are_answered() -> None:
     ]
 
 
-def test_json_proposals_are_held_for_a_random_time_so_that_not_all_nodes_propose() -> None:
+def test_json_proposals_are_deferred_for_a_random_time_so_that_not_all_nodes_propose() -> None:
     held = started(new_handler().handle("p1", JsonRequest(BLUE, eager=False)))[DEFERRED]
     assert held.after_seconds == held.jitter_seconds == SETTINGS.retry_seconds * 4
 
 
-def test_further_json_proposals_do_not_delay_the_held_ones() -> None:
+def test_further_json_proposals_do_not_delay_the_deferred_ones() -> None:
     handler = new_handler()
     assert DEFERRED in started(handler.handle("p1", JsonRequest(BLUE, eager=False)))
     assert handler.handle("p1", JsonRequest(BLUE, eager=False)) == NOTHING
@@ -305,7 +305,7 @@ def test_further_json_proposals_do_not_delay_the_held_ones() -> None:
     )
 
 
-def test_only_a_few_json_proposals_are_held() -> None:
+def test_only_a_few_json_proposals_are_deferred() -> None:
     handler = new_handler()
     for number in range(100):
         handler.handle("p1", JsonRequest(Command(f"id-{number}", b"1"), eager=False))
@@ -321,7 +321,7 @@ def test_every_node_answers_on_the_json_channel_while_there_is_no_leader() -> No
     assert DEFERRED in started(new_handler().handle("p1", JsonRequest(BLUE, eager=False, answers=True)))
 
 
-def test_held_json_proposals_are_checked_and_count_towards_the_limit() -> None:
+def test_deferred_json_proposals_are_checked_and_count_towards_the_limit() -> None:
     settings = Settings(value_bytes=1024 * 1024, waiting_bytes=1)
     budget = DecreeBudget(settings)
     first, second = (DecreeHandler(GROUP, context(settings=settings), empty_store(), budget) for _ in range(2))
@@ -385,7 +385,7 @@ def written_by_roles(decided: Decided, store_reader: MemoryStorage) -> tuple[Rec
 
 
 @pytest.mark.parametrize("command", [BLUE, GREEN], ids=["with an id", "without"])
-def test_the_short_way_writes_the_same_records_of_a_decision_as_the_roles(command: Command) -> None:
+def test_the_fast_path_writes_the_same_records_of_a_decision_as_the_roles(command: Command) -> None:
     decided = Decided(FIRST, 0, batch(command))
     learned = learn_without_roles(GROUP, "p1", decided, empty_store("p9"))
     assert learned is not None
@@ -451,7 +451,7 @@ def test_a_published_request_gets_the_decision_on_its_reply_channel_from_the_nod
     ]
 
 
-def test_a_question_about_an_undecided_decree_is_refused_with_its_id() -> None:
+def test_a_query_for_an_undecided_decree_is_refused_with_its_id() -> None:
     handler = new_handler()
     handler.handle("p1", JsonRequest(None, eager=True, reply="me", id="x"))
     refusals = handler.handle("p1", Undecided()).announce

@@ -1,4 +1,4 @@
-"""A node tells the leader that clients read there, and not more often than the leader needs it."""
+"""A node notifies the leader that it has readers, no more often than necessary."""
 
 import pytest
 
@@ -40,7 +40,7 @@ def test_readers_are_reported_once_a_second() -> None:
     assert reported == [0, 1000, 2000]
 
 
-def test_a_new_leader_hears_of_the_next_reader_at_once() -> None:
+def test_a_new_leader_is_notified_of_the_next_reader_immediately() -> None:
     demand = following("p2")
     demand.handle("client", WATCH)
     demand.handle("p1", Following("p3"))
@@ -48,5 +48,5 @@ def test_a_new_leader_hears_of_the_next_reader_at_once() -> None:
 
 
 @pytest.mark.parametrize("leader", ["", "p1"])
-def test_only_another_node_that_leads_is_told(leader: str) -> None:
+def test_only_a_leader_on_another_node_is_notified(leader: str) -> None:
     assert following(leader).handle("client", WATCH) == NOTHING

@@ -38,7 +38,7 @@ def test_an_acceptor_drops_its_vote_and_never_votes_again():
 @pytest.mark.parametrize(
     "news", [Forget(), Nack(FIRST, FORGOTTEN), ChosenPage(0, (), 1, ((0, 1),))], ids=["client", "acceptor", "learner"]
 )
-def test_a_proposer_that_finds_out_tells_every_client_and_learns_no_late_decision(news):
+def test_a_proposer_that_finds_out_notifies_every_client_and_learns_no_late_decision(news):
     store = empty_store()
     roles = assemble_proposer(context(), COLOUR, store)
     said(store, roles, "c", Submit((RED,), 1, 1))

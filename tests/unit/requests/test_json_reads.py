@@ -67,7 +67,7 @@ class Leader:
         return self.cycle(LeaderConfirmed(FIRST, self.round), "a2")
 
     def read(self, revision: int, request_id: str = "", limit: int = 0) -> Any:
-        """Return the answer to a read."""
+        """Return the response to a read."""
         assert self.cycle(TIMER) == self.cycle(JsonRead(revision, "me", request_id, limit)) == []
         (answer,) = self.confirm()
         assert self.queries.is_idle
@@ -113,7 +113,7 @@ def test_pages_are_bounded_in_entries_and_bytes(value_bytes, slot_size, limit, p
 
 
 @pytest.mark.parametrize("first_revision", [2, 3])
-def test_a_trimmed_start_is_named(first_revision: int) -> None:
+def test_a_read_of_a_trimmed_revision_reports_the_start_of_the_log(first_revision: int) -> None:
     leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED), encode_batch(FIRST, [Trim(first_revision, 1)]))
     reason = f"revision 1 is trimmed: the log begins at revision {first_revision}"
     assert leader.read(1, "r") == {"read": 1, "reason": reason, "first_revision": first_revision, "id": "r"}
@@ -131,7 +131,7 @@ def test_revision_0_is_the_oldest_entry_when_the_page_is_made(first_revision: in
     assert (page["read"], page["first_revision"], page["next_revision"]) == (0, first_revision, 3)
 
 
-def test_a_page_and_a_trimmed_start_name_the_cluster() -> None:
+def test_a_page_and_a_trimmed_refusal_include_the_cluster_id() -> None:
     leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED), encode_batch(FIRST, [Trim(2, 1)]))
     leader.cluster_id.adopt(CLUSTER_ID)
     assert [leader.read(revision)["cluster_id"] for revision in (1, 2, 99)] == [CLUSTER_ID] * 3

@@ -1,4 +1,4 @@
-"""The leader proposes ticks when keys need them, and no others."""
+"""The leader proposes ticks only when keys need them."""
 
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Expiring, GetTtl, Put, decode_result, encode
@@ -23,20 +23,20 @@ def ticks_and_keys(node, milliseconds):
     return node.replica.executor.tick_count, len(node.replica.executor.key_value.freeze(0).items)
 
 
-def test_an_idle_leader_starts_a_time_writes_its_clock_down_and_ends_the_key():
+def test_an_idle_leader_starts_a_ttl_records_its_clock_and_expires_the_key():
     node = with_keys(1, 100)
     times = (0, 9000, 10_000, 100_000, 100_001, 900_000)
     assert [ticks_and_keys(node, at) for at in times] == [(1, 1), (1, 1), (2, 1), (3, 1), (4, 0), (4, 0)]
 
 
-def test_many_keys_end_in_several_slots_of_which_one_is_under_way():
+def test_many_keys_expire_in_several_slots_with_one_in_flight_at_a_time():
     node = with_keys(2500, 1)
     assert [ticks_and_keys(node, at)[1] for at in (0, 2000, 2000)] == [2500, 1500, 500]
     first, second = (node.roles.role(KeyExpiry).handle("p1", Expired(NEXT_TICK)) for _ in range(2))
     assert (len(first.send_local), second.send_local, list(started(second))) == (1, (), [NEXT_TICK])
 
 
-def test_a_deposed_leader_starts_no_time():
+def test_a_deposed_leader_starts_no_ttl():
     node = with_keys(1, 1)
     node.hear(StepDown())
     node.replica.executor.execute(1, Batch(ZERO, (Tick(1),)))
@@ -44,7 +44,7 @@ def test_a_deposed_leader_starts_no_time():
 
 
 def answer_at(node, milliseconds):
-    """Return the answer to a linearizable read of the time that key 0 has left."""
+    """Return the response to a linearizable read of the remaining TTL of key 0."""
     node.context.time.milliseconds = milliseconds
     said = node.hear(Read(7, KEY_VALUE, encode(GetTtl("0")), linearizable=True), "c")
     (asked,) = [one for one in said if isinstance(one, ConfirmLeader)]
@@ -54,7 +54,7 @@ def answer_at(node, milliseconds):
     return answer
 
 
-def test_an_idle_leader_tells_the_time_left_by_its_running_clock():
+def test_an_idle_leader_reports_the_remaining_ttl_by_its_running_clock():
     node = with_keys(1, 100)
     ticks_and_keys(node, 0)
     end_slot = node.replica.executor.end_slot
@@ -62,7 +62,7 @@ def test_an_idle_leader_tells_the_time_left_by_its_running_clock():
     assert node.replica.executor.end_slot == end_slot
 
 
-def test_a_command_is_told_the_time_left_at_its_slot():
+def test_a_command_gets_the_remaining_ttl_at_its_slot():
     node = with_keys(1, 100)
     ticks_and_keys(node, 0)
     node.context.time.milliseconds = 3000
@@ -70,7 +70,7 @@ def test_a_command_is_told_the_time_left_at_its_slot():
     assert decode_result(node.replica.executor.key_value.execute(encode(GetTtl("0")))).ttl == 97.0
 
 
-def test_a_node_that_does_not_lead_tells_no_time_left():
+def test_a_node_that_does_not_lead_reports_no_remaining_ttl():
     node = with_keys(1, 100)
     node.hear(StepDown())
     assert node.hear(Read(7, KEY_VALUE, encode(GetTtl("0")), linearizable=False), "c") == [Answer(7, False, b"")]

@@ -34,7 +34,7 @@ def store_reader() -> MemoryStorage:
 
 
 def pages(handler: LogPageHandler, first_revision: int) -> list[LogPage]:
-    """All pages from a revision on, as a client reads them."""
+    """Return all pages starting at a revision, as a client reads them."""
     found: list[LogPage] = []
     while not found or first_revision < found[-1].end_revision:
         (send,) = handler.handle("c", ReadLog(7, first_revision)).send
@@ -160,7 +160,7 @@ def test_a_limited_number_of_page_requests_wait(store_reader: MemoryStorage) -> 
     assert sum(map(len, answered)) == 16 + 1000
 
 
-def test_a_limited_number_of_reads_wait_and_the_oldest_makes_room(store_reader: MemoryStorage) -> None:
+def test_a_limited_number_of_reads_wait_and_the_oldest_is_evicted(store_reader: MemoryStorage) -> None:
     handler = LogPageHandler(LOG, store_reader, SETTINGS)
     for number in range(1001):
         handler.handle(f"c{number}", ReadLog(number, 4, waits=True))

@@ -1,4 +1,4 @@
-"""A leader accepts operations and returns their results; nothing is left of a call that it declines."""
+"""A leader accepts operations and returns their results. A declined call has no effect."""
 
 from collections.abc import Callable
 
@@ -53,7 +53,7 @@ class Stage:
     def __init__(self, *, leads: bool = True) -> None:
         members = context(settings=SETTINGS)
         self.time = members.time
-        # Tests set the log's clock themselves, so the proposer's time stands still.
+        # Tests set the log clock themselves, so the proposer's time is frozen.
         self.proposer = LogProposer(LOG, context(settings=SETTINGS), empty_store())
         self.executor = Executor({"void": Void(), "kv": Void()})
         self.handler = OperationHandler(members, self.proposer, self.executor)
@@ -66,12 +66,12 @@ class Stage:
         self.handler.handle("p1", Executed(slot, ballot, (), replies))
 
     def open(self) -> None:
-        """Open session 1 of client c1, and tell the client."""
+        """Open session 1 of client c1, and send the result."""
         self.execute(0, OPEN)
         self.handler.flush()
 
     def call(self, *actions: OpenSession | Operations | CloseSession, incarnation: int = 1) -> Effects:
-        """The effects of a Call of client c1, its 3rd attempt."""
+        """Return the effects of a Call from client c1, with attempt number 3."""
         return self.handler.handle("c1", Call(actions, 3, incarnation))
 
     def cycle(self, *actions: OpenSession | Operations | CloseSession) -> Effects:
@@ -86,7 +86,7 @@ def operation(number: int, body: bytes = b"x") -> Operations:
 
 
 def done(number: int) -> Result:
-    """Its result."""
+    """Return the result of that operation."""
     return Result(1, number, ResultKind.DONE, (b"",))
 
 
@@ -166,7 +166,7 @@ def test_an_operation_in_flight_is_proposed_once_however_often_it_is_sent() -> N
     stage.execute(1, operation(1))
     assert stage.handler.flush() == sending("c1", Results((done(1),), 2))
     assert stage.cycle(operation(2), operation(3)) == sending_local(Propose((operation(3),)))
-    # Nothing is left of a former term except what is in the log.
+    # Only what is in the log survives from an earlier term.
     stage.handler.handle("p1", Elected(LATER, 2))
     assert stage.cycle(operation(2)) == sending_local(Propose((operation(2),)))
 
@@ -253,7 +253,7 @@ def test_an_overloaded_leader_still_renews_sessions() -> None:
         lambda value: Transaction((), (Get("key"), Put("key", value[:4])), (Put("key", value[4:]),)),
     ],
 )
-def test_the_key_of_a_value_comes_on_top_of_the_limit(write) -> None:
+def test_the_key_of_a_value_does_not_count_against_the_limit(write) -> None:
     stage = Stage()
     stage.open()
     too_large, largest = (
@@ -269,7 +269,7 @@ def test_the_key_of_a_value_comes_on_top_of_the_limit(write) -> None:
     [b"no command at all", encode(Transaction((), (Put("k" * 1024, b"x"),) + (Get("k" * 1024),) * 20, ()))],
     ids=len,
 )
-def test_only_a_little_comes_on_top_of_the_limit(body: bytes) -> None:
+def test_the_allowance_for_keys_and_conditions_is_limited(body: bytes) -> None:
     stage = Stage()
     stage.open()
     reason = f"the operation has {len(body)} bytes, at most 10 are allowed".encode()
@@ -328,7 +328,7 @@ def test_too_many_operations_are_declined(runs: tuple[Operations, ...]) -> None:
     ],
     ids=["numbered highest", "all that may be unsettled"],
 )
-def test_as_many_operations_as_a_client_may_have_are_taken(runs: tuple[Operations, ...]) -> None:
+def test_the_maximum_number_of_operations_is_accepted(runs: tuple[Operations, ...]) -> None:
     stage = Stage()
     stage.open()
     assert not any(isinstance(send.message, CallDeclined) for send in stage.call(*runs).send)
@@ -408,7 +408,7 @@ def test_operations_of_an_ended_session_are_expired_even_at_a_leader_that_is_beh
     assert stage.handler.flush() == sending("c1", Results((Result(1, 1, ResultKind.EXPIRED, (b"",)),)))
 
 
-def test_a_new_leader_tells_the_clients_of_open_sessions() -> None:
+def test_a_new_leader_notifies_the_clients_of_open_sessions() -> None:
     stage = Stage(leads=False)
     stage.execute(0, OPEN, OpenSession("c2", 8, 1000), OpenSession("c1", 9, 1000))
     leader_info = LeaderInfo("p1", 1)
@@ -417,7 +417,7 @@ def test_a_new_leader_tells_the_clients_of_open_sessions() -> None:
     )
 
 
-def test_a_new_leader_tells_only_the_latest_clients_if_there_are_very_many(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_new_leader_notifies_only_the_latest_clients_if_there_are_very_many(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.paxos.requests.operations._CLIENT_COUNT", 1)
     stage = Stage(leads=False)
     stage.execute(0, OPEN, OpenSession("c2", 8, 1000))
@@ -449,7 +449,7 @@ def test_a_leader_declines_to_open_too_many_sessions(monkeypatch: pytest.MonkeyP
 
 
 def with_silent_session(*, leads: bool = True) -> Stage:
-    """Session 1 has been silent for its whole time, and nothing has gone through the log since."""
+    """Return a stage in which session 1 has been inactive for its whole timeout, and the log has been idle."""
     stage = Stage(leads=leads)
     stage.open()
     stage.time.milliseconds = 1000

@@ -1,4 +1,4 @@
-"""A linearizable read reflects every write that was answered before it, and a watch reports changes."""
+"""A linearizable read reflects every write that was acknowledged before it, and a watch reports changes."""
 
 from collections.abc import Callable
 
@@ -41,9 +41,7 @@ CONFIRMING = Effects(send=(Send(ACCEPTORS, ConfirmLeader(FIRST, 1)),), timers=(S
 
 
 class Counter(Unsaved):
-    """A machine that replaces each question mark by its number of changes, and answers watches after the
-    first change.
-    """
+    """A machine that replaces each question mark with its change count, and serves watches once it has changed."""
 
     def __init__(self) -> None:
         self.changes = 0
@@ -70,11 +68,11 @@ class Stage:
         self.handler = QueryHandler(context(settings=settings, time=self.time), self.executor, 0, proposer)
 
     def lead(self, free_slot: int = 0) -> None:
-        """The node is elected."""
+        """Make this node the leader."""
         self.handler.handle("p1", Elected(FIRST, free_slot))
 
     def follow(self, leader: str = "p2") -> Effects:
-        """Another node is elected."""
+        """Make another node the leader."""
         return self.handler.handle("p1", Following(leader))
 
     def ask(self, read: Read | ReadIndex = READ, source: str = "c") -> Effects:
@@ -88,9 +86,7 @@ class Stage:
         return self.handler.handle("p1", Executed(slot, FIRST, (), (RESULT,)))
 
     def wait(self, cycles: int) -> Effects:
-        """The effects of the last of these cycles; each takes a quarter of the patience, and the others have no
-        effects.
-        """
+        """Run cycles of a quarter timeout each, and return the last one's effects. The others must have none."""
         effects = NOTHING
         for _ in range(cycles):
             assert effects == NOTHING
@@ -99,17 +95,17 @@ class Stage:
         return effects
 
     def confirm(self, acceptor: str, number: int = 1, ballot: Ballot = FIRST) -> Effects:
-        """An acceptor confirms the leader."""
+        """Deliver an acceptor's confirmation of the leader."""
         return self.handler.handle(acceptor, LeaderConfirmed(ballot, number))
 
 
 def answered(body: bytes, number: int = 5) -> Send:
-    """An answer to client c."""
+    """A response to client c."""
     return Send("c", Answer(number, True, body))
 
 
 def refused(number: int = 5) -> Send:
-    """The answer that this node cannot answer."""
+    """The response of a node that cannot serve the query."""
     return Send("c", Answer(number, False, b""))
 
 
@@ -210,7 +206,7 @@ class Helpless(Counter):
     ("question", "reason"),
     [(b"\xff", b"UnicodeDecodeError"), (b"all", b"at most 16776192 bytes"), (b"never", b"never")],
 )
-def test_an_error_of_a_query_concerns_only_its_client(question: bytes, reason: bytes, waits: bool) -> None:
+def test_an_error_of_a_query_affects_only_its_client(question: bytes, reason: bytes, waits: bool) -> None:
     stage = Stage()
     helpless = Helpless()
     helpless.changes = 1
@@ -226,7 +222,7 @@ def test_an_error_of_a_query_concerns_only_its_client(question: bytes, reason: b
 
 
 def answer_after(error, waits):
-    """The answer to a query at which the machine raises this."""
+    """Return the response to a query for which the machine raises this error."""
 
     def fail(question):
         raise error
@@ -248,7 +244,7 @@ def test_any_exception_of_a_query_gives_a_short_printable_reason(error, waits):
     assert len(reason) < 10_000
 
 
-def test_an_interrupt_of_a_query_passes():
+def test_an_interrupt_of_a_query_propagates():
     with pytest.raises(KeyboardInterrupt):
         answer_after(KeyboardInterrupt(), False)
 
@@ -375,7 +371,7 @@ def fresh_read(number: int) -> Read:
 
 
 def session_read(number: int, from_slot: int) -> Read:
-    """A read that is to reflect every slot below `from_slot`."""
+    """A read that must reflect every slot below `from_slot`."""
     return Read(number, "counter", b"?", linearizable=False, from_slot=from_slot)
 
 
@@ -461,7 +457,7 @@ def test_a_replica_that_is_ahead_of_its_leader_stops() -> None:
         stage.handler.handle("p2", ReadIndexReply(FIRST_NUMBER + 1, 2))
 
 
-def test_a_read_without_the_leaders_reply_is_refused_in_the_end() -> None:
+def test_a_read_without_the_leaders_reply_is_eventually_refused() -> None:
     stage = Stage()
     stage.follow()
     stage.ask()
@@ -473,13 +469,13 @@ def test_a_read_without_the_leaders_reply_is_refused_in_the_end() -> None:
     assert stage.wait(1).send == (refused(),)
 
 
-def test_a_demand_is_passed_on_at_once_and_does_not_wait_among_the_queries() -> None:
+def test_a_demand_is_forwarded_immediately_and_does_not_wait_among_the_queries() -> None:
     stage = Stage()
     stage.execute(0)
     assert stage.ask(DEMAND, "p3") == sending_local(SlotsAwaited(1))
 
 
-def test_the_reply_to_a_demand_is_no_late_reply() -> None:
+def test_the_reply_to_a_demand_does_not_count_as_a_late_reply() -> None:
     stage = Stage()
     stage.handler.handle("p1", Following("p2"))
     assert stage.handler.handle("p2", ReadIndexReply(DEMAND.number, 0)) == NOTHING
@@ -548,7 +544,7 @@ def test_a_repeated_read_is_answered_once(monkeypatch: pytest.MonkeyPatch) -> No
     assert [send.message.number for send in answers if isinstance(send.message, Answer)] == [1, 2]
 
 
-def test_a_read_that_needs_a_slot_far_ahead_is_refused_at_once() -> None:
+def test_a_read_that_needs_a_slot_far_ahead_is_refused_immediately() -> None:
     stage = Stage()
     assert stage.ask(session_read(5, 1 << 62)).send == (refused(),)
     stage.execute(0)
@@ -571,7 +567,7 @@ def test_a_watch_is_answered_as_soon_as_there_is_a_change() -> None:
 
 
 @pytest.mark.parametrize("waits", [False, True])
-def test_an_answer_for_which_the_client_has_no_room_is_kept_back(waits: bool) -> None:
+def test_a_response_that_exceeds_the_clients_limit_is_withheld(waits: bool) -> None:
     stage = Stage()
     for slot in range(10):
         stage.execute(slot)
@@ -581,7 +577,7 @@ def test_an_answer_for_which_the_client_has_no_room_is_kept_back(waits: bool) ->
     assert sent.message.body == b"10"
 
 
-def test_a_watch_stays_if_a_change_does_not_concern_it() -> None:
+def test_a_watch_stays_if_a_change_does_not_affect_it() -> None:
     stage = Stage()
     assert stage.ask(watching(5, b"nothing")) == NOTHING
     stage.execute(0)
@@ -593,7 +589,7 @@ def watching(number: int, question: bytes = b"?") -> Read:
     return Read(number, "counter", question, linearizable=False, waits=True)
 
 
-def test_the_oldest_watch_makes_room_and_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_oldest_watch_is_evicted_and_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.paxos.requests.watches._WATCHER_COUNT", 3)
     stage = Stage()
     for number in range(3):
@@ -649,7 +645,7 @@ def test_old_watches_are_answered_in_several_parts(monkeypatch: pytest.MonkeyPat
     assert stage.handler.flush() == Effects(send=(answered(b"", 2),))
 
 
-def test_a_change_that_concerns_many_watches_is_reported_over_several_cycles(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_change_that_affects_many_watches_is_reported_over_several_cycles(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.paxos.requests.answers._CYCLE_BYTES", 4 * 1024 * 1024)
     stage = Stage()
     continuing = Effects(timers=(StartTimer(CONTINUE, 0.0),))

@@ -1,6 +1,4 @@
-"""Trimming: the leader decides, replicas forget the same, and a replica that is behind comes to the same revisions and
-ids.
-"""
+"""The leader decides what to trim, and all replicas, including lagging ones, get the same revisions and ids."""
 
 import pytest
 
@@ -52,7 +50,7 @@ class Node:
         self.hear(Begin())
 
     def hear(self, message, source="p1"):
-        """Return all messages that follow from this one, after the purge."""
+        """Deliver a message, run the purge, and return all resulting messages."""
         effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
         while self.replica.backlog:
             effects += end_cycle(self.store, self.roles, self.roles.work())
@@ -84,7 +82,7 @@ class Node:
 
 
 def leading(*batches, **settings):
-    """Return a leader that has one slot for each of these texts, with a command for each letter."""
+    """Return a leader that has one slot for each of these strings, with a command for each character."""
     node = Node(assemble_proposer, "p1", **settings)
     node.hear(StartCampaign(ZERO))
     for acceptor in ("a1", "a2"):
@@ -159,7 +157,7 @@ def test_a_replica_that_is_behind_executes_purged_slots_and_shows_no_digest():
     assert [late.store.revision_of(LOG, name) for name in "abcd"] == [1, 2, 3, 4]
 
 
-def test_a_leader_that_is_behind_neither_doubts_nor_spreads_a_purged_slot():
+def test_a_leader_that_is_behind_neither_disputes_nor_spreads_a_purged_slot():
     ahead, late = leading("a"), Node(assemble_proposer, "p1")
     votes = tuple(Vote(slot.slot, ZERO, slot.value) for slot in ahead.store.learned(LOG, 0, 1000))
     ahead.hear(TrimLog(7, 2, False), "c")
