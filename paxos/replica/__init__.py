@@ -26,7 +26,7 @@ Terms:
 - A snapshot consists of numbered *parts*. Its *origin* identifies the store and the machines that it belongs to.
 - A *position* is a slot at which the log may be truncated. The replica records one at regular byte intervals.
 - A replica is *without state* while it can rebuild the state from neither its snapshot nor its log.
-- *Garbage* is deleted state that a machine frees later.
+- *Garbage* is deleted state that a machine frees later. The state machine interface calls it *leftovers*.
 - For a replicated class, the log contains *changes*. Before release 5 it contained *old calls*, which every replica ran
   to produce the class's *old state*. The *conversion* is the change that replaces that state.
 """

@@ -270,7 +270,7 @@ class SnapshotTransfer:
         self._unanswered_count = 0
         self._content += page.content
         self._received_bytes += len(page.content)
-        # The first response has one page, and every other response ends after _RESPONSE_BYTES.
+        # The first response has one page, and every other response ends after _ANSWER_BYTES.
         self._is_answered = is_first_page or self._received_bytes >= _ANSWER_BYTES
         if len(self._content) < page.size:
             return self._ask_later()
