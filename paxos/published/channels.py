@@ -46,7 +46,7 @@ _FOUND_CHARACTERS = 12
 _DEPTH = 100
 _KINDS = {"values": "an array", "read": "an integer", "if_last_revision": "an integer", "limit": "an integer"}
 # An allowance for the rest of a proposal: an id or name with every character escaped, and whitespace.
-_AROUND_BYTES = 8192
+_OVERHEAD_BYTES = 8192
 # Longer input is not passed to the standard library's parser, whose objects take up to 50 times as much memory.
 _EXPLAINED_BYTES = 2 * 1024 * 1024
 _PIECE_BYTES = 64 * 1024
@@ -129,7 +129,7 @@ def check_size(payload: bytes, value_bytes: int) -> None:
 
     Decoding it could stall every node for a second.
     """
-    if len(payload) > value_bytes + _AROUND_BYTES:
+    if len(payload) > value_bytes + _OVERHEAD_BYTES:
         raise MalformedError(
             "value", f"the proposal has {len(payload)} bytes, at most {value_bytes} are allowed for a value"
         )
@@ -182,7 +182,7 @@ def parse_request(payload: bytes, release: int = APPEND_RELEASE) -> Proposal | A
         payload.decode()
         text = _decoder.decode(payload)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise MalformedError("not a proposal", why_not_json(payload) or _why_no_proposal(payload)) from error
+        raise MalformedError("not a proposal", why_not_json(payload) or _why_not_proposal(payload)) from error
     if release < APPEND_RELEASE:
         _refuse_new_fields(text, release)
     # UNSET is false, like None.
@@ -346,7 +346,7 @@ def _check_json(text: bytes, bracket_count: int) -> bytes:
 
 def why_not_text(error: UnicodeEncodeError) -> str:
     """Return a message that identifies the character that cannot be encoded as UTF-8."""
-    return _half_a_character(ascii(error.object[error.start])[1:-1], f"character {error.start + 1}")
+    return _unpaired_surrogate(ascii(error.object[error.start])[1:-1], f"character {error.start + 1}")
 
 
 def why_not_json(content: bytes) -> str:
@@ -369,14 +369,14 @@ def why_not_json(content: bytes) -> str:
     except json.JSONDecodeError as error:
         if error.pos == len(text) or error.msg.startswith("Unterminated"):
             return "it ends too early: a value, a closing quote or a closing bracket is missing"
-        return f"unexpected {text[error.pos : error.pos + _FOUND_CHARACTERS]!r} at {_place(text, error.pos)}"
+        return f"unexpected {text[error.pos : error.pos + _FOUND_CHARACTERS]!r} at {_position(text, error.pos)}"
     except ValueError as error:
         return str(error)
     except RecursionError:
         return f"nested more than {_DEPTH} deep"
     # The standard library accepts half of a surrogate pair, and msgspec does not.
     half = next((escape for escape in _ESCAPE.finditer(text) if escape[1]), None)
-    return _half_a_character(half[1], _place(text, half.start(1))) if half else ""
+    return _unpaired_surrogate(half[1], _position(text, half.start(1))) if half else ""
 
 
 def _why_not_long_json(content: bytes) -> str:
@@ -394,17 +394,17 @@ def _refuse_constant(name: str) -> NoReturn:
     raise ValueError(f"JSON has no {name}")
 
 
-def _place(text: str, index: int) -> str:
+def _position(text: str, index: int) -> str:
     line = text.count("\n", 0, index) + 1
     column = index - text.rfind("\n", 0, index)
     return f"line {line}, column {column}"
 
 
-def _half_a_character(escape: str, place: str) -> str:
-    return f"{escape} at {place} is a lone surrogate, such as half of an emoji"
+def _unpaired_surrogate(escape: str, position: str) -> str:
+    return f"{escape} at {position} is a lone surrogate, such as half of an emoji"
 
 
-def _why_no_proposal(payload: bytes) -> str:
+def _why_not_proposal(payload: bytes) -> str:
     """Return why syntactically valid JSON is not a proposal."""
     try:
         keys = msgspec.json.decode(payload.decode(), type=dict[str, Raw])

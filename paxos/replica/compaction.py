@@ -70,7 +70,7 @@ class Compaction:
             return NOTHING
         if isinstance(message, Expired) and message.timer != HEARTBEAT:
             return NOTHING
-        self._executor.note_size()
+        self._executor.sample_size()
         if self._leads and self._has_shrunk():
             return self._follow_plan()
         self._plan = None

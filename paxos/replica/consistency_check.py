@@ -55,7 +55,7 @@ CONSISTENCY_CHECK = "audit"
 ASK_FOR_CHECK = "ask for a check"
 _MAX_UNDECIDED = 3
 # The majority's digest reaches the log after one check period, so a replica waits longer before it retries.
-_ASKING_PERIODS = 2
+_RETRY_PERIODS = 2
 
 
 class _Urgency(Struct):
@@ -71,7 +71,7 @@ class _Urgency(Struct):
     uncovered: list[tuple[str, Result]] = []
 
 
-class _Silence(Struct):
+class _IdlePeriod(Struct):
     """The idle period since the last call to a user-defined machine, as sampled by the leader at each heartbeat."""
 
     # The slot of that call; None if the log has confirmed a digest that covers it.
@@ -110,7 +110,7 @@ class ConsistencyCheck(Observing):
         # The log clock time at which the next check is due; -1 until a slot is executed in this term.
         self._due_at = -1
         self._urgency = _Urgency()
-        self._silence = _Silence()
+        self._idle_period = _IdlePeriod()
         # Whether the timer for retrying a check request is running.
         self._is_asking = False
 
@@ -145,7 +145,7 @@ class ConsistencyCheck(Observing):
                 self._reported_before = frozenset()
                 self._undecided_count = 0
                 self._due_at = -1
-                self._silence = _Silence()
+                self._idle_period = _IdlePeriod()
                 # Clients whose results are dropped here retry with the next leader.
                 has_raised = self._replica.executor.digests.raised_slot is not None
                 self._urgency = _Urgency(is_needed=self._ballot != ZERO and has_raised)
@@ -157,21 +157,21 @@ class ConsistencyCheck(Observing):
         if timer == ASK_FOR_CHECK:
             return self._ask_for_check()
         if timer == HEARTBEAT and self._ballot != ZERO:
-            return self._check_after_silence()
+            return self._check_when_idle()
         return self._end_check() if timer == CONSISTENCY_CHECK and self._is_checking else NOTHING
 
-    def _check_after_silence(self) -> Effects:
+    def _check_when_idle(self) -> Effects:
         """As the leader, propose one check if no user-defined machine has been called for a period."""
         called_slot = self._replica.executor.use.called_slot
         now = self._time.milliseconds
         # A new call restarts the idle period.
-        if called_slot != self._silence.called_slot:
-            self._silence = _Silence(called_slot, began_at_milliseconds=now)
-        if called_slot is None or self._silence.is_checked:
+        if called_slot != self._idle_period.called_slot:
+            self._idle_period = _IdlePeriod(called_slot, began_at_milliseconds=now)
+        if called_slot is None or self._idle_period.is_checked:
             return NOTHING
-        if now < self._silence.began_at_milliseconds + self._settings.audit_seconds * 1000:
+        if now < self._idle_period.began_at_milliseconds + self._settings.audit_seconds * 1000:
             return NOTHING
-        self._silence.is_checked = True
+        self._idle_period.is_checked = True
         # The result of this check is written to the log immediately, so a replica that was down finds it later.
         self._urgency.is_needed = True
         return self._propose_check()
@@ -226,18 +226,18 @@ class ConsistencyCheck(Observing):
         # Reply to the callers as soon as a majority of the members has this leader's digest.
         own = (self._digests | self._unconfirmed_digests)[self._node]
         has_majority = 2 * counts[own] > len(self._members)
-        return self._tell_callers() + self._propose_check() if has_majority else NOTHING
+        return self._reply_to_callers() + self._propose_check() if has_majority else NOTHING
 
     def _end_check(self) -> Effects:
         """Compare the digests, and start another check if results are still pending."""
         reported = self._digests | self._unconfirmed_digests
         # If no replica differs, reply to the callers even without a majority. The exception is when only this leader
         # responded, although others responded to the previous check: they may have stopped because they differ.
-        have_all_others_fallen_silent = len(reported) == 1 and not self._reported_before <= {self._node}
-        is_undisputed = len(set(reported.values())) == 1 and not have_all_others_fallen_silent
+        have_others_stopped_responding = len(reported) == 1 and not self._reported_before <= {self._node}
+        is_undisputed = len(set(reported.values())) == 1 and not have_others_stopped_responding
         effects = self._compare_digests(is_urgent=self._urgency.is_urgent)
         if is_undisputed:
-            effects += self._tell_callers()
+            effects += self._reply_to_callers()
         # Results that were not sent have to wait for a later check.
         urgency = self._urgency
         if urgency.covered:
@@ -263,11 +263,11 @@ class ConsistencyCheck(Observing):
         (digest, count), *others = Counter(digests).most_common()
         # No digest has a majority. If all digests agree, too few replicas responded, which is not a mismatch.
         if 2 * count <= len(replicas):
-            return self._note_no_majority(confirmed) if others else NOTHING
+            return self._count_no_majority(confirmed) if others else NOTHING
         self._undecided_count = 0
         if reported.get(self._node, digest) != digest:
             majority = MajorityDigest(self._slot, digest)
-            if self._replica.executor.digests.is_of_other_log(majority):
+            if self._replica.executor.digests.shows_log_mismatch(majority):
                 self._urgency.is_urgent = False
                 return sending_local(Propose((majority,)))
             raise StateDiffersError(
@@ -280,19 +280,19 @@ class ConsistencyCheck(Observing):
         """Write the majority's digest, which matches this leader's, to the log, immediately or with the next batch."""
         majority = MajorityDigest(self._slot, digest)
         self._urgency.is_urgent = False
-        return self._tell_callers() + sending_local(Propose((majority,)) if is_urgent else Piggyback(majority))
+        return self._reply_to_callers() + sending_local(Propose((majority,)) if is_urgent else Piggyback(majority))
 
     def _confirm_copies(self, reported: dict[str, int], *, is_urgent: bool) -> Effects:
         """Confirm restored replicas, if every member has reported the same digest."""
         is_unanimous = len(reported) > 1 and self._members <= reported.keys() and len(set(reported.values())) == 1
         return self._announce(reported[self._node], is_urgent=is_urgent) if is_unanimous else NOTHING
 
-    def _note_no_majority(self, confirmed: dict[str, int]) -> Effects:
+    def _count_no_majority(self, confirmed: dict[str, int]) -> Effects:
         """Count a check in which replicas differ without a majority. Stop the node after several consecutive ones."""
         self._undecided_count += 1
         if self._undecided_count < _MAX_UNDECIDED:
             # An idle cluster also needs another check.
-            self._silence = _Silence()
+            self._idle_period = _IdlePeriod()
             return NOTHING
         digests = ", ".join(f"{node} {digest}" for node, digest in sorted(confirmed.items()))
         raise NoMajorityDigestError(
@@ -309,7 +309,7 @@ class ConsistencyCheck(Observing):
         if slot is None or self._leader in ("", self._node):
             return NOTHING
         self._is_asking = True
-        timer = StartTimer(ASK_FOR_CHECK, _ASKING_PERIODS * self._settings.audit_seconds)
+        timer = StartTimer(ASK_FOR_CHECK, _RETRY_PERIODS * self._settings.audit_seconds)
         return Effects(send=(Send(self._leader, AskCheck(slot)),), timers=(timer,))
 
     def _need_check(self, message: AskCheck | SendAfterCheck) -> Effects:
@@ -338,7 +338,7 @@ class ConsistencyCheck(Observing):
         urgency.is_proposed = True
         return sending_local(Propose((DigestRequest(),)))
 
-    def _tell_callers(self) -> Effects:
+    def _reply_to_callers(self) -> Effects:
         """Send the results that were waiting for the current check."""
         covered = self._urgency.covered
         self._urgency.covered = []

@@ -24,7 +24,7 @@ class Conversions:
         # executed that upgrade.
         self.old_state_ends: dict[str, int] = {}
 
-    def note_call(self, called: str, slot: int) -> None:
+    def record_call(self, called: str, slot: int) -> None:
         """Record which old states an operation on this machine may change. The backup loader may change any of them."""
         for name, machine in self._classes.items():
             if called in (name, LOADER) and machine.takes_calls:

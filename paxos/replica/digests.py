@@ -104,7 +104,7 @@ class Digests:
 
     def check(self, slot: int, majority: MajorityDigest, *, is_replay: bool) -> None:
         """Compare the majority's digest with this replica's digest for the same slot, and raise if they differ."""
-        if self.is_of_other_log(majority):
+        if self.shows_log_mismatch(majority):
             raise LogDiffersError(majority.slot)
         state_bits = _SHORT_STATE_BITS if self._covers_log(majority.slot) else _STATE_BITS
         ignored_bits = state_bits if is_replay else 0
@@ -127,7 +127,7 @@ class Digests:
         if majority.slot in self._by_slot and not is_replay:
             self.is_confirmed = True
 
-    def is_of_other_log(self, majority: MajorityDigest) -> bool:
+    def shows_log_mismatch(self, majority: MajorityDigest) -> bool:
         """Return whether the majority's digest shows that this replica's log differs."""
         differing_bits = self._by_slot.get(majority.slot, majority.digest) ^ majority.digest
         return self._covers_log(majority.slot) and differing_bits >> (_RESULT_BITS + _SHORT_STATE_BITS) != 0

@@ -22,14 +22,14 @@ class MachineUse:
         # The last slot with a call, until the log confirms a digest of that slot or a later one.
         self.called_slot: int | None = None
 
-    def note_call(self, machine: str, slot: int, *, is_missing: bool) -> None:
+    def record_call(self, machine: str, slot: int, *, is_missing: bool) -> None:
         """Record that a slot calls a user-defined machine."""
         self.called_slot = slot
         self.uncalled.discard(machine)
         if is_missing and len(self.missing) < _MISSING_COUNT:
             self.missing[machine] = None
 
-    def note_confirmed(self, slot: int) -> None:
+    def record_confirmed(self, slot: int) -> None:
         """Record that the log contains the majority's digest for this slot."""
         if self.called_slot is not None and slot >= self.called_slot:
             self.called_slot = None

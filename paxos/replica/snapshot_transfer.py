@@ -114,10 +114,10 @@ class SnapshotSource:
         """Return the requested part, or the first part of a newer snapshot; None if there is no such part."""
         snapshot = self._open_snapshots.get(source)
         # The file can only be read forwards, so reopen it for a different snapshot or an earlier part.
-        can_go_on = (
+        can_continue = (
             snapshot is not None and snapshot.part.slot == message.slot and snapshot.part.number <= message.number
         )
-        if not can_go_on:
+        if not can_continue:
             snapshot = self._open(source)
         if snapshot is None:
             return None
@@ -199,7 +199,7 @@ class SnapshotTransfer:
             case Executed():
                 return self._complete()
             case SnapshotPage():
-                return self._take(source, message)
+                return self._accept_page(source, message)
             case Read():
                 # This replica has no state, so the client has to ask another node.
                 return sending(source, Answer(message.number, known=False, body=b""))
@@ -239,7 +239,7 @@ class SnapshotTransfer:
         self._last = None
         self._unanswered_count = 0
 
-    def _may_take(self, source: str, page: SnapshotPage) -> bool:
+    def _may_accept(self, source: str, page: SnapshotPage) -> bool:
         """Return whether pages are still missing, and this page is from a recent snapshot and an acceptable source."""
         if self._last is not None or page.slot < self._from_slot:
             return False
@@ -248,9 +248,9 @@ class SnapshotTransfer:
     def _is_next(self, page: SnapshotPage, copier: SnapshotCopier) -> bool:
         return (page.slot, page.number, page.begin) == (copier.slot, copier.next_number, len(self._content))
 
-    def _take(self, source: str, page: SnapshotPage) -> Effects:
+    def _accept_page(self, source: str, page: SnapshotPage) -> Effects:
         """Append a page to the current part, and store the part once it is complete."""
-        if not self._may_take(source, page):
+        if not self._may_accept(source, page):
             return NOTHING
         is_first_page = (page.number, page.begin) == (0, 0)
         is_other_snapshot = self._copier is None or page.slot != self._copier.slot

@@ -199,7 +199,7 @@ class Snapshots:
                     raise InvariantViolation(
                         f"{self._group}: slot {slot} is missing in the store, which has slot {learned.slot}"
                     )
-                executor.note_size()
+                executor.sample_size()
                 batch = decode_batch(learned.value)
                 executor.digests.add_slot(learned, batch)
                 executor.execute(learned.slot, batch, is_replay=True)

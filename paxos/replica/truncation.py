@@ -90,7 +90,7 @@ class Truncation(Observing):
     def handle(self, source: str, message: TruncationMessage) -> Effects:
         """Record the snapshots of other nodes, and truncate the log when the replica reaches a new position."""
         if isinstance(message, SnapshotSaved):
-            return self._note_saved(source, message)
+            return self._record_report(source, message)
         if isinstance(message, NoReplica):
             self._without_replica.add(source)
             return NOTHING
@@ -117,7 +117,7 @@ class Truncation(Observing):
         self._last_sent = SnapshotSaved(0, 0)
         return self._truncate()
 
-    def _note_saved(self, source: str, message: SnapshotSaved) -> Effects:
+    def _record_report(self, source: str, message: SnapshotSaved) -> Effects:
         """Record another node's snapshot. Reply if that node has obsolete slots and this one has stopped reporting."""
         self._without_replica.discard(source)
         effects = NOTHING
@@ -143,9 +143,9 @@ class Truncation(Observing):
         effects = saving + self._repeat_report()
         # A cluster with too few replicas never truncates. So after a compaction, a node that has saved its snapshot
         # stops reporting when it reaches the longest delay, until the next slot.
-        has_done_its_part = self._snapshots.saved_slot >= end_slot and self._pause_seconds == _LONGEST_PAUSE_SECONDS
+        may_stop_reporting = self._snapshots.saved_slot >= end_slot and self._pause_seconds == _LONGEST_PAUSE_SECONDS
         has_old_calls = self._truncated_slot < self._replica.executor.conversions.old_calls_end
-        if self._truncated_slot >= end_slot or (has_done_its_part and not has_old_calls):
+        if self._truncated_slot >= end_slot or (may_stop_reporting and not has_old_calls):
             self._pause_seconds = 0.0
             return effects
         has_advanced = self._truncated_slot > truncated_slot

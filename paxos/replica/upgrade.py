@@ -39,10 +39,10 @@ FOUND = "found"
 # The bootstrap leader polls for offers and for the id with exponential backoff between these delays.
 _FIRST_PAUSE_SECONDS = 0.001
 _LONGEST_PAUSE_SECONDS = 0.01
-_LONGEST_SILENCE_SECONDS = 1.0
+_LONGEST_WAIT_SECONDS = 1.0
 
 # In each round, the leader waits this many heartbeats for the reports.
-_ANSWER_HEARTBEATS = 3
+_RESPONSE_HEARTBEATS = 3
 # A round lasts this many heartbeats, after which the leader may start another.
 _ROUND_HEARTBEATS = 20
 # A client that wants to remove members is assumed to have given up after this time.
@@ -61,16 +61,16 @@ class ClusterUpgrade:
         # Only a store created by ID_RELEASE or later may bootstrap a cluster. Any other store may belong to an older
         # cluster with an empty log.
         self._is_new_store = self._identity.boot_count == 1 and context.settings.max_cluster_version >= ID_RELEASE
-        self._may_found = self._is_new_store or FOUNDER in store_reader.peer_stores()
+        self._may_bootstrap = self._is_new_store or FOUNDER in store_reader.peer_stores()
         self._pause_seconds = _FIRST_PAUSE_SECONDS
         # Whether this node has generated an id for the cluster.
-        self._has_drawn = False
+        self._has_generated_id = False
         self._quorum = context.quorum
         # How long the bootstrap leader waits for unresponsive members.
-        silence_seconds = min(context.settings.election_timeout_seconds, _LONGEST_SILENCE_SECONDS)
-        self._silence_milliseconds = round(1000 * silence_seconds)
+        wait_seconds = min(context.settings.election_timeout_seconds, _LONGEST_WAIT_SECONDS)
+        self._wait_milliseconds = round(1000 * wait_seconds)
         # When that wait ends, in milliseconds.
-        self._silence_end = 0
+        self._wait_end = 0
         self._releases = context.releases
         self._members = context.quorum.members
         self._own_offer = context.settings.max_cluster_version
@@ -116,46 +116,46 @@ class ClusterUpgrade:
     def _expired(self, timer: str) -> Effects:
         """Continue the bootstrap. At each heartbeat, generate a missing id and advance any pending upgrade."""
         if timer == FOUND and self._cluster_id.is_awaited:
-            return self._found()
+            return self._bootstrap()
         if timer != HEARTBEAT:
             return NOTHING
-        effects = self._draw_if_due()
+        effects = self._generate_id_if_due()
         if self._releases.cluster < self._own_offer:
             effects += self._heartbeat()
         return effects
 
     # ---- the cluster's id --------------------------------------------------------------------------------------------
 
-    def _draw_if_due(self) -> Effects:
+    def _generate_id_if_due(self) -> Effects:
         """Generate an id if the cluster was upgraded to ID_RELEASE through its log, and therefore has none yet."""
-        present = self._releases.cluster
-        return self._draw(present) if not self._cluster_id.known and present >= ID_RELEASE else NOTHING
+        current = self._releases.cluster
+        return self._generate_id(current) if not self._cluster_id.known and current >= ID_RELEASE else NOTHING
 
     def _elected(self, message: Elected) -> Effects:
         """Start the bootstrap if the cluster is new. Otherwise, only generate its id if that is missing."""
         self._heartbeat_count = 0
         # Memberships are numbered from 0. A `free_slot` of 0 means that the election found no value in the log.
         has_first_members = self._quorum.number == 0
-        is_new_cluster = message.free_slot == 0 and has_first_members and self._may_found
+        is_new_cluster = message.free_slot == 0 and has_first_members and self._may_bootstrap
         # The bootstrap depends on the nodes' offers, so it cannot start before any has been received.
         if not is_new_cluster or not self._releases.offered:
-            return self._draw_if_due()
-        self._silence_end = self._time.milliseconds + self._silence_milliseconds
-        effects = self._found()
-        if self._cluster_id.is_awaited and not self._has_drawn:
+            return self._generate_id_if_due()
+        self._wait_end = self._time.milliseconds + self._wait_milliseconds
+        effects = self._bootstrap()
+        if self._cluster_id.is_awaited and not self._has_generated_id:
             # Some offers are still missing, and every report contains one.
             effects += sending(EVERYONE, AskReport())
         return effects
 
-    def _found(self) -> Effects:
+    def _bootstrap(self) -> Effects:
         """As the bootstrap leader, generate the id once enough offers have arrived. Poll while commands wait for it."""
         self._cluster_id.is_awaited = self._can_expect_id()
         if not self._cluster_id.is_awaited:
             return NOTHING
         effects = Effects(timers=(StartTimer(FOUND, self._pause_seconds),))
         self._pause_seconds = min(2 * self._pause_seconds, _LONGEST_PAUSE_SECONDS)
-        if self._has_heard_enough():
-            effects += self._draw(self._lowest_offer())
+        if self._has_enough_offers():
+            effects += self._generate_id(self._lowest_offer())
         return effects
 
     def _can_expect_id(self) -> bool:
@@ -163,32 +163,32 @@ class ClusterUpgrade:
         if self._cluster_id.expected:
             # The id is decided, or the operator has given one.
             return False
-        if self._has_drawn:
+        if self._has_generated_id:
             # The decision is in flight, and will finalize the upgrade.
             return True
         if self._lowest_offer() < ID_RELEASE:
             # An older node could not follow a cluster that has an id.
             return False
         # Unresponsive members may be older nodes too. If too many do not respond, commands proceed without an id.
-        return self._has_heard_enough() or not self._is_silence_over()
+        return self._has_enough_offers() or not self._is_wait_over()
 
-    def _has_heard_enough(self) -> bool:
+    def _has_enough_offers(self) -> bool:
         """Return whether all members have sent offers or, after the timeout, enough members to start a cluster."""
-        heard = self._members.intersection(self._releases.offered)
-        if heard == self._members:
+        responded = self._members.intersection(self._releases.offered)
+        if responded == self._members:
             return True
         # A cluster begins with one member and the `admit_count` others that admit its store.
-        return self._is_silence_over() and len(heard) > self._quorum.admit_count
+        return self._is_wait_over() and len(responded) > self._quorum.admit_count
 
-    def _is_silence_over(self) -> bool:
-        return self._time.milliseconds >= self._silence_end
+    def _is_wait_over(self) -> bool:
+        return self._time.milliseconds >= self._wait_end
 
-    def _draw(self, release: int) -> Effects:
+    def _generate_id(self, release: int) -> Effects:
         """Generate an id at most once. The proposer of its decree retries until an id is decided."""
         # If the operator has configured an id, the node belongs to a cluster that already has that id.
-        if self._has_drawn or self._cluster_id.given:
+        if self._has_generated_id or self._cluster_id.given:
             return NOTHING
-        self._has_drawn = True
+        self._has_generated_id = True
         return sending_local(IdDrawn(draw_cluster_id(self._identity.store_id, self._identity.incarnation), release))
 
     def _lowest_offer(self) -> int:
@@ -200,7 +200,7 @@ class ClusterUpgrade:
         """Advance the current round: request offers from all nodes, wait, and finalize if the offers allow it."""
         if self._time.milliseconds > self._leaving_until:
             self._leaving = frozenset()
-        if self._has_drawn and not self._cluster_id.known:
+        if self._has_generated_id and not self._cluster_id.known:
             # Deciding the id will finalize the upgrade.
             return NOTHING
         count = self._heartbeat_count
@@ -211,7 +211,7 @@ class ClusterUpgrade:
             # Only new offers count, because a node may have been downgraded or removed.
             self._releases.offered.clear()
             return sending(EVERYONE, AskReport())
-        return self._turn_if_offered() if count == _ANSWER_HEARTBEATS else NOTHING
+        return self._finalize_if_offered() if count == _RESPONSE_HEARTBEATS else NOTHING
 
     def _is_worth_asking(self) -> bool:
         """Return whether a round could finalize an upgrade, assuming that the members repeat their last offers."""
@@ -219,34 +219,34 @@ class ClusterUpgrade:
             return False
         offers = [self._releases.offered.get(member, 0) for member in self._members]
         # Even if no slot may be used, deciding an id finalizes the upgrade if all members offer ID_RELEASE.
-        could_draw_id = self._releases.cluster < ID_RELEASE <= min([self._own_offer, *offers])
-        return self._may_take_slot() or could_draw_id
+        could_generate_id = self._releases.cluster < ID_RELEASE <= min([self._own_offer, *offers])
+        return self._may_take_slot() or could_generate_id
 
-    def _turn_if_offered(self) -> Effects:
+    def _finalize_if_offered(self) -> Effects:
         """Finalize the upgrade to the lowest offer, if every member has responded and no node is too old."""
         members_offer = self._members_offer_more()
         # Leaving members were exempt for this round only.
         self._leaving = frozenset()
-        present = self._releases.cluster
+        current = self._releases.cluster
         # Non-members count here too, because they also have to decode the log.
         lowest = self._lowest_offer()
-        if not members_offer or lowest <= present:
+        if not members_offer or lowest <= current:
             return NOTHING
-        if present < ID_RELEASE <= lowest and self._next_slot() == 0:
+        if current < ID_RELEASE <= lowest and self._next_slot() == 0:
             # Deciding the id finalizes the upgrade, and leaves slot 0 for the first value.
-            return self._draw(lowest)
+            return self._generate_id(lowest)
         if not self._may_take_slot():
             return NOTHING
-        gets_quota = lowest >= QUOTA_RELEASE and self._has_missed_founding()
+        gets_quota = lowest >= QUOTA_RELEASE and self._has_missed_bootstrap()
         return sending_local(Propose((Upgrade(lowest, DEFAULT_QUOTA_BYTES if gets_quota else 0),)))
 
-    def _has_missed_founding(self) -> bool:
+    def _has_missed_bootstrap(self) -> bool:
         """Return whether the cluster is new, and upgrades through its log only because commands preceded its id.
 
         In an older cluster that has never been upgraded, the stores of the initial members are too old to bootstrap.
         """
         is_first_member = self._quorum.number == 0 and self._node in self._members
-        return self._releases.cluster == FIRST_RELEASE and is_first_member and self._may_found
+        return self._releases.cluster == FIRST_RELEASE and is_first_member and self._may_bootstrap
 
     def _members_offer_more(self) -> bool:
         """Return whether every remaining member offers a later release than the cluster's current one."""

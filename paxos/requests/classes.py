@@ -81,7 +81,7 @@ class ClassQueue:
         self._reads: dict[Caller, Read] = {}
         self._waiting_bytes = 0
         # The reads whose clients have been notified of a delay.
-        self._told: set[Caller] = set()
+        self._notified: set[Caller] = set()
         # When the current job started, by this node's clock; None if the runner is idle.
         self._job_began_at: int | None = None
         # The number of this term's calls in the job, and the end slot of the state that the job started from.
@@ -134,7 +134,7 @@ class ClassQueue:
         return self._is_converting or (is_upgraded and not self._machine.has_old_state)
 
     @property
-    def trouble(self) -> str:
+    def problem(self) -> str:
         """A description of this class's problem for operators, or an empty string."""
         if self._busy_milliseconds >= _SLOW_MILLISECONDS:
             seconds = self._busy_milliseconds // 1000
@@ -159,8 +159,8 @@ class ClassQueue:
 
     def add_calls(self, run: Operations) -> None:
         """As the leader, enqueue new operations."""
-        for place in range(len(run.bodies)):
-            call = run.part(place, place + 1)
+        for index in range(len(run.bodies)):
+            call = run.part(index, index + 1)
             self._calls.append(call)
             self._waiting_bytes += operations_size(call)
 
@@ -168,21 +168,21 @@ class ClassQueue:
         """Enqueue a read for which the replica is sufficiently up to date, or refuse it if the queue is full."""
         # A client that retries has already waited, so notify it however briefly the job has been running.
         if (client, read.number) in self._reads:
-            return self._tell_delay(client, read.number) if self._busy_milliseconds else NOTHING
+            return self._notify_delay(client, read.number) if self._busy_milliseconds else NOTHING
         if self.is_full:
             return cannot_answer([(client, read.number)])
         self._reads[client, read.number] = read
         self._waiting_bytes += QUERY_BYTES + len(read.question)
-        return self._tell_delay(client, read.number) if self._busy_milliseconds >= _SLOW_MILLISECONDS else NOTHING
+        return self._notify_delay(client, read.number) if self._busy_milliseconds >= _SLOW_MILLISECONDS else NOTHING
 
-    def _tell_delay(self, client: str, number: int) -> Effects:
+    def _notify_delay(self, client: str, number: int) -> Effects:
         """Notify a client why its read is delayed. The read keeps its place in the queue.
 
         The client is notified only once, because it then pauses before it retries, and may miss the response meanwhile.
         """
-        if (client, number) in self._told:
+        if (client, number) in self._notified:
             return NOTHING
-        self._told.add((client, number))
+        self._notified.add((client, number))
         delay = f"the class {self._name!r} on node {self._context.node} was busy in {self._activity}"
         return Effects(send=(Send(client, Answer(number, known=False, body=b"", delay=delay)),))
 
@@ -265,7 +265,7 @@ class ClassQueue:
         taken = list(islice(self._reads.items(), count))
         for caller, read in taken:
             del self._reads[caller]
-            self._told.discard(caller)
+            self._notified.discard(caller)
             self._waiting_bytes -= QUERY_BYTES + len(read.question)
         return taken
 
@@ -362,4 +362,4 @@ class ClassHandler(Flushing):
 
     def troubles(self) -> dict[str, str]:
         """Return the problem descriptions for operators, keyed by machine name."""
-        return {name: trouble for name, queue in self.queues.items() if (trouble := queue.trouble)}
+        return {name: problem for name, queue in self.queues.items() if (problem := queue.problem)}

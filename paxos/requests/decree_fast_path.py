@@ -22,7 +22,7 @@ from redpaxos.paxos.messages.local import Expired, Message, Suspected
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Outcome, OutcomeKind, Submit
 from redpaxos.paxos.published.channels import chosen
 from redpaxos.paxos.requests.commands import rejection_reason
-from redpaxos.paxos.requests.decrees import PATIENCE, DecreeBudget, request_bytes
+from redpaxos.paxos.requests.decrees import REQUEST_TIMEOUT, DecreeBudget, request_bytes
 from redpaxos.paxos.role_group import Role, RoleGroup
 from redpaxos.paxos.storage.records import Learned, RoundUsed
 from redpaxos.paxos.values import Entry, value_digest
@@ -113,9 +113,9 @@ class DecreeFastPath(RoleGroup):
         self._client = source
         self._submit = message
         self._budget.left_bytes -= request_bytes(message.commands[0])
-        patience = StartTimer(PATIENCE, self._context.settings.request_timeout_seconds)
+        timeout = StartTimer(REQUEST_TIMEOUT, self._context.settings.request_timeout_seconds)
         # The first ballot has round 0, which a store also returns if no round was used. So round 1 is stored instead.
-        return Effects(persist=(RoundUsed(self._group, self._ballot.round + 1),), timers=(patience,))
+        return Effects(persist=(RoundUsed(self._group, self._ballot.round + 1),), timers=(timeout,))
 
     def _propose(self, message: Submit) -> Effects:
         self._value = encode_batch(self._ballot, message.commands)
@@ -161,7 +161,7 @@ class DecreeFastPath(RoleGroup):
             persist=(Learned(self._group, 0, self._ballot, self._value, entry.revision, command_count=1, new_ids=()),),
             send=(Send(self._client, outcome),),
             # BACK_OFF never runs on this path, but the roles cancel it too, and the effects have to be the same.
-            timers=(CancelTimer(RETRY), CancelTimer(BACK_OFF), CancelTimer(PATIENCE)),
+            timers=(CancelTimer(RETRY), CancelTimer(BACK_OFF), CancelTimer(REQUEST_TIMEOUT)),
             announce=(chosen(self._group, entry),),
         )
 

@@ -45,7 +45,7 @@ from redpaxos.paxos.values import Action, Command, Entry, value_digest
 
 DecreeMessage = Expired | Submit | Query | JsonRequest | Executed | Undecided | Withdrawn | Forget
 
-PATIENCE = "patience"
+REQUEST_TIMEOUT = "patience"
 DEFERRED = "held"
 # The client name for requests from the JSON channel. Their attempt number is 0.
 JSON_CHANNEL = ""
@@ -243,7 +243,7 @@ class DecreeHandler:
         self._being_answered = []
         self._set_waiting_bytes(0)
         # No requests remain, and a running timer would make the node count as busy.
-        effects = Effects(timers=(CancelTimer(PATIENCE),)) if self._is_timer_running else NOTHING
+        effects = Effects(timers=(CancelTimer(REQUEST_TIMEOUT),)) if self._is_timer_running else NOTHING
         if self._deferred:
             effects += Effects(timers=(CancelTimer(DEFERRED),))
         self._is_timer_running = False
@@ -278,7 +278,7 @@ class DecreeHandler:
             self._set_waiting_bytes(sum(map(_size_bytes, self.requests)))
             # The deferred commands have just released their bytes, and are charged again as pending requests.
             return sum((self._propose(request, request.command) for request in deferred if request.command), NOTHING)
-        if message.timer != PATIENCE:
+        if message.timer != REQUEST_TIMEOUT:
             return NOTHING
         self._is_timer_running = False
         if not self.requests:
@@ -324,7 +324,9 @@ class DecreeHandler:
         if self._is_timer_running or not self.requests:
             return NOTHING
         self._is_timer_running = True
-        return Effects(timers=(StartTimer(PATIENCE, self._settings.request_timeout_seconds * 2**self._timeout_count),))
+        return Effects(
+            timers=(StartTimer(REQUEST_TIMEOUT, self._settings.request_timeout_seconds * 2**self._timeout_count),)
+        )
 
 
 def answer_if_decided(

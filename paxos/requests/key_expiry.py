@@ -24,8 +24,8 @@ _SOON = Effects(timers=(StartTimer(NEXT_TICK, 0.02),))
 # A leader change loses the time since the last slot, so an idle leader ticks after a tenth of the next key's remaining
 # TTL, within these bounds.
 _IDLE_SHARE = 10
-_LEAST_IDLE_MILLISECONDS = 1000
-_MOST_IDLE_MILLISECONDS = 60_000
+_MIN_IDLE_MILLISECONDS = 1000
+_MAX_IDLE_MILLISECONDS = 60_000
 
 
 class KeyExpiry:
@@ -72,5 +72,5 @@ class KeyExpiry:
         # slot, and advance_clock() returns the current time.
         due = self._store.lifetimes.due_at()
         executed = self._executor.sessions.clock
-        idle = min(max((due - executed) // _IDLE_SHARE, _LEAST_IDLE_MILLISECONDS), _MOST_IDLE_MILLISECONDS)
+        idle = min(max((due - executed) // _IDLE_SHARE, _MIN_IDLE_MILLISECONDS), _MAX_IDLE_MILLISECONDS)
         return self._proposer.advance_clock() >= min(due, executed + idle)

@@ -20,7 +20,7 @@ from redpaxos.paxos.groups import decree_group
 from redpaxos.paxos.messages.local import ConflictingVotes, Expired, FindDecision, JsonRequest, Message
 from redpaxos.paxos.messages.wire import Accepted, AskChosen, Decided, Nack, Query, Submit
 from redpaxos.paxos.requests.decree_fast_path import DecreeFastPath
-from redpaxos.paxos.requests.decrees import DEFERRED, PATIENCE, DecreeBudget
+from redpaxos.paxos.requests.decrees import DEFERRED, REQUEST_TIMEOUT, DecreeBudget
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, value_digest
@@ -67,7 +67,7 @@ OTHER_STEPS: list[Step] = [
     ("a2", Accepted(FIRST, 0, 0)),
     ("a2", Nack(FIRST, LATER)),
     ("a3", Nack(FIRST, FIRST)),
-    *(("p1", Expired(timer)) for timer in (PATIENCE, BACK_OFF, DEFERRED)),
+    *(("p1", Expired(timer)) for timer in (REQUEST_TIMEOUT, BACK_OFF, DEFERRED)),
 ]
 STEPS = st.lists(USUAL_STEPS | USUAL_STEPS | USUAL_STEPS | st.sampled_from(OTHER_STEPS), max_size=25)
 

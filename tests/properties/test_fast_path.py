@@ -71,7 +71,7 @@ MACHINES = (*STANDARD_MACHINES, ("sum", Sum))
 STEP_COUNT = 350
 SHARED = ("_store_reader", "_context")
 # These are always reassigned before they are read.
-LEFT_OVER = ("_first_new", "_checked_in_flight", "_voters")
+SCRATCH_FIELDS = ("_first_new", "_checked_in_flight", "_voters")
 
 
 class Side(FastPathStage):
@@ -149,7 +149,7 @@ def fields_of(value, path):
             or getattr(value, "__slots__", None)
             or getattr(value, "__dict__", ())
         )
-        parts = {name: getattr(value, name) for name in names if name not in SHARED + LEFT_OVER}
+        parts = {name: getattr(value, name) for name in names if name not in SHARED + SCRATCH_FIELDS}
     for name, part in parts.items() if len(path) < 6 else ():
         yield from fields_of(part, (*path, name))
 
@@ -198,11 +198,11 @@ class Pair:
 class Leader(Side):
     """A proposer. With `votes_inline`, its own acceptor votes as soon as it receives a proposal."""
 
-    def __init__(self, members, settings, release, *, votes_at_once):
+    def __init__(self, members, settings, release, *, votes_inline):
         super().__init__(
             ProposerCycle, members, settings, release=release, offer=settings.max_cluster_version, machines=MACHINES
         )
-        self._votes_at_once = votes_at_once
+        self._votes_inline = votes_inline
         self.wiring.vote_inline = self._vote_inline
 
     def offer(self, source, target, message):
@@ -218,12 +218,12 @@ class Leader(Side):
     def hand_over(self, channel, payload):
         super().hand_over(channel, payload)
         for group_message in self.reader.read(payload, channel).messages:
-            if self._votes_at_once and type(group_message.message) is Accept:
+            if self._votes_inline and type(group_message.message) is Accept:
                 channel, envelope = self._own_vote(group_message.message)
                 self.mailbox.deliver(channel, CODEC.encode(envelope))
 
     def _vote_inline(self, channel, envelope):
-        if not self._votes_at_once:
+        if not self._votes_inline:
             return None
         super().hand_over(channel, CODEC.encode(envelope))
         return self._own_vote(envelope.messages[0].message)
@@ -246,7 +246,7 @@ class Surroundings:
         self.chance = chance = Random(seed)
         self.counts = counts
         self.members = tuple(f"n{number}" for number in range(1, seed % 5 + 2))
-        self.votes_at_once = chance.random() < 0.6
+        self.votes_inline = chance.random() < 0.6
         release, max_cluster_version = chance.choice(((4, 4), (4, 5), (5, 5), (6, 6)))
         settings = Settings(
             max_cluster_version=max_cluster_version,
@@ -255,8 +255,8 @@ class Surroundings:
             retention_bytes=chance.choice((0, 1 << 20)),
             value_bytes=1024,
         )
-        self.pair = Pair(lambda: Leader(self.members, settings, release, votes_at_once=self.votes_at_once), counts)
-        self.may_use_partners = settings.quorum_first and len(self.members) > 2
+        self.pair = Pair(lambda: Leader(self.members, settings, release, votes_inline=self.votes_inline), counts)
+        self.may_be_thrifty = settings.quorum_first and len(self.members) > 2
         self.waiting = []
         self.votes = {member: {} for member in self.members}
         # Of the last proposal.
@@ -378,7 +378,7 @@ class Surroundings:
             if type(message) is Accept:
                 self.slot = message.slot
             if target.endswith(THRIFTY_SUFFIX) and target != OTHER_ACCEPTORS:
-                assert self.may_use_partners
+                assert self.may_be_thrifty
                 assert self.pair.plain.context.releases.cluster >= THRIFTY_RELEASE
                 self.counts["to a partner"] += 1
             for result in message.results if type(message) is Results else ():
@@ -408,7 +408,7 @@ class Surroundings:
                     self.open_session()
             case Accept(ballot, slot, value):
                 self.votes[member][slot] = Vote(slot, ballot, value)
-                has_answered = act == "hand over" and self.votes_at_once
+                has_answered = act == "hand over" and self.votes_inline
                 if not has_answered and self.chance.random() < 0.96:
                     self.waiting.append((member, Accepted(ballot, slot, slot)))
             case Heartbeat(ballot) if self.chance.random() < 0.7:

@@ -125,20 +125,20 @@ def test_the_history_is_as_if_each_deletion_had_been_recorded_separately(
     for revision in range(1, 30):
         if chance.random() < 0.7:
             written = Change(revision, "x", bytes(chance.choice((0, 30, 900))))
-            together.note(written)
-            one_by_one.note(written)
+            together.record(written)
+            one_by_one.record(written)
             continue
         runs = [[draw_key(chance, 1, longest) for _ in range(chance.choice((1, 2, 7, 40)))] for _ in range(3)]
         # As in the store, each run has distinct keys in their order.
         removed = Runs([sorted(set(keys)) for keys in runs], longest)
-        together.note_deletions(revision, removed)
+        together.record_deletions(revision, removed)
         for key in removed:
-            one_by_one.note(Change(revision, key, None))
+            one_by_one.record(Change(revision, key, None))
         # The dropped keys are approximate, so the two may differ there, but no dropped key may be missed.
         assert vars(together) | {"dropped": None} == vars(one_by_one) | {"dropped": None}
         if together.start > revision:
             kept = {change.key for change in together.changes}
-            assert all(together.dropped.may_concern(key, revision) for key in set(removed) - kept)
+            assert all(together.dropped.may_affect(key, revision) for key in set(removed) - kept)
 
 
 def test_before_finalization_new_commands_have_the_results_of_release_1(old_store: type[KeyValue]) -> None:

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from redpaxos.paxos.machines.kv.messages import Add, Append, ClaimFree, Delete, Free, Put, Range, appended_key, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.releases import CLAIM_RELEASE
-from tests.unit.kv.test_claims import TurnedStore
+from tests.unit.kv.test_claims import UpgradedStore
 
 # Some of these sort between a key and its claims.
 keys = st.sampled_from(["a", "a-", "a/", "a/claim/", "ab", "b"])
@@ -59,7 +59,7 @@ class Model:
 
 @given(st.lists(st.tuples(steps, st.integers(1, 2)), min_size=5), ranges)
 def test_the_store_matches_the_model_and_wakes_a_waiter_exactly_when_a_key_is_free(asked, awaited):
-    store, model = TurnedStore(), Model()
+    store, model = UpgradedStore(), Model()
     for step, session in asked:
         waiters = [] if model.free(awaited) else store.wait_for(awaited)
         restored = KeyValue()

@@ -42,7 +42,7 @@ class Machine(RuleBasedStateMachine):
         self.world = World(group, self.quorum, disks_survive=self.disks_survive)
         self.count = 0
         if not is_decree(group):
-            self.world.hear("p1", "p1", StartCampaign(ZERO))
+            self.world.receive("p1", "p1", StartCampaign(ZERO))
 
     # ---- work --------------------------------------------------------------------------------------------------------
 
@@ -51,14 +51,16 @@ class Machine(RuleBasedStateMachine):
         self.count += 1
         command = Command(f"id-{self.count}", str(self.count).encode())
         self.world.proposed.add(command)
-        self.world.hear(proposer, proposer, Propose((command,)))
+        self.world.receive(proposer, proposer, Propose((command,)))
 
     @rule(proposer=PROPOSERS, what=st.sampled_from(["campaign", "campaign", RETRY, BACK_OFF, CATCH_UP, "resign"]))
     def stir(self, proposer: str, what: str) -> None:
         if what == "campaign":
-            self.world.hear(proposer, proposer, FindDecision() if is_decree(self.world.group) else StartCampaign(ZERO))
+            self.world.receive(
+                proposer, proposer, FindDecision() if is_decree(self.world.group) else StartCampaign(ZERO)
+            )
         else:
-            self.world.hear(proposer, proposer, StepDown() if what == "resign" else Expired(what))
+            self.world.receive(proposer, proposer, StepDown() if what == "resign" else Expired(what))
 
     @rule(proposer=PROPOSERS, absent=st.sampled_from(ACCEPTOR_NAMES), count=st.integers(1, 60))
     def push(self, proposer: str, absent: str, count: int) -> None:
@@ -137,7 +139,7 @@ def decide_with(world: World, proposer: str, acceptor: str) -> None:
     """Let one proposer work while it reaches only one acceptor. All other messages are lost."""
     command = Command(proposer, b"1")
     world.proposed.add(command)
-    world.hear(proposer, proposer, Propose((command,)))
+    world.receive(proposer, proposer, Propose((command,)))
     while world.network:
         packet = world.network[0]
         if {packet.source, packet.target} <= {proposer, acceptor}:

@@ -76,7 +76,7 @@ class World:
 
     # ---- what may happen ---------------------------------------------------------------------------------------------
 
-    def hear(self, target: str, source: str, message: Message, crash: str = "") -> None:
+    def receive(self, target: str, source: str, message: Message, crash: str = "") -> None:
         """Run one cycle at one node. It may crash `before` or `after` its write, and then nothing is sent."""
         role_group = self.role_groups[target]
         effects = role_group.handle(source, message)
@@ -93,7 +93,7 @@ class World:
     def deliver(self, index: int, *, keep: bool = False, crash: str = "") -> None:
         """Deliver one packet. With `keep` it may be delivered again."""
         packet = self.network[index] if keep else self.network.pop(index)
-        self.hear(packet.target, packet.source, packet.message, crash)
+        self.receive(packet.target, packet.source, packet.message, crash)
 
     def restart(self, name: str) -> None:
         """Restart a node with what is on its disk."""

@@ -117,18 +117,18 @@ class FreeKeys:
 
     def _resume(self, free: Free) -> _Search:
         """Return the range's cached search, brought up to date, or a new search if too much has changed."""
-        former = self._searches.pop((free.first, free.end), None)
+        previous = self._searches.pop((free.first, free.end), None)
         revision = self._history.revision
-        if former is None or former.last is None:
+        if previous is None or previous.last is None:
             return _Search(revision, [], None)
         # Start over if the history has dropped some of the changes, or if that is cheaper than reading them.
-        if former.revision + 1 < max(self._history.start, revision - _REVISION_COUNT):
+        if previous.revision + 1 < max(self._history.start, revision - _REVISION_COUNT):
             return _Search(revision, [], None)
         # Free keys after `last` are found when the search continues.
-        freed = {key for key in self.changed(free, former.revision + 1) if key <= former.last}
-        found = sorted(freed.union(filter(self._is_free, former.found)))[:_FOUND_COUNT]
+        freed = {key for key in self.changed(free, previous.revision + 1) if key <= previous.last}
+        found = sorted(freed.union(filter(self._is_free, previous.found)))[:_FOUND_COUNT]
         # If the list was truncated, the search must continue after its last key.
-        return _Search(revision, found, found[-1] if len(found) == _FOUND_COUNT else former.last)
+        return _Search(revision, found, found[-1] if len(found) == _FOUND_COUNT else previous.last)
 
     def _is_free(self, key: str) -> bool:
         """Return whether the key exists, is not a claim, is short enough to be claimed, and is unclaimed."""
@@ -147,16 +147,16 @@ class FreeWatch(Watch):
         self.free = free
         self._free_keys = free_keys
         # Whether a call to this watch is already scheduled. If so, the next free key must wake a different watch.
-        self.is_roused = True
+        self.is_scheduled = True
 
     def __call__(self) -> bytes:
-        self.is_roused = False
+        self.is_scheduled = False
         found = self._free_keys().read(self.free)
         return encode(found) if found.items else b""
 
     def notify(self, revision: int) -> bool:
         """Return whether this watch may be woken for a change."""
-        return not self.is_roused
+        return not self.is_scheduled
 
     def so_far(self) -> bytes:
         """Return the currently free keys. There may be some if a client was woken for a key but has not claimed it."""
@@ -176,17 +176,17 @@ class SparingWatches(Watches):
         first = self._revision + 1
         roused: list[Watch] = []
         # The watches that compete for the free keys of each range.
-        foreign_nodes: defaultdict[Free, list[FreeWatch]] = defaultdict(list)
+        competing: defaultdict[Free, list[FreeWatch]] = defaultdict(list)
         for watch in super().roused():
             if isinstance(watch, FreeWatch):
-                foreign_nodes[watch.free].append(watch)
+                competing[watch.free].append(watch)
             else:
                 roused.append(watch)
-        for watches in foreign_nodes.values():
+        for watches in competing.values():
             # Changes that were dropped may have freed any number of keys.
             count = len(watches) if first < self._history.start else watches[0].freed_count(first)
             # The client that queried most recently is the most likely to still be waiting.
             for watch in islice(reversed(watches), count):
-                watch.is_roused = True
+                watch.is_scheduled = True
                 roused.append(watch)
         return roused

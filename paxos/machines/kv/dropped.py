@@ -55,21 +55,21 @@ class DroppedKeys:
         other._start = self._start
         return other
 
-    def note_changes(self, changes: Sequence[Item | Change]) -> None:
+    def record_changes(self, changes: Sequence[Item | Change]) -> None:
         """Record the keys of the changes that the history is about to drop."""
         revisions = dict(zip(map(attrgetter("key"), changes), map(_revision_of, changes), strict=True))
         groups = _groups(sorted(revisions), _BATCH_COUNT, sorted(self.watched))
         spans = [_Span(keys[0], keys[-1], max(map(revisions.__getitem__, keys))) for keys in groups]
         self._add(sorted(spans, key=_revision_of))
 
-    def note_deletions(self, revision: int, removed: Runs) -> None:
+    def record_deletions(self, revision: int, removed: Runs) -> None:
         """Record the deletions of the latest revision, which are too many for the history to keep."""
         watched = sorted(self.watched)
         count = _BATCH_COUNT // len(removed.lists)
         groups = [keys for run in removed.lists for keys in _groups(run, count, watched)]
         self._add([_Span(keys[0], keys[-1], revision) for keys in groups])
 
-    def may_concern(self, prefix: str, revision: int) -> bool:
+    def may_affect(self, prefix: str, revision: int) -> bool:
         """Return whether a change to a key with this prefix may have been dropped at or after this revision."""
         if revision < self._start:
             return True

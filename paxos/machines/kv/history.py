@@ -23,9 +23,9 @@ CHANGE_BYTES = 32
 
 
 class History:
-    """Keeps the most recent changes, limited to `most_count` and about `most_bytes`, plus 25% slack."""
+    """Keeps the most recent changes, limited to `max_count` and about `max_bytes`, plus 25% slack."""
 
-    def __init__(self, most_count: int, most_bytes: int) -> None:
+    def __init__(self, max_count: int, max_bytes: int) -> None:
         # In order. A write is stored as its item, a deletion as a Change.
         self.changes: list[Item | Change] = []
         # Changes below this revision may have been dropped.
@@ -33,13 +33,13 @@ class History:
         self.dropped = DroppedKeys()
         # The high-water marks. When one is exceeded, the history drops a batch of changes, down to the configured
         # limits.
-        self.most_count = most_count * 5 // 4
-        self.most_bytes = most_bytes * 5 // 4
+        self.max_count = max_count * 5 // 4
+        self.max_bytes = max_bytes * 5 // 4
         # The size of all changes.
         self.kept_bytes = 0
         # The configured limits, which serve as low-water marks.
-        self._count = most_count
-        self._bytes = most_bytes
+        self._count = max_count
+        self._bytes = max_bytes
         # The compacted changes, which end directly before `start`.
         self._compacted: History | None = None
 
@@ -55,26 +55,26 @@ class History:
         self.changes = list(changes)
         self.kept_bytes = sum(map(change_bytes, self.changes))
 
-    def note(self, change: Item | Change) -> None:
+    def record(self, change: Item | Change) -> None:
         """Append a change, and drop old ones if a limit is exceeded."""
         self.changes.append(change)
         self.kept_bytes += change_bytes(change)
-        if len(self.changes) > self.most_count or self.kept_bytes > self.most_bytes:
-            self.forget_oldest()
+        if len(self.changes) > self.max_count or self.kept_bytes > self.max_bytes:
+            self.drop_oldest()
 
-    def note_deletions(self, revision: int, removed: Runs) -> None:
+    def record_deletions(self, revision: int, removed: Runs) -> None:
         """Record the deletion of these keys, with the same result as calling record() for each.
 
         One command may delete millions of keys, so a Change is created only for the deletions that remain in the
         history.
         """
         # Skip the deletions in the middle that cannot affect the final history.
-        keys = removed.without(self.most_count, self.most_count + self._traceless_count(removed))
+        keys = removed.without(self.max_count, self.max_count + self._skippable_count(removed))
         lengths = list(accumulate(map(len, keys), initial=0))
-        places = range(len(lengths))
+        indexes = range(len(lengths))
 
-        def bytes_before(place: int) -> int:
-            return lengths[place] + place * CHANGE_BYTES
+        def bytes_before(index: int) -> int:
+            return lengths[index] + index * CHANGE_BYTES
 
         # The deletions of keys[first:end] count as added. Each iteration advances to the next deletion after which
         # record() would drop changes.
@@ -82,51 +82,51 @@ class History:
         end = 0
         while True:
             # The values of `end` at which the history would exceed its count limit and its byte limit.
-            full_by_count = first + self.most_count - len(self.changes) + 1
-            limit_bytes = bytes_before(first) + self.most_bytes - self.kept_bytes
-            full_by_bytes = bisect_right(places, limit_bytes, key=bytes_before)
+            full_by_count = first + self.max_count - len(self.changes) + 1
+            limit_bytes = bytes_before(first) + self.max_bytes - self.kept_bytes
+            full_by_bytes = bisect_right(indexes, limit_bytes, key=bytes_before)
             end = max(end + 1, min(full_by_count, full_by_bytes))
             if end > len(keys):
                 break
             # Earlier changes are dropped first. They keep only the space not needed by the deletions up to `end`.
-            self._forget_beyond(self._count - end, self._bytes - bytes_before(end), least_count=0)
+            self._drop_beyond(self._count - end, self._bytes - bytes_before(end), min_count=0)
             # Then the oldest deletions are dropped until the rest fit both limits. The last one is always kept.
-            first_by_bytes = bisect_left(places, bytes_before(end) - self._bytes, key=bytes_before)
+            first_by_bytes = bisect_left(indexes, bytes_before(end) - self._bytes, key=bytes_before)
             first = max(first, end - self._count, min(first_by_bytes, end - 1))
         # Some of these deletions were dropped, so the history no longer has all changes of their revision.
         if first:
             self._start_at(revision + 1)
-            self.dropped.note_deletions(revision, removed)
+            self.dropped.record_deletions(revision, removed)
         self.changes += map(Change, repeat(revision), keys[first:], repeat(None))
         self.kept_bytes += bytes_before(len(keys)) - bytes_before(first)
 
-    def _traceless_count(self, removed: Runs) -> int:
-        """Return how many deletions after the first `most_count` can be skipped without changing the result.
+    def _skippable_count(self, removed: Runs) -> int:
+        """Return how many deletions after the first `max_count` can be skipped without changing the result.
 
-        The first `most_count` deletions evict all earlier changes, and the last `most_count` evict everything before
+        The first `max_count` deletions evict all earlier changes, and the last `max_count` evict everything before
         them. If the keys are too short to reach the byte limit, the history's length in between repeats every `period`
         deletions.
         """
-        if (self.most_count + 1) * (removed.longest + CHANGE_BYTES) > self._bytes:
+        if (self.max_count + 1) * (removed.longest + CHANGE_BYTES) > self._bytes:
             return 0
-        # The history grows from `_count` changes to one more than `most_count`, and then drops back to `_count`.
-        period = self.most_count + 1 - self._count
-        return max(0, removed.count - 2 * self.most_count) // period * period
+        # The history grows from `_count` changes to one more than `max_count`, and then drops back to `_count`.
+        period = self.max_count + 1 - self._count
+        return max(0, removed.count - 2 * self.max_count) // period * period
 
-    def forget_oldest(self) -> None:
+    def drop_oldest(self) -> None:
         """Drop the oldest changes that exceed the limits, but never the last change."""
-        self._forget_beyond(self._count, self._bytes, least_count=1)
+        self._drop_beyond(self._count, self._bytes, min_count=1)
 
-    def _forget_beyond(self, most_count: int, most_bytes: int, *, least_count: int) -> None:
-        """Drop the oldest changes that exceed these limits, but keep the last `least_count` regardless of size."""
-        dropped = max(0, len(self.changes) - max(0, most_count))
+    def _drop_beyond(self, max_count: int, max_bytes: int, *, min_count: int) -> None:
+        """Drop the oldest changes that exceed these limits, but keep the last `min_count` regardless of size."""
+        dropped = max(0, len(self.changes) - max(0, max_count))
         self.kept_bytes -= sum(map(change_bytes, self.changes[:dropped]))
-        while self.kept_bytes > most_bytes and dropped < len(self.changes) - least_count:
+        while self.kept_bytes > max_bytes and dropped < len(self.changes) - min_count:
             self.kept_bytes -= change_bytes(self.changes[dropped])
             dropped += 1
         if dropped:
             self._start_at(self.changes[dropped - 1].revision + 1)
-            self.dropped.note_changes(self.changes[:dropped])
+            self.dropped.record_changes(self.changes[:dropped])
             del self.changes[:dropped]
 
     def _start_at(self, revision: int) -> None:
@@ -136,7 +136,7 @@ class History:
 
     def forget_before(self, revision: int) -> None:
         """Compact all changes below this revision, including the most recent change."""
-        count = self._place(revision)
+        count = self._index_of(revision)
         if not count:
             return
         compacted = History(self._count, self._bytes)
@@ -146,8 +146,8 @@ class History:
         else:
             compacted.restore(self._compacted.start, self._compacted.changes + self.changes[:count])
             compacted.dropped = self._compacted.dropped
-            compacted.forget_oldest()
-        self._forget_beyond(len(self.changes) - count, self.kept_bytes, least_count=0)
+            compacted.drop_oldest()
+        self._drop_beyond(len(self.changes) - count, self.kept_bytes, min_count=0)
         self._compacted = compacted
 
     def start_for(self, kept_bytes: int) -> int:
@@ -160,20 +160,20 @@ class History:
 
     def since(self, revision: int) -> list[Item | Change]:
         """Return the retained changes at or after this revision."""
-        return self.changes[self._place(revision) :]
+        return self.changes[self._index_of(revision) :]
 
     def has_lost(self, prefix: str, revision: int) -> bool:
         """Return whether a change to a key with this prefix may have been dropped at or after this revision."""
-        return revision < self.start and self.dropped.may_concern(prefix, revision)
+        return revision < self.start and self.dropped.may_affect(prefix, revision)
 
     def page(self, question: Changes) -> Changed:
         """Return a page of changes."""
         first = question.first_revision
         # `skip` counts the changes of all keys, so it is meaningless once part of its revision may have been dropped.
-        has_lost_place = question.skip > 0 and first < self.start
-        if has_lost_place or self.has_lost(question.prefix, first):
+        has_lost_position = question.skip > 0 and first < self.start
+        if has_lost_position or self.has_lost(question.prefix, first):
             return self._compacted_page(question)
-        start = self._place(first)
+        start = self._index_of(first)
         # Only changes of the first revision are skipped.
         if start < len(self.changes) and self.changes[start].revision == first:
             start += max(0, question.skip)
@@ -186,7 +186,7 @@ class History:
             if change.key.startswith(prefix):
                 if len(found) >= limit or size >= PAGE_BYTES:
                     # The next page begins at this change, and skips the earlier changes of the same revision.
-                    return Changed(tuple(found), change.revision, position - self._place(change.revision))
+                    return Changed(tuple(found), change.revision, position - self._index_of(change.revision))
                 found.append(as_change(change))
                 size += change_bytes(change)
         # The watch may have read part of a revision from another replica. If this replica has not executed that
@@ -203,7 +203,7 @@ class History:
         # An empty page would imply that there are no later changes either.
         return self.page(Changes(question.prefix, self.start, 0, question.limit))
 
-    def _place(self, revision: int) -> int:
+    def _index_of(self, revision: int) -> int:
         """Return the index of the first change at or after this revision."""
         return bisect_left(self.changes, revision, key=attrgetter("revision"))
 

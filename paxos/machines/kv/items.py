@@ -38,7 +38,7 @@ class Items:
         # The sum of the checksums of the items that have since been removed from `by_key`.
         self.freed_checksum = 0
         # The keys of the garbage items, in non-empty lists. Some of these keys may have been written again.
-        self._leftovers: deque[list[str]] = deque()
+        self._garbage: deque[list[str]] = deque()
         self.leftover_count = 0
         # How many keys of the first list have been freed.
         self._freed_count = 0
@@ -60,7 +60,7 @@ class Items:
     def find(self, key: str) -> Item | None:
         """Return the key's item, or None if the key does not exist."""
         # `by_key` includes garbage, so while there is any, only `keys` shows whether a key exists.
-        return None if self._leftovers and key not in self.keys else self.by_key.get(key)
+        return None if self._garbage and key not in self.keys else self.by_key.get(key)
 
     def read(self, question: Get | Range, revision: int) -> Found:
         """Return the requested key or page of keys. `revision` is the store's current revision."""
@@ -93,7 +93,7 @@ class Items:
             self.freed_checksum += crc32(encode(previous))
         self.written_checksum += crc32(encode(item))
         self.by_key[item.key] = item
-        if self._leftovers:
+        if self._garbage:
             self.free_leftovers(_PER_PUT_COUNT)
 
     def remove(self, key: str) -> None:
@@ -108,21 +108,21 @@ class Items:
 
     def discard(self, removed: Runs) -> None:
         """Mark the items of keys that were removed from `keys` as garbage."""
-        self._leftovers += removed.lists
+        self._garbage += removed.lists
         self.leftover_count += removed.count
         self.free_leftovers(_AT_ONCE_COUNT)
 
     def free_leftovers(self, count: int) -> None:
         """Free at most `count` garbage items."""
         for _ in range(min(count, self.leftover_count)):
-            key = self._leftovers[0][self._freed_count]
+            key = self._garbage[0][self._freed_count]
             self._freed_count += 1
             self.leftover_count -= 1
             # A key that was written again since its removal keeps its new item.
             if key not in self.keys and key in self.by_key:
                 self._free(key)
-            if self._freed_count == len(self._leftovers[0]):
-                self._leftovers.popleft()
+            if self._freed_count == len(self._garbage[0]):
+                self._garbage.popleft()
                 self._freed_count = 0
 
     def snapshot(self) -> list[Item]:

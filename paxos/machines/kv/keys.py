@@ -75,8 +75,8 @@ class SortedKeys:
 
     def __contains__(self, key: str) -> bool:
         part = self._parts[bisect_right(self._bounds, key)]
-        place = bisect_left(part, key)
-        return (place < len(part) and part[place] == key) or key in self._unsorted
+        index = bisect_left(part, key)
+        return (index < len(part) and part[index] == key) or key in self._unsorted
 
     def add(self, key: str) -> None:
         """Add a key, which must not be present."""
@@ -89,18 +89,18 @@ class SortedKeys:
         if key in self._unsorted:
             del self._unsorted[key]
             return
-        place = bisect_right(self._bounds, key)
-        part = self._parts[place]
+        index = bisect_right(self._bounds, key)
+        part = self._parts[index]
         del part[bisect_left(part, key)]
-        self._drop_if_empty(place)
+        self._drop_if_empty(index)
 
     def remove_all(self, keys: list[str]) -> None:
         """Remove these keys, which must be present and sorted. Consecutive keys are removed in one step."""
         self._sort()
         begin = 0
         while begin < len(keys):
-            place = bisect_right(self._bounds, keys[begin])
-            part = self._parts[place]
+            index = bisect_right(self._bounds, keys[begin])
+            part = self._parts[index]
             # keys[begin:end] are in this part. If they are adjacent there, one slice removes them all.
             end = bisect_right(keys, part[-1], begin)
             first = bisect_left(part, keys[begin])
@@ -111,7 +111,7 @@ class SortedKeys:
                     del part[bisect_left(part, key)]
             else:
                 part[:] = filterfalse(set(keys[begin:end]).__contains__, part)
-            self._drop_if_empty(place)
+            self._drop_if_empty(index)
             begin = end
 
     def remove_prefix(self, prefix: str) -> Runs:
@@ -145,10 +145,10 @@ class SortedKeys:
         else:
             start = after
             find = bisect_right
-        place = bisect_right(self._bounds, start)
-        part = self._parts[place]
+        index = bisect_right(self._bounds, start)
+        part = self._parts[index]
         rest_of_part = islice(part, find(part, start), None)
-        later_parts = islice(self._parts, place + 1, None)
+        later_parts = islice(self._parts, index + 1, None)
         for key in chain(rest_of_part, chain.from_iterable(later_parts)):
             is_in_range = key.startswith(first) if end is None else key < end
             if not is_in_range:
@@ -159,19 +159,19 @@ class SortedKeys:
         """Return the same keys as between(), in reverse order. `after` is still a lower bound."""
         self._sort()
         end = _end_of(first) if end is None else end
-        place = len(self._bounds) if end is None else bisect_left(self._bounds, end)
-        part = self._parts[place]
+        index = len(self._bounds) if end is None else bisect_left(self._bounds, end)
+        part = self._parts[index]
         begin = part if end is None else part[: bisect_left(part, end)]
-        for key in chain(reversed(begin), chain.from_iterable(map(reversed, reversed(self._parts[:place])))):
+        for key in chain(reversed(begin), chain.from_iterable(map(reversed, reversed(self._parts[:index])))):
             is_left_out = after is not None and key <= after
             if key < first or is_left_out:
                 return
             yield key
 
-    def _drop_if_empty(self, place: int) -> None:
+    def _drop_if_empty(self, index: int) -> None:
         """Remove the part at this index with one of its bounds, if the part is empty and not the only one."""
-        if not self._parts[place] and self._bounds:
-            del self._parts[place], self._bounds[max(0, place - 1)]
+        if not self._parts[index] and self._bounds:
+            del self._parts[index], self._bounds[max(0, index - 1)]
 
     def _sort(self) -> None:
         """Move the unsorted keys into the parts."""
@@ -183,18 +183,18 @@ class SortedKeys:
         begin = 0
         count = len(fresh)
         while begin < count:
-            place = bisect_right(self._bounds, fresh[begin])
+            index = bisect_right(self._bounds, fresh[begin])
             # The keys up to `end` belong in the same part. The last part takes all that are left. For another part, a
             # search for `end` is needed only if the second key belongs there too.
-            end = count if place == len(self._bounds) else begin + 1
-            if end < count and fresh[end] < self._bounds[place]:
-                end = bisect_left(fresh, self._bounds[place], end)
-            self._insert(place, fresh[begin:end])
+            end = count if index == len(self._bounds) else begin + 1
+            if end < count and fresh[end] < self._bounds[index]:
+                end = bisect_left(fresh, self._bounds[index], end)
+            self._insert(index, fresh[begin:end])
             begin = end
 
-    def _insert(self, place: int, keys: list[str]) -> None:
+    def _insert(self, index: int, keys: list[str]) -> None:
         """Insert these keys into a part, and split it if it gets too long."""
-        part = self._parts[place]
+        part = self._parts[index]
         if len(keys) <= _INSERT_COUNT:
             for key in keys:
                 insort(part, key)
@@ -203,15 +203,15 @@ class SortedKeys:
             part.sort()
         if len(part) > _PART_COUNT:
             pieces = [part[begin : begin + _PART_COUNT // 2] for begin in range(0, len(part), _PART_COUNT // 2)]
-            self._parts[place : place + 1] = pieces
-            self._bounds[place:place] = [piece[0] for piece in pieces[1:]]
+            self._parts[index : index + 1] = pieces
+            self._bounds[index:index] = [piece[0] for piece in pieces[1:]]
 
 
 def _cut(part: list[str], first: str, end: str | None) -> list[str]:
     """Remove the keys from `first` up to `end` from a part, and return them."""
-    places = slice(bisect_left(part, first), None if end is None else bisect_left(part, end))
-    keys = part[places]
-    del part[places]
+    span = slice(bisect_left(part, first), None if end is None else bisect_left(part, end))
+    keys = part[span]
+    del part[span]
     return keys
 
 

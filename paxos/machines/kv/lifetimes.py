@@ -64,14 +64,14 @@ class Lifetimes:
         self.by_key[lifetime.key] = lifetime
         self.checksum += crc32(encode(lifetime))
         order = self._running if lifetime.ends_at else self._waiting
-        order.add(_place(lifetime.ends_at or lifetime.revision, lifetime.key))
+        order.add(_sort_key(lifetime.ends_at or lifetime.revision, lifetime.key))
 
     def remove(self, key: str) -> Lifetime:
         """Remove the lifetime of a key that has one, and return it."""
         lifetime = self.by_key.pop(key)
         self.checksum -= crc32(encode(lifetime))
         order = self._running if lifetime.ends_at else self._waiting
-        order.remove(_place(lifetime.ends_at or lifetime.revision, key))
+        order.remove(_sort_key(lifetime.ends_at or lifetime.revision, key))
         return lifetime
 
     def verify(self) -> Iterator[int]:
@@ -116,11 +116,13 @@ class Lifetimes:
         return ended
 
 
-def _place(number: int, key: str) -> str:
+def _sort_key(number: int, key: str) -> str:
     """Return a string that sorts by the number first, and then by the key."""
     return f"{number:0{_NUMBER_LENGTH}x}{key}"
 
 
-def _first(places: SortedKeys, last_number: int, count: int) -> list[str]:
+def _first(sort_keys: SortedKeys, last_number: int, count: int) -> list[str]:
     """Return the keys of the first `count` sort keys whose number is at most `last_number`."""
-    return [place[_NUMBER_LENGTH:] for place in islice(places.between("", _place(last_number + 1, "")), count)]
+    return [
+        sort_key[_NUMBER_LENGTH:] for sort_key in islice(sort_keys.between("", _sort_key(last_number + 1, "")), count)
+    ]

@@ -112,12 +112,12 @@ class Quota:
             self._needed_bytes = 0
         while self.used_bytes + growth_bytes > self.limit_bytes:
             if not self.items.leftover_count:
-                self._note_rejection(growth_bytes)
+                self._record_rejection(growth_bytes)
                 return False
             self.items.free_leftovers(_FREED_COUNT)
         return True
 
-    def _note_rejection(self, growth_bytes: int) -> None:
+    def _record_rejection(self, growth_bytes: int) -> None:
         """Record how much space a rejected write needs, unless it would not even fit in an empty store."""
         if growth_bytes <= self.limit_bytes:
             margin_bytes = min(_MARGIN_BYTES, self.limit_bytes // 10)

@@ -110,7 +110,7 @@ class KeyValue:
         self._free_keys = FreeKeys(self._items, self._history)
         # Keys deleted by the current command that are not in the history yet. They are added as one batch, so that the
         # history can skip those that it would not keep.
-        self._unnoted = Runs()
+        self._pending_deletions = Runs()
         # The revision of the last finished command that changed anything.
         self._revision = 0
         # The same revision, or the next one once the current command has changed something.
@@ -181,7 +181,7 @@ class KeyValue:
             self._items.keys.remove_all(keys)
         self._discard(removed)
         if removed.count:
-            self._note_removed()
+            self._record_pending_deletions()
         self._revision = self._latest_revision
 
     def tick(self, revision: int, clock: int) -> None:
@@ -250,13 +250,13 @@ class KeyValue:
         For a Changes or Free query, the function returns b"" while there is nothing to report.
         """
         try:
-            asked = question_decoder.decode(question)
+            decoded = question_decoder.decode(question)
         except DECODING_ERRORS:
-            asked = None
-        if isinstance(asked, Free):
+            decoded = None
+        if isinstance(decoded, Free):
             # The watch gets a function, because a restore replaces `_free_keys`.
-            return FreeWatch(self._history, asked, lambda: self._free_keys)
-        return Watch(self._history, asked) if isinstance(asked, Changes) else partial(self.query, question)
+            return FreeWatch(self._history, decoded, lambda: self._free_keys)
+        return Watch(self._history, decoded) if isinstance(decoded, Changes) else partial(self.query, question)
 
     def watched(self) -> Watches:
         """Return a new registry for waiters."""
@@ -335,8 +335,8 @@ class KeyValue:
             # Clients of every release know this result, and show its reason.
             return encode(Malformed(self.quota.rejection))
         result = encode(self._execute(command))
-        if self._unnoted.count:
-            self._note_removed()
+        if self._pending_deletions.count:
+            self._record_pending_deletions()
         self._revision = self._latest_revision
         return result
 
@@ -494,7 +494,7 @@ class KeyValue:
             # This is not a put, because the key keeps its session and its time to live.
             item = replace(free, revision=self._revision + 1, version=free.version + 1)
             self._items.put(item)
-            self._note(item)
+            self._record(item)
             key = appended_key(item.key + CLAIM_MARK, item.revision)
             self._put(Put(key, command.holder, ephemeral=True))
             claimed.append(ClaimedKey(item, self._items.by_key[key], attachment))
@@ -540,9 +540,9 @@ class KeyValue:
             # This inlines History.record().
             changes.append(item)
             kept_bytes += len(key) + len(value) + CHANGE_BYTES
-            if len(changes) > history.most_count or kept_bytes > history.most_bytes:
+            if len(changes) > history.max_count or kept_bytes > history.max_bytes:
                 history.kept_bytes = kept_bytes
-                history.forget_oldest()
+                history.drop_oldest()
                 kept_bytes = history.kept_bytes
         self._items.used_bytes += growth_bytes
         self._items.written_checksum += checksum_of(written)
@@ -567,7 +567,7 @@ class KeyValue:
         self._items.put(item)
         if session:
             self._session_keys.add(item)
-        self._note(item)
+        self._record(item)
         return Written(revision, previous if command.previous else None)
 
     def _delete(self, command: Delete) -> Deleted:
@@ -581,7 +581,7 @@ class KeyValue:
             self.lifetimes.remove(item.key)
         self._items.remove(item.key)
         self._session_keys.remove(item)
-        self._note(Change(self._revision + 1, item.key, None))
+        self._record(Change(self._revision + 1, item.key, None))
         return Deleted(self._revision + 1, 1, item if command.previous else None)
 
     def _delete_prefix(self, prefix: str) -> Deleted:
@@ -599,18 +599,18 @@ class KeyValue:
         """
         if removed.count:
             self._latest_revision = self._revision + 1
-            self._unnoted.extend(removed)
+            self._pending_deletions.extend(removed)
             self._items.discard(removed)
 
-    def _note(self, change: Item | Change) -> None:
+    def _record(self, change: Item | Change) -> None:
         """Add a change of the current command to the history."""
         self._latest_revision = change.revision
         # The command's earlier deletions come before this change in the history.
-        if self._unnoted.count:
-            self._note_removed()
-        self._history.note(change)
+        if self._pending_deletions.count:
+            self._record_pending_deletions()
+        self._history.record(change)
 
-    def _note_removed(self) -> None:
+    def _record_pending_deletions(self) -> None:
         """Add the pending deletions to the history. There must be at least one."""
-        self._history.note_deletions(self._latest_revision, self._unnoted)
-        self._unnoted = Runs()
+        self._history.record_deletions(self._latest_revision, self._pending_deletions)
+        self._pending_deletions = Runs()

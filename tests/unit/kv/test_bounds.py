@@ -40,12 +40,14 @@ def test_a_page_ends_with_the_item_that_fills_it(page_bytes: int, count: int, mo
     assert len(found.items) == len(store.changes(1).changes) == count
 
 
-@pytest.mark.parametrize(("branch_bytes", "is_told"), [(ITEM_BYTES, True), (ITEM_BYTES - 1, False)])
-def test_a_transaction_reads_up_to_its_limit(branch_bytes: int, is_told: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("branch_bytes", "is_returned"), [(ITEM_BYTES, True), (ITEM_BYTES - 1, False)])
+def test_a_transaction_reads_up_to_its_limit(
+    branch_bytes: int, is_returned: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("redpaxos.paxos.machines.kv.store._BRANCH_BYTES", branch_bytes)
     branch = of_equal_size().do(Transaction((), (Get("a"),), ()))
-    told = Found((Item("a", VALUE, 1, 1, 1),), 4) if is_told else Found((), 4, more=True)
-    assert branch == Branch(True, 4, (told,))
+    result = Found((Item("a", VALUE, 1, 1, 1),), 4) if is_returned else Found((), 4, more=True)
+    assert branch == Branch(True, 4, (result,))
 
 
 def test_the_next_page_of_a_range_begins_after_the_last_key_of_this_one() -> None:
@@ -114,9 +116,9 @@ def test_a_position_within_a_dropped_revision_is_lost() -> None:
 
 
 def test_an_invalid_query_gets_the_reason() -> None:
-    told = decode_result(Store().machine.query(b""))
-    assert isinstance(told, Malformed)
-    assert "truncated" in told.reason
+    result = decode_result(Store().machine.query(b""))
+    assert isinstance(result, Malformed)
+    assert "truncated" in result.reason
 
 
 @pytest.mark.parametrize(("count", "value"), [(3000, b""), (3, b"x" * 100_000)])

@@ -9,7 +9,7 @@ from redpaxos.paxos.machines.kv.keys import SortedKeys
 
 _ANY = st.text("ab\U0010ffff", max_size=5)
 
-_EIGHT = [letter * count for letter in "ab" for count in range(1, 5)]
+_EIGHT = [character * count for character in "ab" for count in range(1, 5)]
 
 
 # Random examples seldom remove all keys of a part.

@@ -110,11 +110,11 @@ def test_a_refused_write_does_not_change_the_ttl():
 def left_at(store, clock, key="a"):
     """Return the remaining TTL, on which a command, a transaction and a query must agree."""
     store.log_clock = lambda: clock
-    told = do(store, GetTtl(key))
-    assert do(store, Transaction((), (GetTtl(key),), ())).results == (told,)
-    assert decode_result(store.query(encode(GetTtl(key)), store.log_clock)) == told
-    assert told.items == ask(store, Get(key)).items
-    return told.ttl
+    result = do(store, GetTtl(key))
+    assert do(store, Transaction((), (GetTtl(key),), ())).results == (result,)
+    assert decode_result(store.query(encode(GetTtl(key)), store.log_clock)) == result
+    assert result.items == ask(store, Get(key)).items
+    return result.ttl
 
 
 def test_release_4_neither_reads_nor_keeps_a_ttl():

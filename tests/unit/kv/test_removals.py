@@ -22,7 +22,7 @@ def test_a_key_that_is_rewritten_before_its_garbage_is_freed_stays_and_counts_on
 
 def test_deletions_that_fill_the_history_by_bytes_leave_what_single_ones_would():
     together, singly = (History(10, 4 * CHANGE_BYTES) for _ in range(2))
-    together.note_deletions(2, full().keys.remove_prefix("k"))
+    together.record_deletions(2, full().keys.remove_prefix("k"))
     for key in KEYS:
-        singly.note(Change(2, key, None))
+        singly.record(Change(2, key, None))
     assert (together.changes, together.start, together.kept_bytes) == (singly.changes, singly.start, singly.kept_bytes)

@@ -150,14 +150,14 @@ def test_a_watch_gets_every_change_once_and_in_order(script: Sequence[list[str] 
     store = WatchedStore()
     questions = {number: Changes(prefix, 1, 0, 2) for number, prefix in enumerate(prefixes)}
     waiters = {number: store.registry.waiter(encode(question)) for number, question in questions.items()}
-    heard: dict[int, list[Change]] = {number: [] for number in questions}
+    received: dict[int, list[Change]] = {number: [] for number in questions}
     unseen = set(questions)
 
-    def tell(number: int, answer: bytes) -> None:
+    def deliver(number: int, answer: bytes) -> None:
         unseen.discard(number)
         if answer:
             found = decoded(answer)
-            heard[number] += found.changes
+            received[number] += found.changes
             questions[number] = Changes(prefixes[number], found.next_revision, found.next_skip, 2)
             ask(number)
 
@@ -171,7 +171,7 @@ def test_a_watch_gets_every_change_once_and_in_order(script: Sequence[list[str] 
         for number in questions:
             while number in unseen or waiters[number] in roused:
                 roused.discard(waiters[number])
-                tell(number, waiters[number]())
+                deliver(number, waiters[number]())
 
     for step in script:
         match step:
@@ -179,7 +179,7 @@ def test_a_watch_gets_every_change_once_and_in_order(script: Sequence[list[str] 
                 look()
             case "so far":
                 for number in questions:
-                    tell(number, store.registry.so_far(waiters[number])) if number not in unseen else None
+                    deliver(number, store.registry.so_far(waiters[number])) if number not in unseen else None
             case "ask again":
                 ask(0)
             case _:
@@ -187,4 +187,4 @@ def test_a_watch_gets_every_change_once_and_in_order(script: Sequence[list[str] 
     look()
     written = decoded(store.query(encode(Changes("", 1)))).changes
     for number, prefix in enumerate(prefixes):
-        assert heard[number] == [change for change in written if change.key.startswith(prefix)]
+        assert received[number] == [change for change in written if change.key.startswith(prefix)]

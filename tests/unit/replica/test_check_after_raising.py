@@ -37,22 +37,22 @@ class Stage:
         self.check = ConsistencyCheck(
             context("a1", members), SimpleNamespace(is_unconfirmed=is_unconfirmed, executor=self.executor)
         )
-        self.told = []
+        self.replied_to = []
         if leads:
-            self.hear(Elected(FIRST, 0))
+            self.receive(Elected(FIRST, 0))
 
-    def hear(self, message, source="a1"):
+    def receive(self, message, source="a1"):
         """Return the local messages, and record the clients that got a reply."""
         effects = self.check.handle(source, message)
         assert all(send.message == Results((RAISED,)) for send in effects.send)
-        self.told += [send.target for send in effects.send]
+        self.replied_to += [send.target for send in effects.send]
         return effects.send_local
 
     def hold(self, client="c"):
-        return self.hear(SendAfterCheck(((client, RAISED),)))
+        return self.receive(SendAfterCheck(((client, RAISED),)))
 
     def begin(self, slot=4):
-        return self.hear(digest_requested(slot, 77))
+        return self.receive(digest_requested(slot, 77))
 
 
 def checking(members=MEMBERS, **options):
@@ -64,99 +64,99 @@ def checking(members=MEMBERS, **options):
 
 def test_the_caller_gets_its_reply_as_soon_as_most_members_agree():
     stage = checking()
-    stage.hear(StateDigest(4, 77), "no member")
-    stage.hear(StateDigest(4, 77, is_unconfirmed=True), "a3")
-    assert stage.told == []
-    stage.hear(StateDigest(4, 77), "a2")
-    assert stage.told == ["c"]
-    assert stage.hear(TIME_IS_OVER) == (Propose((MajorityDigest(4, 77),)),), "an idle cluster has no next batch"
-    assert stage.told == ["c"]
+    stage.receive(StateDigest(4, 77), "no member")
+    stage.receive(StateDigest(4, 77, is_unconfirmed=True), "a3")
+    assert stage.replied_to == []
+    stage.receive(StateDigest(4, 77), "a2")
+    assert stage.replied_to == ["c"]
+    assert stage.receive(TIME_IS_OVER) == (Propose((MajorityDigest(4, 77),)),), "an idle cluster has no next batch"
+    assert stage.replied_to == ["c"]
 
 
 def test_a_single_member_replies_immediately():
-    assert checking(("a1",)).told == ["c"]
+    assert checking(("a1",)).replied_to == ["c"]
 
 
 def test_a_leader_that_alone_raised_stops_immediately_without_replying():
     stage = checking()
-    stage.hear(StateDigest(4, 5), "a2")
+    stage.receive(StateDigest(4, 5), "a2")
     with pytest.raises(StateDiffersError):
-        stage.hear(StateDigest(4, 5), "a3")
-    assert stage.told == []
+        stage.receive(StateDigest(4, 5), "a3")
+    assert stage.replied_to == []
 
 
 def test_a_tie_between_two_replicas_sends_no_reply():
     stage = checking()
     for slot in (4, 5):
-        stage.hear(StateDigest(slot, 5), "a2")
-        assert stage.hear(TIME_IS_OVER) == (REQUEST,)
+        stage.receive(StateDigest(slot, 5), "a2")
+        assert stage.receive(TIME_IS_OVER) == (REQUEST,)
         stage.begin(slot + 1)
-    stage.hear(StateDigest(6, 5), "a2")
+    stage.receive(StateDigest(6, 5), "a2")
     with pytest.raises(NoMajorityDigestError):
-        stage.hear(TIME_IS_OVER)
-    assert stage.told == []
+        stage.receive(TIME_IS_OVER)
+    assert stage.replied_to == []
 
 
-@pytest.mark.parametrize(("digest", "told"), [(77, ["c"]), (5, [])])
-def test_with_a_member_down_a_copy_is_asked_at_the_end_of_the_check(digest, told):
+@pytest.mark.parametrize(("digest", "replied_to"), [(77, ["c"]), (5, [])])
+def test_with_a_member_down_a_copy_is_asked_at_the_end_of_the_check(digest, replied_to):
     for leader_is_copy in (False, True):
         stage = checking(is_unconfirmed=leader_is_copy)
-        stage.hear(StateDigest(4, digest, is_unconfirmed=not leader_is_copy), "a2")
-        stage.hear(TIME_IS_OVER)
-        assert stage.told == told
+        stage.receive(StateDigest(4, digest, is_unconfirmed=not leader_is_copy), "a2")
+        stage.receive(TIME_IS_OVER)
+        assert stage.replied_to == replied_to
 
 
 def test_the_only_replica_replies_at_the_end_of_the_check():
     stage = checking()
-    assert stage.hear(TIME_IS_OVER) == ()
-    assert stage.told == ["c"]
+    assert stage.receive(TIME_IS_OVER) == ()
+    assert stage.replied_to == ["c"]
 
 
 def test_a_check_whose_reports_are_lost_sends_no_reply():
     stage = Stage()
     stage.begin(3)
-    stage.hear(StateDigest(3, 77), "a2")
+    stage.receive(StateDigest(3, 77), "a2")
     stage.hold()
     stage.begin()
-    assert stage.hear(TIME_IS_OVER) == (REQUEST,)
-    assert stage.told == []
+    assert stage.receive(TIME_IS_OVER) == (REQUEST,)
+    assert stage.replied_to == []
 
 
 def test_a_check_that_began_before_an_exception_does_not_confirm_it():
     stage = checking()
     assert stage.hold("later") == ()
-    assert stage.hear(StateDigest(4, 77), "a2") == (REQUEST,)
+    assert stage.receive(StateDigest(4, 77), "a2") == (REQUEST,)
     assert stage.hold("last") == ()
-    assert stage.told == ["c"]
+    assert stage.replied_to == ["c"]
     assert stage.begin(6)[0] == Piggyback(MajorityDigest(4, 77))
-    stage.hear(StateDigest(6, 77), "a3")
-    assert stage.told == ["c", "later", "last"]
+    stage.receive(StateDigest(6, 77), "a3")
+    assert stage.replied_to == ["c", "later", "last"]
 
 
 def test_no_regular_check_ends_one_for_which_a_caller_waits():
     stage = checking()
-    assert [stage.hear(executed(clock)) for clock in (0, 10 * PERIOD)] == [(), ()]
+    assert [stage.receive(executed(clock)) for clock in (0, 10 * PERIOD)] == [(), ()]
 
 
 def test_a_deposed_leader_sends_no_reply():
     stage = checking()
-    stage.hear(Deposed(FIRST))
-    assert stage.hold() == stage.hear(AskCheck(3), "a2") == ()
-    stage.hear(Elected(FIRST, 0))
+    stage.receive(Deposed(FIRST))
+    assert stage.hold() == stage.receive(AskCheck(3), "a2") == ()
+    stage.receive(Elected(FIRST, 0))
     stage.begin(9)
-    stage.hear(StateDigest(9, 77), "a2")
-    stage.hear(TIME_IS_OVER)
-    assert stage.told == []
+    stage.receive(StateDigest(9, 77), "a2")
+    stage.receive(TIME_IS_OVER)
+    assert stage.replied_to == []
 
 
 def test_a_follower_that_alone_raised_gets_the_majority_digest_immediately():
     stage = Stage()
-    assert stage.hear(AskCheck(3), "a2") == (REQUEST,)
+    assert stage.receive(AskCheck(3), "a2") == (REQUEST,)
     stage.begin()
-    assert stage.hear(AskCheck(3), "a2") == (), "this check covers the slot"
-    stage.hear(StateDigest(4, 5), "a2")
-    assert stage.hear(StateDigest(4, 77), "a3") == (Propose((MajorityDigest(4, 77),)),)
-    assert stage.hear(AskCheck(3), "a2") == (REQUEST,)
+    assert stage.receive(AskCheck(3), "a2") == (), "this check covers the slot"
+    stage.receive(StateDigest(4, 5), "a2")
+    assert stage.receive(StateDigest(4, 77), "a3") == (Propose((MajorityDigest(4, 77),)),)
+    assert stage.receive(AskCheck(3), "a2") == (REQUEST,)
 
 
 def test_a_follower_asks_for_a_check_until_the_log_confirms_its_digest():
@@ -179,4 +179,4 @@ def test_a_follower_asks_for_a_check_until_the_log_confirms_its_digest():
 def test_a_new_leader_checks_an_unconfirmed_exception():
     stage = Stage(leads=False)
     stage.executor.digests.raised_slot = 3
-    assert stage.hear(Elected(FIRST, 0)) == (REQUEST,)
+    assert stage.receive(Elected(FIRST, 0)) == (REQUEST,)

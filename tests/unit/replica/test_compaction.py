@@ -42,7 +42,7 @@ class Leader(Node):
         super().__init__(assemble_proposer, "p1")
         self.numbers = count(1)
         self.lead()
-        self.hear(Propose((Upgrade(release), OpenSession("c", 1, 10**7))))
+        self.receive(Propose((Upgrade(release), OpenSession("c", 1, 10**7))))
         self.execute(*map(write, KEYS))
         self.idle(0)
         if saves:
@@ -57,21 +57,21 @@ class Leader(Node):
         return sum(len(part.content) for part in self.store.snapshot_file.saved())
 
     def lead(self):
-        prepare = next(said for said in self.hear(StartCampaign(ZERO)) if isinstance(said, Prepare))
+        prepare = next(said for said in self.receive(StartCampaign(ZERO)) if isinstance(said, Prepare))
         for acceptor in ("a1", "a2"):
-            self.hear(Promise(prepare.ballot, self.replica.next_slot, END_SLOT, ()), acceptor)
+            self.receive(Promise(prepare.ballot, self.replica.next_slot, END_SLOT, ()), acceptor)
 
     def execute(self, *commands):
         for command in commands:
-            self.hear(Propose((Operations(1, next(self.numbers), 0, KEY_VALUE, (encode(command),)),)))
+            self.receive(Propose((Operations(1, next(self.numbers), 0, KEY_VALUE, (encode(command),)),)))
 
-    def hear(self, message, source="p1"):
+    def receive(self, message, source="p1"):
         """Also save the parts of snapshots, as an actor does."""
         if message in (Expired(SAVE), Expired(OBSOLETE)):
             for part in end_cycle(self.store, self.roles, self.roles.handle(source, message)).save:
                 self.store.snapshot_file.save(part)
             return []
-        return super().hear(message, source)
+        return super().receive(message, source)
 
     def save(self):
         effects = self.replica.begin_saving()
@@ -85,10 +85,10 @@ class Leader(Node):
         for second in range(seconds + 1):
             self.context.time.milliseconds += 1000 * bool(second)
             for timer in (HEARTBEAT, FREE, OBSOLETE, SAVE, SAVE, SAVE, SAVE, SAVE):
-                self.hear(Expired(timer))
+                self.receive(Expired(timer))
             for acceptor in ("a1", "a2"):
-                self.hear(Echo(self.roles.role(LogProposer).phase.ballot), acceptor)
-            self.hear(SnapshotSaved(self.replica.next_slot, 0), "a1")
+                self.receive(Echo(self.roles.role(LogProposer).phase.ballot), acceptor)
+            self.receive(SnapshotSaved(self.replica.next_slot, 0), "a1")
 
     def watch_from(self, revision):
         """Return what a watch would get from a node that started from a snapshot of the current state."""
@@ -117,7 +117,7 @@ def watched_keys(store, first_revision, prefix=""):
         (lambda key: Put(key, VALUE), lambda node: node.execute(Delete("key/", prefix=True))),
         (lambda key: Put(key, VALUE), lambda node: node.execute(*map(Delete, KEYS))),
         (lambda key: Put(key, VALUE), lambda node: node.execute(*(Put(key, b"") for key in KEYS))),
-        (lambda key: Put(key, VALUE, ephemeral=True), lambda node: node.hear(Propose((CloseSession(1),)))),
+        (lambda key: Put(key, VALUE, ephemeral=True), lambda node: node.receive(Propose((CloseSession(1),)))),
         (lambda key: Expiring(Put(key, VALUE), 2), lambda node: None),
     ],
     ids=["by prefix", "one by one", "emptied", "with the session", "expired"],
@@ -227,16 +227,16 @@ def test_only_a_leader_of_release_5_compacts():
     for node in (old, deposed):
         node.execute(Delete("key/", prefix=True))
     old.idle(10)
-    deposed.hear(StepDown())
+    deposed.receive(StepDown())
     for _ in range(10):
         deposed.context.time.milliseconds += 1000
-        deposed.hear(Expired(HEARTBEAT))
+        deposed.receive(Expired(HEARTBEAT))
     assert [node.watch_from(1).lost for node in (old, deposed)] == [False, False]
 
 
 def test_clients_of_earlier_releases_are_not_shown_a_compaction():
     node = Leader()
-    node.hear(Propose((Compact(1, 0),)))
+    node.receive(Propose((Compact(1, 0),)))
     (learned,) = node.store.learned(LOG, node.replica.next_slot - 1, 0)
     assert decode_batch(learned.value).actions == (Compact(1, 0),)
     assert decode_batch(chosen_slot(learned, node.store).value).actions == ()

@@ -28,20 +28,20 @@ class Echoes:
     """A machine that returns each command with its number."""
 
     def __init__(self) -> None:
-        self.told: list[bytes] = []
+        self.received: list[bytes] = []
 
     def execute(self, command: bytes) -> bytes:
-        self.told.append(command)
-        return b"%d:%s" % (len(self.told), command)
+        self.received.append(command)
+        return b"%d:%s" % (len(self.received), command)
 
     def digest(self) -> int:
-        return len(self.told)
+        return len(self.received)
 
     def snapshot(self) -> Iterator[bytes]:
-        return iter(list(self.told))
+        return iter(list(self.received))
 
     def restore(self, parts: Iterable[bytes]) -> None:
-        self.told = list(parts)
+        self.received = list(parts)
 
     def query(self, question: bytes) -> bytes:
         return question
@@ -85,7 +85,7 @@ def test_a_repeated_operation_is_answered_with_its_first_result() -> None:
     executor, machine = opened()
     assert executor.execute(1, batch(operation(1, b"a"), operation(1, b"a"))) == (done(1, b"1:a"),) * 2
     assert executor.execute(2, batch(operation(1, b"a"))) == (done(1, b"1:a"),)
-    assert machine.told == [b"a"]
+    assert machine.received == [b"a"]
 
 
 def run(number: int, *bodies: bytes, first_unanswered: int = 0) -> Operations:
@@ -96,16 +96,16 @@ def run(number: int, *bodies: bytes, first_unanswered: int = 0) -> Operations:
 def test_only_new_operations_are_executed_and_settled_ones_are_not_answered() -> None:
     executor, machine = opened()
     assert executor.execute(1, batch(run(2, b"b", b"c"))) == (("c", Result(1, 2, ResultKind.DONE, (b"1:b", b"2:c"))),)
-    told = (done(1, b"3:a"), done(2, b"1:b"), done(3, b"2:c"), done(4, b"4:d"))
-    assert executor.execute(2, batch(run(1, b"a", b"b", b"c", b"d"))) == told
+    received = (done(1, b"3:a"), done(2, b"1:b"), done(3, b"2:c"), done(4, b"4:d"))
+    assert executor.execute(2, batch(run(1, b"a", b"b", b"c", b"d"))) == received
     assert executor.execute(3, batch(run(4, b"d", b"e", first_unanswered=5))) == (done(5, b"5:e"),)
-    assert machine.told == [b"b", b"c", b"a", b"d", b"e"]
+    assert machine.received == [b"b", b"c", b"a", b"d", b"e"]
 
 
 def test_an_empty_range_of_operations_has_no_result() -> None:
     executor, machine = opened()
     assert executor.execute(1, batch(run(1), run(1, b"a"))) == (done(1, b"1:a"),)
-    assert machine.told == [b"a"]
+    assert machine.received == [b"a"]
 
 
 def test_operations_without_room_for_their_results_are_refused() -> None:
@@ -116,7 +116,7 @@ def test_operations_without_room_for_their_results_are_refused() -> None:
     ]
     assert kinds == [(1, ResultKind.DONE, 1), (2, ResultKind.DONE, 1), (3, ResultKind.REFUSED, 2)]
     assert executor.execute(2, batch(run(3, b"z", first_unanswered=3))) == (refused(3),)
-    assert len(machine.told) == 2
+    assert len(machine.received) == 2
 
 
 def test_operations_beyond_the_number_of_unsettled_results_are_refused() -> None:
@@ -127,7 +127,7 @@ def test_operations_beyond_the_number_of_unsettled_results_are_refused() -> None
         for _, result in executor.execute(2, batch(run(KEPT_RESULT_COUNT, b"a", b"b", b"c")))
     ]
     assert kinds == [(ResultKind.DONE, 1), (ResultKind.REFUSED, 2)]
-    assert machine.told == [b"a"]
+    assert machine.received == [b"a"]
 
 
 def test_operations_after_the_end_of_their_session_are_not_executed() -> None:
@@ -135,20 +135,20 @@ def test_operations_after_the_end_of_their_session_are_not_executed() -> None:
     executor.execute(1, batch(run(2, b"a")))
     executor.execute(2, batch(Operations(1, 3, 0, "", (b"",) * (KEPT_RESULT_COUNT - 1))))
     assert executor.execute(3, batch(run(1, b"b", b"a", b"c"))) == (refused(1),)
-    assert (len(executor.sessions), machine.told) == (0, [b"a"])
+    assert (len(executor.sessions), machine.received) == (0, [b"a"])
 
 
 def test_a_settled_operation_is_not_executed_again() -> None:
     executor, machine = opened()
     executor.execute(1, batch(operation(1, b"a"), operation(2, b"b", first_unanswered=2)))
     assert executor.execute(2, batch(operation(1, b"a"))) == ()
-    assert machine.told == [b"a", b"b"]
+    assert machine.received == [b"a", b"b"]
 
 
 def test_an_operation_of_a_session_that_has_ended_is_not_executed() -> None:
     executor, machine = opened()
     assert executor.execute(1, batch(ExpireSession(1, 1000), operation(1), timestamp=5000)) == ()
-    assert machine.told == []
+    assert machine.received == []
 
 
 def test_an_operation_without_a_machine_keeps_its_session_alive() -> None:
@@ -166,7 +166,7 @@ def test_nothing_of_a_session_is_executed_after_it_was_closed() -> None:
     executor, machine = opened()
     assert executor.execute(1, batch(operation(1, b"a"), CloseSession(1), operation(2, b"b"))) == (done(1, b"1:a"),)
     assert executor.execute(2, batch(CloseSession(1), CloseSession(9), operation(1, b"a"))) == ()
-    assert machine.told == [b"a"]
+    assert machine.received == [b"a"]
     assert len(executor.sessions) == 0
 
 
@@ -175,7 +175,7 @@ def test_an_operation_is_refused_permanently_if_too_many_bytes_are_unsettled() -
     executor.execute(1, batch(operation(1, b"x" * KEPT_RESULT_BYTES)))
     assert executor.execute(2, batch(operation(2))) == (refused(2),)
     assert executor.execute(3, batch(operation(3, first_unanswered=2), operation(2))) == (done(3, b"2:x"), refused(2))
-    assert len(machine.told) == 2
+    assert len(machine.received) == 2
 
 
 def test_the_results_of_one_slot_are_limited_in_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -186,7 +186,7 @@ def test_the_results_of_one_slot_are_limited_in_bytes(monkeypatch: pytest.Monkey
         for _, result in executor.execute(1, batch(*(operation(number, b"x" * 100) for number in range(1, 4))))
     ]
     assert kinds == [ResultKind.DONE, ResultKind.DONE, ResultKind.REFUSED]
-    assert len(machine.told) == 2
+    assert len(machine.received) == 2
     # Cached results are resent up to the limit.
     asked_again = batch(*[operation(1, b"x" * 100)] * 5, operation(4, b"y"))
     assert executor.execute(2, asked_again) == (*[done(1, b"1:" + b"x" * 100)] * 3, refused(4))
@@ -205,14 +205,14 @@ def test_a_session_with_too_many_unsettled_results_ends() -> None:
     executor.execute(1, batch(*(operation(number, machine="") for number in range(1, KEPT_RESULT_COUNT + 1))))
     assert executor.execute(2, batch(operation(KEPT_RESULT_COUNT + 1))) == (refused(KEPT_RESULT_COUNT + 1),)
     assert executor.execute(3, batch(operation(KEPT_RESULT_COUNT + 2, first_unanswered=KEPT_RESULT_COUNT))) == ()
-    assert len(executor.sessions) == len(machine.told) == 0
+    assert len(executor.sessions) == len(machine.received) == 0
 
 
 class Lazy(Echoes):
     """A machine with a generator function, which starts only when the first part is requested."""
 
     def snapshot(self) -> Iterator[bytes]:
-        yield from self.told
+        yield from self.received
 
 
 def test_a_snapshot_from_a_generator_function_has_the_state_at_the_call() -> None:
@@ -222,7 +222,7 @@ def test_a_snapshot_from_a_generator_function_has_the_state_at_the_call() -> Non
     executor.execute(1, batch(operation(2, b"b", machine="lazy")))
     restored = Lazy()
     Executor({"lazy": restored}).restore(parts)
-    assert restored.told == [b"a"]
+    assert restored.received == [b"a"]
 
 
 class Eager(Echoes):
@@ -233,7 +233,7 @@ class Eager(Echoes):
         self.made: list[bytes] = []
 
     def snapshot(self) -> Iterator[bytes]:
-        return map(self.make, list(self.told))
+        return map(self.make, list(self.received))
 
     def make(self, part: bytes) -> bytes:
         """One part."""
@@ -272,7 +272,7 @@ def test_a_restored_executor_behaves_like_the_saved_one() -> None:
         again.execute(slot, batch(action, timestamp=100 * slot))
     executor.execute(3, batch(operation(2), timestamp=300))
     executor.execute(4, batch(OpenSession("e", 9, 10), timestamp=400))
-    assert (again.digest, machine.told) == (executor.digest, [b"a", b"b", b"c"])
+    assert (again.digest, machine.received) == (executor.digest, [b"a", b"b", b"c"])
     again.execute(5, batch(ExpireSession(1, 1000), ExpireSession(2, 600), timestamp=1000))
     assert (again.sessions.find(2), len(again.sessions)) == (None, 2), "the sessions end at the same time"
 
@@ -353,7 +353,7 @@ def test_a_restore_skips_the_machines_that_the_executor_lacks() -> None:
     other.execute(b"skipped")
     executor.execute(0, batch(OPEN, operation(1, b"a")))
     Executor({"echo": machine}).restore(executor.snapshot(0))
-    assert machine.told == [b"a"]
+    assert machine.received == [b"a"]
 
 
 def test_a_snapshot_is_verified_by_restoring_new_machines() -> None:
@@ -393,7 +393,7 @@ def test_a_replica_stops_if_its_digest_differs_from_the_majoritys() -> None:
 
 def test_the_requested_digest_covers_machine_state_that_no_result_shows() -> None:
     (first, one), (second, _) = opened(), opened()
-    one.told.append(b"not a result")
+    one.received.append(b"not a result")
     assert first.digest == second.digest
     for executor in (first, second):
         executor.execute(1, batch(DigestRequest()))
@@ -411,7 +411,7 @@ class Newer(Echoes):
     """A version that computes its digest in another way."""
 
     def digest(self) -> int:
-        return 1000 + len(self.told)
+        return 1000 + len(self.received)
 
 
 class Changed(Echoes):
@@ -467,7 +467,7 @@ def test_the_requested_digest_fits_a_message_and_has_the_results_in_its_highest_
     executor, machine = opened()
     found = set()
     for slot in range(1, 40):
-        machine.told.append(b"not a result")
+        machine.received.append(b"not a result")
         executor.execute(slot, batch(DigestRequest()))
         found.add(executor.digests.after(slot))
     assert len(found) == 39
@@ -480,11 +480,11 @@ class SessionTracker(Echoes):
 
     def enter_session(self, session: int) -> None:
         """Record the session of the next commands."""
-        self.told.append(b"begin %d" % session)
+        self.received.append(b"begin %d" % session)
 
     def end_session(self, session: int) -> None:
         """Record the end of a session."""
-        self.told.append(b"end %d" % session)
+        self.received.append(b"end %d" % session)
 
 
 def with_session_tracker() -> tuple[Executor, SessionTracker]:
@@ -501,13 +501,13 @@ def test_a_session_machine_knows_the_session_of_each_command_and_the_end_of_sess
         1,
         batch(operation(1, b"a", machine="mine"), CloseSession(1), operation(2, b"b", machine="mine"), CloseSession(1)),
     )
-    assert machine.told == [b"begin 1", b"a", b"end 1"]
+    assert machine.received == [b"begin 1", b"a", b"end 1"]
 
 
 def test_a_machine_learns_of_expired_sessions_in_the_order_of_the_log() -> None:
     executor, machine = with_session_tracker()
     executor.execute(1, batch(ExpireSession(3, 900), ExpireSession(1, 1000), ExpireSession(2, 999), timestamp=1000))
-    assert machine.told == [b"end 3", b"end 1"]
+    assert machine.received == [b"end 3", b"end 1"]
 
 
 def test_each_slot_that_has_operations_counts_as_a_change() -> None:

@@ -35,14 +35,14 @@ def log_of(*slots, **settings):
     """Return a leader whose slots from 2 on have these actions."""
     leader = leading(**settings)
     for actions in [(Upgrade(7),), *slots]:
-        leader.hear(Propose(actions))
+        leader.receive(Propose(actions))
     return leader
 
 
 def trim(leader, before=None, *, truncates=True):
     if truncates:
         leader.store.write([Truncated(LOG, leader.replica.next_slot)], sync=True)
-    leader.hear(TrimLog(7, before or leader.replica.next_revision, False), "c")
+    leader.receive(TrimLog(7, before or leader.replica.next_revision, False), "c")
 
 
 def rows(node):
@@ -50,7 +50,7 @@ def rows(node):
 
 
 def answer(leader, append):
-    (outcome,) = (one for one in leader.hear(Submit((append,), 1, 1), "c") if isinstance(one, Outcome))
+    (outcome,) = (one for one in leader.receive(Submit((append,), 1, 1), "c") if isinstance(one, Outcome))
     return outcome.entries
 
 
@@ -106,7 +106,7 @@ def test_the_next_trim_drops_the_values_of_a_refused_append_and_its_slot_is_not_
     leader = log_of((command("a"),), (Append("b", VALUES[:2], if_last_revision=9),))
     trim(leader, truncates=False)
     assert b"secret" not in leader.stored()
-    (page,) = leader.hear(AskChosen(3), "a1")
+    (page,) = leader.receive(AskChosen(3), "a1")
     assert [numbering.is_trimmed for numbering in page.numberings] == [True, False]
     purged = chosen_slot(leader.store.learned(LOG, 3, 0)[0], leader.store)
     assert [action.value for action in decode_batch(purged.value).actions] == [NO_DIGEST, NO_DIGEST]
@@ -115,7 +115,7 @@ def test_the_next_trim_drops_the_values_of_a_refused_append_and_its_slot_is_not_
 def test_before_the_upgrade_every_trimmed_entry_keeps_its_digest():
     leader = leading()
     for _ in range(2):
-        leader.hear(Propose((PLAIN,)))
+        leader.receive(Propose((PLAIN,)))
     trim(leader)
     assert leader.stored().count(trimmed_value(PLAIN.value)) == 2
 
@@ -123,7 +123,7 @@ def test_before_the_upgrade_every_trimmed_entry_keeps_its_digest():
 def test_compaction_resumes_after_a_restart_without_reading_the_tombstones_again(monkeypatch):
     leader = log_of(*((command(str(number)),) for number in range(200)), page_bytes=1000)
     trim(leader, 151)
-    leader.hear(Propose((Trim(201, 1),)))
+    leader.receive(Propose((Trim(201, 1),)))
     assert [slot for slot, row in rows(leader).items() if not is_compacted(row.value)] == [201]
     fresh, read, learned = Purge(leader.context, leader.store, leader.replica), [], leader.store.learned
     monkeypatch.setattr(leader.store, "learned", lambda *asked: read.append(asked) or learned(*asked))
@@ -134,10 +134,10 @@ def test_compaction_resumes_after_a_restart_without_reading_the_tombstones_again
 def test_tombstones_are_removed_when_their_ids_expire():
     leader = log_of((command("a"),), (command("b"), command("c")), (command("d"),), (PLAIN,))
     leader.store.write([Truncated(LOG, 6)], sync=True)
-    leader.hear(Propose((Trim(6, 3),)))
+    leader.receive(Propose((Trim(6, 3),)))
     assert {slot: is_compacted(row.value) for slot, row in rows(leader).items()} == {3: False, 4: True, 5: False}
     assert b"secret" not in leader.stored()
-    leader.hear(Propose((Trim(6, 5),)))
+    leader.receive(Propose((Trim(6, 5),)))
     assert [leader.store.revision_of(LOG, name) for name in "abcd"] == [None] * 4
 
 
@@ -154,7 +154,7 @@ def test_a_replica_that_is_behind_does_not_execute_what_is_left_and_gets_the_sam
     for _ in range(2):
         late.learn_from(leader)
     for actions in [(first,), (PLAIN, command("a"), PLAIN), (MANY,), (command("b"),)]:
-        leader.hear(Propose(actions))
+        leader.receive(Propose(actions))
     chosen = {slot: row.value for slot, row in rows(leader).items()}
     trim(leader, 1005)
     late.learn_from(leader)
@@ -163,14 +163,14 @@ def test_a_replica_that_is_behind_does_not_execute_what_is_left_and_gets_the_sam
     late.restart()
     assert late.replica.is_without_state
     next_slot = late.replica.next_slot
-    late.hear(Decided(FIRST, next_slot, chosen[next_slot]))
+    late.receive(Decided(FIRST, next_slot, chosen[next_slot]))
     assert late.replica.next_slot == next_slot, "only a page says which revisions the gap had"
     while late.replica.next_slot < 4:
         late.learn_from(leader)
     assert late.store.truncated(LOG) == 4, "no snapshot from before a compacted slot may be used"
     for _ in range(2):
         late.learn_from(leader)
-    late.hear(Decided(FIRST, 7, encode_batch(FIRST, (command("a"), command("c")))))
+    late.receive(Decided(FIRST, 7, encode_batch(FIRST, (command("a"), command("c")))))
     assert late.read(1005) == [(1005, "b"), (1006, "c")]
     assert [late.store.revision_of(LOG, name) for name in "abc"] == [3, 1005, 1006]
 
@@ -189,4 +189,4 @@ def test_a_backup_reads_consecutive_revisions_across_removed_slots():
 def test_a_page_of_tiny_entries_ends_at_a_count():
     leader = log_of(*[(Append("", (b"1",) * 1000),)] * 11)
     assert len(leader.read(1)) == PAGE_ENTRY_COUNT
-    assert len(leader.hear(ReadSlots(1, 2), "c")[0].slots) == len(leader.hear(AskChosen(2), "a1")[0].values) == 10
+    assert len(leader.receive(ReadSlots(1, 2), "c")[0].slots) == len(leader.receive(AskChosen(2), "a1")[0].values) == 10

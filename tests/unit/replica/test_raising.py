@@ -32,7 +32,7 @@ class Picky(Echoes):
         return result
 
 
-def turned(machine, release=4):
+def upgraded(machine, release=4):
     executor = Executor({"echo": machine})
     executor.execute(0, batch(OPEN, Upgrade(release)))
     return executor
@@ -45,26 +45,26 @@ def exception_of(executor, command=b"bad"):
 
 def test_an_exception_is_the_result_of_its_command_alone():
     machine = Picky(ValueError("no number"))
-    told = b"the command ran and may have changed state, but the state machine raised ValueError: no number"
-    replies = turned(machine).execute(1, batch(run(1, b"a", b"bad", b"b")))
-    assert replies == (done(1, b"1:a"), ("c", Result(1, 2, ResultKind.REJECTED, (told,))), done(3, b"3:b"))
-    assert machine.told == [b"a", b"bad", b"b"]
+    received = b"the command ran and may have changed state, but the state machine raised ValueError: no number"
+    replies = upgraded(machine).execute(1, batch(run(1, b"a", b"bad", b"b")))
+    assert replies == (done(1, b"1:a"), ("c", Result(1, 2, ResultKind.REJECTED, (received,))), done(3, b"3:b"))
+    assert machine.received == [b"a", b"bad", b"b"]
 
 
 def test_a_repeated_command_gets_the_same_exception_also_after_a_snapshot():
-    first, machine = turned(Picky(KeyError("k"))), Picky(ValueError("another"))
-    told = first.execute(1, batch(operation(1, b"bad")))
+    first, machine = upgraded(Picky(KeyError("k"))), Picky(ValueError("another"))
+    received = first.execute(1, batch(operation(1, b"bad")))
     second = Executor({"echo": machine})
     second.restore(first.snapshot(1))
-    assert first.execute(2, batch(operation(1, b"bad"))) == second.execute(2, batch(operation(1, b"bad"))) == told
-    assert machine.told == [b"bad"]
+    assert first.execute(2, batch(operation(1, b"bad"))) == second.execute(2, batch(operation(1, b"bad"))) == received
+    assert machine.received == [b"bad"]
     ((_, later),) = second.execute(3, batch(operation(2, b"bad")))
     assert raised_in(later) == Raised("ValueError", "another")
 
 
 def compared(machine):
     """Return the values that must match on all replicas after a command and its retry."""
-    executor = turned(machine)
+    executor = upgraded(machine)
     executor.execute(1, batch(operation(1, b"bad"), operation(1, b"bad"), DigestRequest()))
     return executor.digests.after(1), executor.sessions.result_bytes
 
@@ -83,24 +83,24 @@ def test_replicas_differ_if_the_types_differ_or_one_has_a_result():
 
 
 def test_settling_an_exception_frees_its_space():
-    executor = turned(Picky(ValueError("no")))
+    executor = upgraded(Picky(ValueError("no")))
     executor.execute(1, batch(run(1, b"bad", b"a")))
     executor.execute(2, batch(run(2, b"a", first_unanswered=2)))
-    other = turned(Echoes())
+    other = upgraded(Echoes())
     other.execute(1, batch(run(1, b"a")))
     assert executor.sessions.result_bytes == other.sessions.result_bytes
 
 
 def test_a_replica_that_alone_raised_stops_at_the_digest_of_the_others():
-    lone, other = turned(Picky(ValueError())), turned(Echoes())
-    for executor in (lone, other):
+    diverged, other = upgraded(Picky(ValueError())), upgraded(Echoes())
+    for executor in (diverged, other):
         executor.execute(1, batch(operation(1, b"bad"), DigestRequest()))
     with pytest.raises(StateDiffersError):
-        lone.execute(2, batch(MajorityDigest(1, other.digest_after(1))))
+        diverged.execute(2, batch(MajorityDigest(1, other.digest_after(1))))
 
 
 def test_an_exception_is_unconfirmed_until_the_log_confirms_a_digest_that_covers_it():
-    executor = turned(Picky(ValueError()))
+    executor = upgraded(Picky(ValueError()))
     executor.execute(1, batch(DigestRequest()))
     executor.execute(2, batch(operation(1, b"bad"), DigestRequest()))
     executor.execute(3, batch(MajorityDigest(1, executor.digests.after(1))))
@@ -113,7 +113,7 @@ def test_an_exception_is_unconfirmed_until_the_log_confirms_a_digest_that_covers
     "error", [RecursionError(), SystemExit(2), asyncio.CancelledError(), ExceptionGroup("", [ValueError()])]
 )
 def test_unusual_exceptions_are_results_too(error):
-    assert exception_of(turned(Picky(error))).type_name == type(error).__name__
+    assert exception_of(upgraded(Picky(error))).type_name == type(error).__name__
 
 
 @pytest.mark.parametrize(
@@ -121,26 +121,26 @@ def test_unusual_exceptions_are_results_too(error):
 )
 def test_a_lack_of_memory_or_an_error_of_the_system_stops_the_node(error):
     with pytest.raises(MachineError, match=type(error).__name__):
-        exception_of(turned(Picky(error)))
+        exception_of(upgraded(Picky(error)))
 
 
 def test_an_interrupt_propagates():
     with pytest.raises(KeyboardInterrupt):
-        exception_of(turned(Picky(KeyboardInterrupt())))
+        exception_of(upgraded(Picky(KeyboardInterrupt())))
 
 
 @pytest.mark.parametrize("is_replay", [False, True])
 @pytest.mark.parametrize("error", [ValueError(), SystemExit()])
 def test_before_finalization_an_exception_stops_the_node_even_in_the_slot_of_the_upgrade(error, is_replay):
     with pytest.raises(MachineError, match=type(error).__name__):
-        turned(Picky(error), 3).execute(1, batch(operation(1, b"bad"), Upgrade(4)), is_replay=is_replay)
+        upgraded(Picky(error), 3).execute(1, batch(operation(1, b"bad"), Upgrade(4)), is_replay=is_replay)
 
 
 def test_a_result_that_is_not_bytes_is_a_type_error():
     class Parsing(Echoes):
         execute = staticmethod(json.loads)
 
-    assert exception_of(turned(Parsing()), b"1") == Raised(
+    assert exception_of(upgraded(Parsing()), b"1") == Raised(
         "TypeError", "the result of a command is of type int, expected bytes"
     )
 
@@ -155,22 +155,22 @@ class Batching(Picky):
 
 def test_a_machine_that_may_raise_executes_each_command_by_itself():
     machine = Batching(ValueError())
-    kinds = [result.kind for _, result in turned(machine).execute(1, batch(run(1, b"a", b"bad", b"b")))]
+    kinds = [result.kind for _, result in upgraded(machine).execute(1, batch(run(1, b"a", b"bad", b"b")))]
     assert kinds == [ResultKind.DONE, ResultKind.REJECTED, ResultKind.DONE]
-    assert machine.told == [b"a", b"bad", b"b"]
+    assert machine.received == [b"a", b"bad", b"b"]
 
 
 def test_a_machine_that_never_raises_executes_commands_together():
     machine = Batching(ValueError())
     machine.never_raises = True
-    turned(machine).execute(1, batch(run(1, b"a", b"b")))
+    upgraded(machine).execute(1, batch(run(1, b"a", b"b")))
     assert machine.batch_count == 1
 
 
 def test_an_exception_of_the_key_value_store_stops_the_node(monkeypatch):
     monkeypatch.setattr(KeyValue, "_carry_out", lambda *_: 1 // 0)
     with pytest.raises(MachineError, match="ZeroDivisionError"):
-        exception_of(turned(KeyValue()), encode(Put("k", b"v")))
+        exception_of(upgraded(KeyValue()), encode(Put("k", b"v")))
 
 
 class MuteError(Exception):
@@ -192,7 +192,7 @@ class MuteError(Exception):
     ids=["raises", "fits", "huge", "surrogate", "controls"],
 )
 def test_any_exception_text_can_be_sent_and_saved(error, text):
-    executor = turned(Picky(error))
+    executor = upgraded(Picky(error))
     assert exception_of(executor) == Raised(type(error).__name__, text)
     Executor({"echo": Echoes()}).restore(executor.snapshot(1))
 

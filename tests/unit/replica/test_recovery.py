@@ -22,15 +22,15 @@ def vote(slot, *actions, ballot=FIRST):
 
 
 def learn(node, slot, *actions):
-    node.hear(Chosen(slot, FIRST, vote(slot, *actions).value))
+    node.receive(Chosen(slot, FIRST, vote(slot, *actions).value))
 
 
 def execute(node, *votes, backup=1):
-    return node.hear(ExecuteVotes(7, backup, votes), "c")[0]
+    return node.receive(ExecuteVotes(7, backup, votes), "c")[0]
 
 
 def read(node, section, position=0, backup=1):
-    return node.hear(ReadBackup(7, backup, section, position, has_votes=True), "c")[0]
+    return node.receive(ReadBackup(7, backup, section, position, has_votes=True), "c")[0]
 
 
 def entries(node):
@@ -80,7 +80,7 @@ def test_votes_continue_the_sessions_and_keys_of_the_replica():
     execute(node, vote(3, *puts))
     read(node, Section.MOMENT)
     assert [(key.key, key.version) for key in read(node, Section.KEYS).keys] == [("x", 1), ("y", 1)]
-    assert node.hear(ReadBackup(7, 2, Section.MOMENT), "c")[0].moment.key_count == 1
+    assert node.receive(ReadBackup(7, 2, Section.MOMENT), "c")[0].moment.key_count == 1
 
 
 def test_a_trim_among_the_votes_hides_values():
@@ -116,7 +116,7 @@ def test_a_lost_copy_is_not_replaced_by_the_replica():
         execute(node, vote(1), backup=backup)
     assert "a later backup" in read(node, Section.MOMENT).problem
     assert read(node, Section.MOMENT, backup=2).moment.slot == 2
-    node.hear(Expired(ABANDON))
+    node.receive(Expired(ABANDON))
     assert read(node, Section.LOG, backup=2).problem
 
 

@@ -78,8 +78,12 @@ def test_a_command_with_an_id_is_executed_once_however_often_it_is_chosen() -> N
     end_cycle(store_reader, replica, same_batch + same_drain)
     later = replica.handle("n", Chosen(2, FIRST, batch(RED)))
     after_restart = Replica(LOG, store_reader).handle("n", Chosen(2, FIRST, batch(BLUE)))
-    executed = [told for effects in (same_batch, same_drain, later, after_restart) for told in effects.send_local]
-    assert [[entry.revision for entry in told.entries] for told in executed if isinstance(told, Executed)] == [
+    executed = [
+        reported for effects in (same_batch, same_drain, later, after_restart) for reported in effects.send_local
+    ]
+    assert [
+        [entry.revision for entry in reported.entries] for reported in executed if isinstance(reported, Executed)
+    ] == [
         [1],
         [2],
         [],
@@ -291,9 +295,9 @@ def test_a_damaged_snapshot_is_ignored_and_the_whole_log_is_executed() -> None:
     for part in (*parts, SnapshotPart(last.slot, last.number, b"", b"another")):
         node.store_reader.snapshot_file.save(part)
     again = Node(node.store_reader)
-    (told,) = again.replica.handle("n", Begin()).send_local
-    assert isinstance(told, ReplicaStarted)
-    assert (told.slot, "digest" in told.problem) == (0, True)
+    (reported,) = again.replica.handle("n", Begin()).send_local
+    assert isinstance(reported, ReplicaStarted)
+    assert (reported.slot, "digest" in reported.problem) == (0, True)
     assert (again.machine.count, again.replica.executor.digest) == (2, node.replica.executor.digest)
 
 
@@ -304,9 +308,9 @@ def test_the_snapshot_of_a_removed_store_is_not_used() -> None:
         one.finish_saving()
     for part in removed.store_reader.snapshot_file.saved():
         node.store_reader.snapshot_file.save(part)
-    (told,) = Node(node.store_reader).replica.handle("n", Begin()).send_local
-    assert isinstance(told, ReplicaStarted)
-    assert (told.slot, "belongs to store store-1, this one is store-2" in told.problem) == (0, True)
+    (reported,) = Node(node.store_reader).replica.handle("n", Begin()).send_local
+    assert isinstance(reported, ReplicaStarted)
+    assert (reported.slot, "belongs to store store-1, this one is store-2" in reported.problem) == (0, True)
 
 
 def test_an_added_machine_starts_empty_beside_those_of_the_snapshot() -> None:
@@ -432,11 +436,11 @@ def test_commands_after_other_actions_are_executed() -> None:
 def test_an_executed_slot_is_reported_with_the_logs_clock_and_the_requested_digest() -> None:
     replica = Replica(LOG, empty_store(), {"count": Count()})
     actions: tuple[tuple[Action, ...], ...] = ((OpenSession("c", 1, 1000),), (DigestRequest(),))
-    told = [
+    reported = [
         replica.handle("n", Chosen(slot, LATER, encode_batch(FIRST, each, timestamp=70))).send_local[0]
         for slot, each in enumerate(actions)
     ]
-    assert [(each.digest, each.clock) for each in told if isinstance(each, Executed)] == [
+    assert [(each.digest, each.clock) for each in reported if isinstance(each, Executed)] == [
         (0, 70),
         (replica.executor.digests.after(1), 70),
     ]
@@ -463,7 +467,7 @@ def test_a_large_slot_is_deferred_and_so_are_the_slots_after_it() -> None:
     for slot, value in enumerate((long, batch(BLUE), long)):
         assert replica.handle("n", Chosen(slot, FIRST, value)) == NOTHING
     executed = [replica.work().send_local[0] for _ in range(3)]
-    assert [told.slot for told in executed if isinstance(told, Executed)] == [0, 1, 2]
+    assert [reported.slot for reported in executed if isinstance(reported, Executed)] == [0, 1, 2]
     assert replica.work() == NOTHING
     assert replica.handle("n", Chosen(3, FIRST, batch(BLUE))) != NOTHING
 
@@ -471,7 +475,7 @@ def test_a_large_slot_is_deferred_and_so_are_the_slots_after_it() -> None:
 def test_a_large_decree_is_executed_immediately_because_a_client_may_query_it_in_the_same_cycle() -> None:
     replica = Replica(decree_group("colour"), empty_store())
     effects = replica.handle("n", Chosen(0, FIRST, batch(Command("", b"x" * SLOW_VALUE_BYTES))))
-    assert [type(told) for told in effects.send_local] == [Executed]
+    assert [type(reported) for reported in effects.send_local] == [Executed]
 
 
 def test_a_missing_slot_in_the_store_stops_the_node() -> None:

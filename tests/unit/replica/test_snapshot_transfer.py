@@ -130,9 +130,9 @@ def copy_snapshot(store_reader: MemoryStorage, role_group: RoleGroup, *others: O
         yield effects
         for part in effects.save:
             store_reader.snapshot_file.save(part)
-        if any(isinstance(told, Restored) for told in effects.send_local):
+        if any(isinstance(reported, Restored) for reported in effects.send_local):
             return
-        heard = [
+        requests = [
             (other, answer.message)
             for send in effects.send
             for other in others
@@ -140,7 +140,7 @@ def copy_snapshot(store_reader: MemoryStorage, role_group: RoleGroup, *others: O
             for answer in other.answer(send.message).send
         ]
         effects = NOTHING
-        for other, message in heard:
+        for other, message in requests:
             assert isinstance(message, SnapshotPage)
             effects += transfer_of(role_group).handle(other.store_reader.identity.node, message)
         effects = effects if effects.send_local else effects + transfer_of(role_group).handle("a1", Expired(ASK))
@@ -154,7 +154,7 @@ def test_a_replica_without_state_asks_all_others_and_does_not_answer_reads(
     assert (replica.is_without_state, replica.next_slot, replica.next_revision) == (True, 6, 2)
     started_effects = role_group.handle("a1", Begin())
     assert MissingState(4, "it has no snapshot") in started_effects.send_local
-    assert not any(isinstance(told, ReplicaStarted) for told in started_effects.send_local)
+    assert not any(isinstance(reported, ReplicaStarted) for reported in started_effects.send_local)
     assert Send(LEARNERS, AskSnapshot(4)) in started_effects.send
     assert str(started_effects.send_local[0]).startswith(
         "has no state: the log is truncated below slot 4, and it has no snapshot"

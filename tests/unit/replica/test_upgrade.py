@@ -116,10 +116,10 @@ def test_the_release_is_written_with_its_slot_and_hidden_from_readers_of_slots()
 
 
 class Upgradable(KeyValue):
-    told = ()
+    received = ()
 
     def turn_to(self, release):
-        self.told += (release,)
+        self.received += (release,)
 
 
 class Plain(KeyValue):
@@ -130,7 +130,7 @@ def test_machines_are_notified_once_and_again_when_they_are_restored():
     executor, restored = (Executor({"new": Upgradable(), "plain": Plain()}) for _ in range(2))
     executor.execute(0, Batch(FIRST, (Upgrade(2), Upgrade(2), Upgrade(1))))
     restored.restore(executor.snapshot(0))
-    assert executor.machines["new"].told == restored.machines["new"].told == (2,)
+    assert executor.machines["new"].received == restored.machines["new"].received == (2,)
     assert restored.release == 2
     with pytest.raises(ConfigurationError, match=r"runs as 0\.8, and this node has version 0\.7"):
         executor.execute(1, Batch(FIRST, (Upgrade(8),)))

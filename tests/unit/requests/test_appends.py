@@ -52,14 +52,14 @@ class Announcing(Node):
         self.announced = []
         super().__init__(assemble_proposer, "p1", **settings)
 
-    def hear(self, message, source="p1"):
+    def receive(self, message, source="p1"):
         effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
         self.announced += messages(effects)
         said = [send.message for send in effects.send]
         for accept in [one for one in said if isinstance(one, Accept)]:
             for acceptor in ("a1", "a2"):
-                said += self.hear(Accepted(accept.ballot, accept.slot, accept.slot), acceptor)
-        return said + self.hear(Expired(PURGE)) if PURGE in started(effects) else said
+                said += self.receive(Accepted(accept.ballot, accept.slot, accept.slot), acceptor)
+        return said + self.receive(Expired(PURGE)) if PURGE in started(effects) else said
 
 
 class Leader(Announcing):
@@ -67,21 +67,21 @@ class Leader(Announcing):
 
     def __init__(self, **settings):
         super().__init__(**settings)
-        self.hear(StartCampaign(ZERO))
+        self.receive(StartCampaign(ZERO))
         for acceptor in ("a1", "a2"):
-            self.hear(Promise(FIRST, 0, END_SLOT, ()), acceptor)
-        self.hear(Propose((Upgrade(APPEND_RELEASE),)))
+            self.receive(Promise(FIRST, 0, END_SLOT, ()), acceptor)
+        self.receive(Propose((Upgrade(APPEND_RELEASE),)))
         self.context.releases.cluster = APPEND_RELEASE
         self.context.releases.executed = APPEND_RELEASE
 
     def publish(self, *requests):
         """Publish requests in one cycle, and return the responses on their reply channels."""
         self.announced = []
-        self.hear(published(*requests))
+        self.receive(published(*requests))
         return [text for channel, text in self.announced if channel.startswith("reply:")]
 
     def submit(self, append):
-        (outcome,) = [one for one in self.hear(SubmitAppend(append, 1, 1), "c") if isinstance(one, Outcome)]
+        (outcome,) = [one for one in self.receive(SubmitAppend(append, 1, 1), "c") if isinstance(one, Outcome)]
         return outcome
 
 
@@ -160,7 +160,7 @@ def test_a_value_waits_for_its_predecessor_which_may_share_its_slot():
 def test_a_predecessor_may_be_trimmed_but_not_expired():
     leader = Leader(duplicate_window_days=1)
     leader.publish({"id": "a", "value": 1})
-    leader.hear(TrimLog(7, 2, False), "c")
+    leader.receive(TrimLog(7, 2, False), "c")
     assert leader.publish({"id": "b", "value": 2, "after": "a"})[0]["revision"] == 2
     leader.wait(days=2)
     (refusal,) = leader.publish({"id": "c", "value": 3, "after": "a"})
@@ -171,14 +171,14 @@ def test_an_id_does_not_expire_while_a_part_of_its_list_is_kept():
     leader = Leader(duplicate_window_days=1)
     request = {"id": "list", "values": [2, 3, 4]}
     leader.publish({"id": "a", "value": 1}, request, {"id": "x", "value": 9, "if_last_revision": 0})
-    leader.hear(TrimLog(7, 4, False), "c")
+    leader.receive(TrimLog(7, 4, False), "c")
     leader.wait(days=2)
     assert leader.replica.horizon.first_id_revision == 2
     assert leader.publish(request)[0]["count"] == 3
     assert "is trimmed" in leader.publish({"id": "list", "values": [2, 5, 4]})[0]["reason"]
     assert "is trimmed" in leader.publish({"id": "list", "value": 2})[0]["reason"]
     assert log_of(leader, 4) == [(4, "", 4, 0)]
-    leader.hear(TrimLog(7, 5, False), "c")
+    leader.receive(TrimLog(7, 5, False), "c")
     leader.wait()
     assert leader.replica.horizon.first_id_revision == 5
 
@@ -191,7 +191,7 @@ def test_a_purged_slot_with_refusals_replays_to_the_same_revisions():
         {"id": "c", "value": "secret", "after": "d"},
         {"id": "d", "values": ["secret", "kept"], "if_last_revision": 2, "after": "a"},
     )
-    leader.hear(TrimLog(7, 4, False), "c")
+    leader.receive(TrimLog(7, 4, False), "c")
     assert b"secret" not in leader.stored()
     learner = Node()
     learner.learn_from(leader)
@@ -207,14 +207,14 @@ def test_a_command_that_would_make_a_slot_ambiguous_is_skipped():
         Append("", (b"3",), if_last_revision=0),
         Command("b", b"4"),
     )
-    learner.hear(Decided(FIRST, 0, encode_batch(FIRST, actions)))
+    learner.receive(Decided(FIRST, 0, encode_batch(FIRST, actions)))
     assert (log_of(learner), learner.replica.next_revision) == ([(1, "b", 4, 0)], 2)
 
 
 def test_a_client_of_an_earlier_release_sees_each_value_as_a_command():
     leader = Leader()
     leader.publish({"id": "x", "values": [8, 9], "after": "y"}, {"id": "a", "values": [1, 2]})
-    (page,) = leader.hear(ReadSlots(7, 1), "c")
+    (page,) = leader.receive(ReadSlots(7, 1), "c")
     (slot,) = page.slots
     expected = (Command("x", b"8"), Command("", b"9"), Command("a", b"1"), Command("", b"2"))
     assert (decode_batch(slot.value).actions, slot.revisions) == (expected, (0, 0, 1, 2))
@@ -222,9 +222,9 @@ def test_a_client_of_an_earlier_release_sees_each_value_as_a_command():
 
 def test_purging_keeps_the_actions_that_came_along_with_the_commands():
     leader = Leader()
-    leader.hear(Piggyback(DigestRequest()))
+    leader.receive(Piggyback(DigestRequest()))
     leader.publish({"values": ["secret"]})
-    leader.hear(TrimLog(7, 2, False), "c")
+    leader.receive(TrimLog(7, 2, False), "c")
     assert b"secret" not in leader.stored()
     assert DigestRequest() in decode_batch(leader.store.learned_at_revision(LOG, 1).value).actions
 
@@ -266,7 +266,7 @@ def test_a_client_gets_all_entries_or_the_reason_for_none():
     assert (late.kind, late.last_revision) == (OutcomeKind.CONFLICT, 2)
     early = leader.submit(Append("b", (b"3",), after="x"))
     assert (early.kind, early.reason) == (OutcomeKind.NOT_DONE, NO_PREDECESSOR)
-    leader.hear(TrimLog(7, 3, False), "c")
+    leader.receive(TrimLog(7, 3, False), "c")
     assert leader.submit(append).entries == done.entries
     assert leader.submit(Append("a", (b"1", b"3"))).entries[1].value == trimmed_value(b"2")
 
@@ -359,8 +359,8 @@ def test_duplicates_are_bounded_in_size_and_are_answered_when_they_time_out(stat
 
 def test_a_kept_request_that_lost_its_id_to_another_value_is_marked_as_a_repeat():
     node = Announcing()
-    node.hear(published({"id": "seat", "value": "bob"}))
-    node.hear(Decided(COMPETING_BALLOT, 0, encode_batch(COMPETING_BALLOT, (Command("seat", b'"ann"'),))), "p2")
+    node.receive(published({"id": "seat", "value": "bob"}))
+    node.receive(Decided(COMPETING_BALLOT, 0, encode_batch(COMPETING_BALLOT, (Command("seat", b'"ann"'),))), "p2")
     assert [(text["value"], text.get("repeated")) for _, text in node.announced] == [("ann", True)] * 2
 
 
@@ -368,8 +368,8 @@ def test_a_kept_request_that_lost_its_id_to_another_value_is_marked_as_a_repeat(
 def test_a_request_without_an_id_is_not_answered_by_the_equal_value_of_another(condition):
     node = Announcing()
     node.context.releases.cluster = APPEND_RELEASE
-    node.hear(published({"value": 1, **condition}, {"values": [1]}))
-    node.hear(Decided(COMPETING_BALLOT, 0, encode_batch(COMPETING_BALLOT, (Command("", b"1"),))), "p2")
+    node.receive(published({"value": 1, **condition}, {"values": [1]}))
+    node.receive(Decided(COMPETING_BALLOT, 0, encode_batch(COMPETING_BALLOT, (Command("", b"1"),))), "p2")
     assert node.store.learned_end(LOG) == (1, 2)
     assert node.announced == []
 
@@ -379,7 +379,7 @@ def test_a_leader_that_was_replaced_unnoticed_marks_the_other_value_of_its_id_as
     slot, _ = leader.store.learned_end(LOG)
     # No acceptor answers this proposal.
     end_cycle(leader.store, leader.roles, leader.roles.handle("p1", published({"id": "a", "value": 1})))
-    leader.hear(Decided(COMPETING_BALLOT, slot, encode_batch(COMPETING_BALLOT, (Command("a", b"2"),))), "p2")
+    leader.receive(Decided(COMPETING_BALLOT, slot, encode_batch(COMPETING_BALLOT, (Command("a", b"2"),))), "p2")
     (answer,) = [text for channel, text in leader.announced if channel == "reply:me"]
     assert (answer["value"], answer["repeated"]) == (2, True)
 

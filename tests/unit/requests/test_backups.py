@@ -14,7 +14,7 @@ from tests.unit.requests.test_retention import Node, command, leading
 
 
 def read(node, section, backup=0):
-    return node.hear(ReadBackup(7, backup, section), "c")[0]
+    return node.receive(ReadBackup(7, backup, section), "c")[0]
 
 
 def test_a_node_keeps_the_frozen_state_of_a_few_backups_for_a_while():
@@ -26,13 +26,13 @@ def test_a_node_keeps_the_frozen_state_of_a_few_backups_for_a_while():
         read(node, Section.MOMENT, backup)
     assert read(node, Section.KEYS).problem
     assert read(node, Section.KEYS, 1).keys
-    node.hear(Expired(ABANDON))
+    node.receive(Expired(ABANDON))
     assert read(node, Section.KEYS, 1).problem
 
 
 def test_a_page_of_the_log_has_digests_for_trimmed_values_and_no_expired_ids():
     node = leading("abc")
-    node.hear(Propose((Trim(3, 2),)))
+    node.receive(Propose((Trim(3, 2),)))
     assert [entry.value for entry in read(node, Section.LOG).entries] == [
         trimmed_value(command("b").value),
         command("c").value,
@@ -41,11 +41,11 @@ def test_a_page_of_the_log_has_digests_for_trimmed_values_and_no_expired_ids():
 
 def test_the_leader_loads_one_slot_at_the_end_of_the_log_once():
     node, load = leading(batch_bytes=40), LoadLog(7, 1, (GREEN,) * 3)
-    assert Node().hear(load) == []
-    assert node.hear(load)[0].problem == "no restore is in progress"
+    assert Node().receive(load) == []
+    assert node.receive(load)[0].problem == "no restore is in progress"
     node.replica.executor.key_value.execute(encode(Restore("x", 0)))
-    assert "not JSON" in node.hear(LoadLog(7, 1, (Command("", b"{"),)))[0].problem
-    assert [node.hear(load)[0].position for _ in range(3)] == [1, 3, 3]
+    assert "not JSON" in node.receive(LoadLog(7, 1, (Command("", b"{"),)))[0].problem
+    assert [node.receive(load)[0].position for _ in range(3)] == [1, 3, 3]
     assert [len(node.roles.role(BackupHandler).handle("c", LoadLog(7, 3, (GREEN,))).send_local) for _ in range(2)] == [
         1,
         0,
@@ -54,14 +54,14 @@ def test_the_leader_loads_one_slot_at_the_end_of_the_log_once():
 
 def restoring(release=APPEND_RELEASE, **settings):
     node = leading(**settings)
-    node.hear(Propose((Upgrade(release),)))
+    node.receive(Propose((Upgrade(release),)))
     node.replica.executor.key_value.execute(encode(Restore("x", 0)))
     return node
 
 
 def test_the_leader_loads_batches_and_single_entries_into_one_slot():
     node = restoring()
-    node.hear(LoadLog(7, 1, (Append("a", (b"1", b"2"), True), GREEN, Append("", (b"3",), True))))
+    node.receive(LoadLog(7, 1, (Append("a", (b"1", b"2"), True), GREEN, Append("", (b"3",), True))))
     entries = read(node, Section.LOG).entries
     assert [(entry.id, entry.count) for entry in entries] == [("a", 2), ("", 0), (GREEN.id, 0), ("", 1)]
     assert len({entry.slot for entry in entries}) == 1
@@ -69,7 +69,7 @@ def test_the_leader_loads_batches_and_single_entries_into_one_slot():
 
 def test_a_batch_is_not_loaded_before_the_upgrade_is_finalized():
     node = restoring(APPEND_RELEASE - 1)
-    assert "finalize the upgrade" in node.hear(LoadLog(7, 1, (GREEN, Append("a", (b"1",), True))))[0].problem
+    assert "finalize the upgrade" in node.receive(LoadLog(7, 1, (GREEN, Append("a", (b"1",), True))))[0].problem
     assert node.replica.next_revision == 1
 
 
@@ -77,7 +77,7 @@ def test_a_loaded_batch_has_to_be_valid_but_its_digests_do_not_count_against_the
     node = restoring(value_bytes=40)
 
     def problem_of(*values):
-        return node.hear(LoadLog(7, 1, (Append("a", values, True),)))[0].problem
+        return node.receive(LoadLog(7, 1, (Append("a", values, True),)))[0].problem
 
     assert "not JSON" in problem_of(b"1", b"{")
     assert problem_of(b"1" * 40, b"2") == "together, the values have 41 bytes, at most 40 are allowed"
@@ -113,6 +113,6 @@ def test_no_backup_begins_while_the_store_has_much_garbage(monkeypatch):
     store = node.replica.executor.key_value
     store.execute_some([encode(Put(f"key{number}", b"")) for number in range(100)])
     store.execute(encode(Delete("key", prefix=True)))
-    assert node.hear(ReadBackup(7, 0, Section.MOMENT), "c") == []
+    assert node.receive(ReadBackup(7, 0, Section.MOMENT), "c") == []
     store.free_leftovers(100)
     assert read(node, Section.MOMENT).moment is not None

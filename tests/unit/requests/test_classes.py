@@ -76,7 +76,7 @@ class Node:
         self._numbers = count(1)
         self.execute(Upgrade(release), OpenSession("c1", 1, 60_000), OpenSession("c1", 2, 60_000))
 
-    def tell(self, message):
+    def receive(self, message):
         """Run a cycle with this message."""
         effects = self.roles.handle("c1", message) + self.roles.flush()
         self.sent += [send.message for send in effects.send]
@@ -84,26 +84,26 @@ class Node:
         self.proposed += [one for local in effects.send_local if isinstance(local, Propose) for one in local.commands]
 
     def lead(self, ballot=FIRST, free_slot=0):
-        self.tell(Elected(ballot, free_slot))
+        self.receive(Elected(ballot, free_slot))
         return self
 
     def call(self, *operations):
-        self.tell(Call(operations, 1, 1))
+        self.receive(Call(operations, 1, 1))
 
     def ask(self, number=None):
-        self.tell(Read(number or next(self._numbers), "sum", methods_of(Sum)["get"].encode(), linearizable=False))
+        self.receive(Read(number or next(self._numbers), "sum", methods_of(Sum)["get"].encode(), linearizable=False))
 
     def run(self):
         """Run the jobs, and return what has been proposed since the last call."""
         while self.jobs:
-            self.tell(self.jobs.pop().work())
+            self.receive(self.jobs.pop().work())
         proposed = self.proposed
         self.proposed = []
         return proposed
 
     def execute(self, *actions):
         slot = self.executor.end_slot
-        self.tell(Executed(slot, FIRST, (), self.executor.execute(slot, Batch(FIRST, actions))))
+        self.receive(Executed(slot, FIRST, (), self.executor.execute(slot, Batch(FIRST, actions))))
 
     @property
     def results(self):
@@ -193,7 +193,7 @@ def test_a_change_is_refused_if_its_session_has_no_room_for_the_result():
 def test_a_job_of_a_term_that_has_ended_proposes_nothing_and_leaves_no_trace():
     node = Node().lead()
     node.call(add(1, 1))
-    node.tell(Deposed(LATER))
+    node.receive(Deposed(LATER))
     node.lead(LATER)
     node.call(add(5, 2))
     node.execute(*node.run())
@@ -207,7 +207,7 @@ def test_a_read_does_not_see_a_change_that_is_only_proposed():
     node.ask(7)
     node.ask(7)
     assert (node.run(), node.answers) == ([], [])
-    node.tell(Deposed(LATER))
+    node.receive(Deposed(LATER))
     node.run()
     assert node.answers == [0]
 
@@ -282,9 +282,9 @@ def test_a_conversion_runs_outside_the_actor_and_begins_again_if_a_call_or_an_el
     node.ask()
     done = node.jobs.pop().work()
     node.execute(add(2, 2))
-    node.tell(done)
+    node.receive(done)
     assert (node.proposed, node.answers) == ([], [])
-    node.tell(Deposed(LATER))
+    node.receive(Deposed(LATER))
     assert (node.run(), node.answers) == ([], [None])
     node.execute(*node.lead(LATER).run())
     node.ask()
@@ -324,17 +324,17 @@ def test_a_replica_without_the_class_treats_a_change_as_a_call_of_a_missing_mach
     assert [result.bodies for _, result in replies[1:]] == [(b"",)] * len(change.call.bodies)
 
 
-@pytest.mark.parametrize(("milliseconds", "told_at_first"), [(250, 0), (2000, 1)])
-def test_a_read_behind_a_slow_job_is_notified_once_and_keeps_its_place(milliseconds, told_at_first):
+@pytest.mark.parametrize(("milliseconds", "notice_count"), [(250, 0), (2000, 1)])
+def test_a_read_behind_a_slow_job_is_notified_once_and_keeps_its_place(milliseconds, notice_count):
     node = Node().lead()
     node.call(add(1, 1))
     node.context.time.milliseconds += milliseconds
     node.ask(7)
-    assert len(node.answers) == told_at_first
+    assert len(node.answers) == notice_count
     node.ask(7)
     node.ask(7)
-    (told,) = (sent for sent in node.sent if isinstance(sent, Answer))
-    assert "the class 'sum' on node p1 was busy" in told.delay
+    (response,) = (sent for sent in node.sent if isinstance(sent, Answer))
+    assert "the class 'sum' on node p1 was busy" in response.delay
     node.execute(*node.run())
     node.run()
     assert node.answers == [None, 1]

@@ -323,8 +323,8 @@ def test_a_limited_number_of_clients_wait_for_a_leader() -> None:
     handler = new_handler()
     for number in range(1001):
         handler.handle(f"c{number}", FindLeader())
-    told = [send.target for send in handler.handle("p1", Following("p2")).send]
-    assert (told[0], len(told)) == ("c1", 1000)
+    sent = [send.target for send in handler.handle("p1", Following("p2")).send]
+    assert (sent[0], len(sent)) == ("c1", 1000)
 
 
 def test_a_deposed_leader_answers_all_commands_that_it_has_proposed() -> None:

@@ -27,7 +27,7 @@ from redpaxos.paxos.published.channels import repetition
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.decrees import (
     DEFERRED,
-    PATIENCE,
+    REQUEST_TIMEOUT,
     DecreeBudget,
     DecreeHandler,
     answer_if_decided,
@@ -41,8 +41,8 @@ from tests.unit.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, co
 GROUP = decree_group("colour")
 WINNER = Entry(1, 0, FIRST, BLUE.id, BLUE.value)
 DECIDED = Executed(0, FIRST, (WINNER,))
-WAITING = Effects(timers=(StartTimer(PATIENCE, SETTINGS.request_timeout_seconds),))
-WAITING_LONG = Effects(timers=(StartTimer(PATIENCE, Settings().request_timeout_seconds),))
+WAITING = Effects(timers=(StartTimer(REQUEST_TIMEOUT, SETTINGS.request_timeout_seconds),))
+WAITING_LONG = Effects(timers=(StartTimer(REQUEST_TIMEOUT, Settings().request_timeout_seconds),))
 NOBODY_WAITS = Effects(timers=(CancelTimer("patience"),))
 
 
@@ -192,8 +192,8 @@ def test_only_a_proposal_that_was_never_sent_is_called_not_done() -> None:
     handler = new_handler()
     handler.handle("c1", submit(BLUE))
     handler.handle("c2", submit(RED))
-    twice_as_long = Effects(timers=(StartTimer(PATIENCE, 2 * SETTINGS.request_timeout_seconds),))
-    assert handler.handle("p1", Expired(PATIENCE)) == sending_local(Withdraw((BLUE, RED))) + twice_as_long
+    twice_as_long = Effects(timers=(StartTimer(REQUEST_TIMEOUT, 2 * SETTINGS.request_timeout_seconds),))
+    assert handler.handle("p1", Expired(REQUEST_TIMEOUT)) == sending_local(Withdraw((BLUE, RED))) + twice_as_long
     assert handler.handle("p1", Withdrawn((RED,))) == sending("c2", refused(RED.id, OutcomeKind.NOT_DONE, NO_QUORUM))
     assert handler.handle("p1", Withdrawn(())) == NOTHING
     assert handler.handle("p1", DECIDED).send == (Send("c1", done(BLUE.id)),)
@@ -202,9 +202,9 @@ def test_only_a_proposal_that_was_never_sent_is_called_not_done() -> None:
 def test_a_query_that_no_quorum_answers_in_time_is_not_done() -> None:
     handler = new_handler()
     handler.handle("c1", query())
-    effects = handler.handle("p1", Expired(PATIENCE))
+    effects = handler.handle("p1", Expired(REQUEST_TIMEOUT))
     assert effects == sending("c1", refused("q", OutcomeKind.NOT_DONE, NO_QUORUM)) + sending_local(Withdraw(()))
-    assert handler.handle("p1", Expired(PATIENCE)) == NOTHING
+    assert handler.handle("p1", Expired(REQUEST_TIMEOUT)) == NOTHING
     assert handler.handle("p1", Expired("retry")) == NOTHING
 
 
@@ -264,17 +264,17 @@ def test_an_invalid_json_proposal_is_rejected_on_the_json_channel() -> None:
 
 def test_a_further_request_does_not_restart_the_timeout() -> None:
     handler = new_handler()
-    assert PATIENCE in started(handler.handle("c1", submit(BLUE, 1)))
-    assert PATIENCE not in started(handler.handle("c2", submit(RED, 1)))
+    assert REQUEST_TIMEOUT in started(handler.handle("c1", submit(BLUE, 1)))
+    assert REQUEST_TIMEOUT not in started(handler.handle("c2", submit(RED, 1)))
     handler.handle("p1", DECIDED)
-    assert handler.handle("p1", Expired(PATIENCE)) == NOTHING
+    assert handler.handle("p1", Expired(REQUEST_TIMEOUT)) == NOTHING
 
 
 def test_all_queries_that_wait_too_long_are_answered() -> None:
     handler = new_handler()
     for attempt in (1, 2):
         handler.handle("c", query(attempt))
-    sends = handler.handle("p1", Expired(PATIENCE)).send
+    sends = handler.handle("p1", Expired(REQUEST_TIMEOUT)).send
     assert [send.message.attempts for send in sends if isinstance(send.message, Outcome)] == [(1,), (2,)]
     assert handler.handle("p1", Undecided()) == NOTHING
 

@@ -19,7 +19,7 @@ def with_keys(count, ttl):
 
 def ticks_and_keys(node, milliseconds):
     node.context.time.milliseconds = milliseconds
-    node.hear(Expired(NEXT_TICK))
+    node.receive(Expired(NEXT_TICK))
     return node.replica.executor.tick_count, len(node.replica.executor.key_value.freeze(0).items)
 
 
@@ -38,7 +38,7 @@ def test_many_keys_expire_in_several_slots_with_one_in_flight_at_a_time():
 
 def test_a_deposed_leader_starts_no_ttl():
     node = with_keys(1, 1)
-    node.hear(StepDown())
+    node.receive(StepDown())
     node.replica.executor.execute(1, Batch(ZERO, (Tick(1),)))
     assert ticks_and_keys(node, 5000) == (0, 1)
 
@@ -46,10 +46,10 @@ def test_a_deposed_leader_starts_no_ttl():
 def answer_at(node, milliseconds):
     """Return the response to a linearizable read of the remaining TTL of key 0."""
     node.context.time.milliseconds = milliseconds
-    said = node.hear(Read(7, KEY_VALUE, encode(GetTtl("0")), linearizable=True), "c")
+    said = node.receive(Read(7, KEY_VALUE, encode(GetTtl("0")), linearizable=True), "c")
     (asked,) = [one for one in said if isinstance(one, ConfirmLeader)]
     for acceptor in ("a1", "a2"):
-        said += node.hear(LeaderConfirmed(asked.ballot, asked.number), acceptor)
+        said += node.receive(LeaderConfirmed(asked.ballot, asked.number), acceptor)
     (answer,) = [one for one in said if isinstance(one, Answer)]
     return answer
 
@@ -66,11 +66,11 @@ def test_a_command_gets_the_remaining_ttl_at_its_slot():
     node = with_keys(1, 100)
     ticks_and_keys(node, 0)
     node.context.time.milliseconds = 3000
-    node.hear(Propose((Upgrade(5),)))
+    node.receive(Propose((Upgrade(5),)))
     assert decode_result(node.replica.executor.key_value.execute(encode(GetTtl("0")))).ttl == 97.0
 
 
 def test_a_node_that_does_not_lead_reports_no_remaining_ttl():
     node = with_keys(1, 100)
-    node.hear(StepDown())
-    assert node.hear(Read(7, KEY_VALUE, encode(GetTtl("0")), linearizable=False), "c") == [Answer(7, False, b"")]
+    node.receive(StepDown())
+    assert node.receive(Read(7, KEY_VALUE, encode(GetTtl("0")), linearizable=False), "c") == [Answer(7, False, b"")]

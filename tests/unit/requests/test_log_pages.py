@@ -94,8 +94,8 @@ def test_two_reads_of_one_client_may_wait_and_a_repeated_one_is_answered_once(st
     handler = LogPageHandler(LOG, store_reader, SETTINGS)
     for number in (7, 8, 7):
         handler.handle("c", ReadLog(number, 4, waits=True))
-    told = handler.handle("n", Executed(3, FIRST, (FOURTH,))).send
-    assert told == (Send("c", LogPage(7, (FOURTH,), 5)), Send("c", LogPage(8, (FOURTH,), 5)))
+    sent = handler.handle("n", Executed(3, FIRST, (FOURTH,))).send
+    assert sent == (Send("c", LogPage(7, (FOURTH,), 5)), Send("c", LogPage(8, (FOURTH,), 5)))
 
 
 def test_a_read_that_waits_for_a_decree_asks_the_acceptors() -> None:

@@ -164,9 +164,9 @@ def test_an_answer_names_the_slots_that_it_reflects_even_if_the_machine_is_ahead
     handler = QueryHandler(context(), executor, 0)
     for slot in range(2):
         executor.execute(slot, Batch(FIRST, ()))
-    told = Executed(0, FIRST, (), (RESULT,))
+    sent = Executed(0, FIRST, (), (RESULT,))
     assert handler.handle("c", Read(5, "counter", b"?", linearizable=False, from_slot=1)) == NOTHING
-    assert handler.handle("p1", told) == Effects(send=(Send("c", Answer(5, True, b"0", 2)),))
+    assert handler.handle("p1", sent) == Effects(send=(Send("c", Answer(5, True, b"0", 2)),))
 
 
 def test_the_answer_to_a_watch_names_the_slots_that_it_reflects() -> None:
@@ -185,8 +185,8 @@ def test_the_answer_to_a_watch_names_the_slots_that_it_reflects() -> None:
 
 @pytest.mark.parametrize("waits", [False, True])
 def test_a_query_to_an_unknown_machine_is_refused(waits: bool) -> None:
-    told = Answer(5, False, b"no state machine is called 'no'")
-    assert Stage().ask(Read(5, "no", b"?", linearizable=False, waits=waits)) == sending("c", told)
+    sent = Answer(5, False, b"no state machine is called 'no'")
+    assert Stage().ask(Read(5, "no", b"?", linearizable=False, waits=waits)) == sending("c", sent)
 
 
 class Helpless(Counter):
@@ -211,13 +211,13 @@ def test_an_error_of_a_query_affects_only_its_client(question: bytes, reason: by
     helpless = Helpless()
     helpless.changes = 1
     handler = QueryHandler(context(), Executor({"counter": helpless}), 0)
-    (told,) = handler.handle("c", Read(5, "counter", question, linearizable=False, waits=waits)).send
-    assert isinstance(told.message, Answer)
+    (sent,) = handler.handle("c", Read(5, "counter", question, linearizable=False, waits=waits)).send
+    assert isinstance(sent.message, Answer)
     if question == b"never" and not waits:
-        assert told.message.known
+        assert sent.message.known
         return
-    assert not told.message.known
-    assert reason in told.message.body
+    assert not sent.message.known
+    assert reason in sent.message.body
     assert stage.ask(Read(6, "counter", b"?", linearizable=False)).send == (answered(b"0", 6),)
 
 
@@ -229,8 +229,8 @@ def answer_after(error, waits):
 
     stage = Stage()
     stage.counter.query = stage.counter.waiter = fail
-    (told,) = stage.ask(Read(5, "counter", b"", linearizable=False, waits=waits)).send
-    return told.message
+    (sent,) = stage.ask(Read(5, "counter", b"", linearizable=False, waits=waits)).send
+    return sent.message
 
 
 @pytest.mark.parametrize("waits", [False, True])

@@ -47,9 +47,9 @@ class Node:
     def restart(self):
         self.roles = self.assemble(self.context, LOG, self.store)
         self.replica = self.roles.role(Replica)
-        self.hear(Begin())
+        self.receive(Begin())
 
-    def hear(self, message, source="p1"):
+    def receive(self, message, source="p1"):
         """Deliver a message, run the purge, and return all resulting messages."""
         effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
         while self.replica.backlog:
@@ -57,47 +57,47 @@ class Node:
         said = [send.message for send in effects.send]
         for accept in [one for one in said if isinstance(one, Accept)]:
             for acceptor in ("a1", "a2"):
-                said += self.hear(Accepted(accept.ballot, accept.slot, accept.slot), acceptor)
-        return said + self.hear(Expired(PURGE)) if PURGE in started(effects) else said
+                said += self.receive(Accepted(accept.ballot, accept.slot, accept.slot), acceptor)
+        return said + self.receive(Expired(PURGE)) if PURGE in started(effects) else said
 
     def propose(self, *commands):
-        return [one.entries[0] for one in self.hear(Submit(commands, 1, 1), "c") if isinstance(one, Outcome)]
+        return [one.entries[0] for one in self.receive(Submit(commands, 1, 1), "c") if isinstance(one, Outcome)]
 
     def wait(self, days=0):
         self.context.time.milliseconds += int(days * DAY)
         for _ in range(10):
-            self.hear(Expired(HEARTBEAT))
+            self.receive(Expired(HEARTBEAT))
             for acceptor in ("a1", "a2"):
-                self.hear(Echo(self.roles.role(LogProposer).phase.ballot), acceptor)
+                self.receive(Echo(self.roles.role(LogProposer).phase.ballot), acceptor)
 
     def read(self, revision):
-        (page,) = self.hear(ReadLog(7, revision), "c")
+        (page,) = self.receive(ReadLog(7, revision), "c")
         return page if isinstance(page, LogStart) else [(entry.revision, entry.id) for entry in page.entries]
 
     def stored(self):
         return b"".join(slot.value for slot in self.store.learned(LOG, 0, 1 << 20))
 
     def learn_from(self, other):
-        self.hear(other.hear(AskChosen(self.replica.next_slot), "a1")[0])
+        self.receive(other.receive(AskChosen(self.replica.next_slot), "a1")[0])
 
 
 def leading(*batches, **settings):
     """Return a leader that has one slot for each of these strings, with a command for each character."""
     node = Node(assemble_proposer, "p1", **settings)
-    node.hear(StartCampaign(ZERO))
+    node.receive(StartCampaign(ZERO))
     for acceptor in ("a1", "a2"):
-        node.hear(Promise(FIRST, 0, END_SLOT, ()), acceptor)
-    assert node.hear(TrimLog(7, 1, False), "c") == [], "a cluster of release 1 does not trim"
-    node.hear(Propose((Upgrade(2),)))
+        node.receive(Promise(FIRST, 0, END_SLOT, ()), acceptor)
+    assert node.receive(TrimLog(7, 1, False), "c") == [], "a cluster of release 1 does not trim"
+    node.receive(Propose((Upgrade(2),)))
     for names in batches:
-        node.hear(Propose(tuple(map(command, names))))
+        node.receive(Propose(tuple(map(command, names))))
     return node
 
 
 def test_trimmed_values_leave_the_store_and_a_late_reader_is_told_where_the_log_begins():
     leader = leading("a", "bc", "d")
-    assert LogStart(7, 1, 5) in leader.hear(TrimLog(7, 3, False), "c")
-    assert leader.hear(TrimLog(7, 3, False), "c") == [LogStart(7, 3, 5)]
+    assert LogStart(7, 1, 5) in leader.receive(TrimLog(7, 3, False), "c")
+    assert leader.receive(TrimLog(7, 3, False), "c") == [LogStart(7, 3, 5)]
     for _ in range(2):
         assert (leader.read(2), leader.read(3)) == (LogStart(7, 3, 5), [(3, "c"), (4, "d")])
         assert [command(name).value in leader.stored() for name in "abcd"] == [False, False, True, True]
@@ -106,23 +106,23 @@ def test_trimmed_values_leave_the_store_and_a_late_reader_is_told_where_the_log_
 
 def test_nothing_is_trimmed_beyond_the_end_or_by_a_node_that_does_not_lead():
     leader = leading("a")
-    assert leader.hear(TrimLog(7, 3, False), "c") == leader.hear(TrimLog(7, 2, True), "c") == [LogStart(7, 1, 2)]
-    leader.hear(Propose((Trim(9, 9), Trim(2, 2, is_beginning=True))))
-    leader.hear(StepDown())
-    assert leader.hear(TrimLog(7, 2, False), "c") == []
+    assert leader.receive(TrimLog(7, 3, False), "c") == leader.receive(TrimLog(7, 2, True), "c") == [LogStart(7, 1, 2)]
+    leader.receive(Propose((Trim(9, 9), Trim(2, 2, is_beginning=True))))
+    leader.receive(StepDown())
+    assert leader.receive(TrimLog(7, 2, False), "c") == []
     assert leader.read(1) == [(1, "a")]
 
 
 def test_an_empty_log_can_begin_later():
     leader = leading()
-    leader.hear(TrimLog(7, 500, True), "c")
+    leader.receive(TrimLog(7, 500, True), "c")
     assert assemble_learner(leader.context, LOG, leader.store).role(Replica).next_revision == 500
     assert leader.propose(command("a"))[0].revision == 500
 
 
 def test_the_id_of_a_trimmed_entry_is_used_until_it_expires():
     leader = leading("a", "b", duplicate_window_days=2)
-    leader.hear(TrimLog(7, 2, False), "c")
+    leader.receive(TrimLog(7, 2, False), "c")
     leader.wait(1.5)
     again, other = leader.propose(command("a"), Command("a", b"0"))
     assert (again.revision, again.value, other.revision, other.value) == (
@@ -138,7 +138,7 @@ def test_the_id_of_a_trimmed_entry_is_used_until_it_expires():
 @pytest.mark.parametrize("setting", [{"retention_entries": 2}, {"retention_bytes": 20}, {"retention_days": 1}], ids=str)
 def test_a_setting_keeps_the_latest_entries(setting):
     leader = leading("ab", "c", **setting)
-    leader.hear(TrimLog(7, 2, False), "c")
+    leader.receive(TrimLog(7, 2, False), "c")
     leader.wait(0.7)
     leader.propose(command("d"), command("e"))
     leader.wait(0.7)
@@ -150,7 +150,7 @@ def test_a_setting_keeps_the_latest_entries(setting):
 
 def test_a_replica_that_is_behind_executes_purged_slots_and_shows_no_digest():
     leader, late = leading("a", "bab", "cd", page_bytes=1), Node()
-    leader.hear(TrimLog(7, 4, False), "c")
+    leader.receive(TrimLog(7, 4, False), "c")
     for _ in range(4):
         late.learn_from(leader)
     assert (late.read(3), late.read(4)) == (LogStart(7, 4, 5), [(4, "d")])
@@ -160,12 +160,12 @@ def test_a_replica_that_is_behind_executes_purged_slots_and_shows_no_digest():
 def test_a_leader_that_is_behind_neither_disputes_nor_spreads_a_purged_slot():
     ahead, late = leading("a"), Node(assemble_proposer, "p1")
     votes = tuple(Vote(slot.slot, ZERO, slot.value) for slot in ahead.store.learned(LOG, 0, 1000))
-    ahead.hear(TrimLog(7, 2, False), "c")
-    late.hear(StartCampaign(ZERO))
+    ahead.receive(TrimLog(7, 2, False), "c")
+    late.receive(StartCampaign(ZERO))
     for acceptor in ("a1", "a2"):
         late.roles.handle(acceptor, Promise(FIRST, 0, END_SLOT, votes))
-    (page,) = ahead.hear(AskChosen(0), "p1")
-    said = late.hear(ChosenPage(0, page.values[:2], 2, (), page.numberings[:2], page.horizon), "a1")
+    (page,) = ahead.receive(AskChosen(0), "p1")
+    said = late.receive(ChosenPage(0, page.values[:2], 2, (), page.numberings[:2], page.horizon), "a1")
     assert [one.slot for one in said if isinstance(one, Decided)] == [0]
 
 
@@ -173,22 +173,22 @@ def test_a_replica_that_skips_expired_ids_takes_the_revisions_from_the_others():
     leader, late = leading("a", "b", "ac", "ad", page_bytes=1), Node()
     repeating = Decided(FIRST, 4, leader.store.learned(LOG, 4, 1)[0].value)
     leader.store.write([Truncated(LOG, 3)], sync=True)
-    leader.hear(Propose((Trim(3, 2),)))
+    leader.receive(Propose((Trim(3, 2),)))
     assert [leader.store.revision_of(LOG, name) for name in "ab"] == [None, 2]
     late.learn_from(leader)
     late.learn_from(leader)
-    late.hear(Decided(FIRST, 0, encode_batch(FIRST, (Upgrade(2),))))
+    late.receive(Decided(FIRST, 0, encode_batch(FIRST, (Upgrade(2),))))
     assert late.replica.next_slot == 0, "its store has moved on, so it executes nothing before it restarts"
     late.restart()
     assert late.replica.is_without_state
     for _ in range(2):
         late.learn_from(leader)
-    late.hear(repeating)
-    late.hear(ChosenPage(4, ((FIRST, repeating.value),), 5))
+    late.receive(repeating)
+    late.receive(ChosenPage(4, ((FIRST, repeating.value),), 5))
     assert late.replica.next_slot == 4, "it cannot know that the slot repeats an id"
     for _ in range(2):
         late.learn_from(leader)
-    late.hear(Decided(FIRST, 6, encode_batch(FIRST, (command("b"), command("a")))))
+    late.receive(Decided(FIRST, 6, encode_batch(FIRST, (command("b"), command("a")))))
     assert late.read(3) == [(3, "c"), (4, "d"), (5, "a")]
 
 
@@ -202,9 +202,9 @@ def test_a_replica_whose_horizon_is_ahead_of_its_log_starts_without_state():
 def test_the_bytes_from_before_a_restart_count_too():
     leader = leading("ab", "c", "d", retention_bytes=30)
     leader.restart()
-    leader.hear(StartCampaign(FIRST))
+    leader.receive(StartCampaign(FIRST))
     for acceptor in ("a1", "a2"):
-        leader.hear(Promise(FIRST.above("p1"), 0, END_SLOT, ()), acceptor)
+        leader.receive(Promise(FIRST.above("p1"), 0, END_SLOT, ()), acceptor)
     leader.propose(command("e"))
     leader.wait()
     assert leader.read(1) == LogStart(7, 3, 6)
@@ -224,7 +224,7 @@ def test_an_entry_that_is_not_in_the_store_yet_counts_as_young():
 def test_a_quiet_log_ages_across_restarts(setting):
     leader, ballot = leading("a", **{setting: 1}), FIRST
     if setting == "duplicate_window_days":
-        leader.hear(TrimLog(7, 2, False), "c")
+        leader.receive(TrimLog(7, 2, False), "c")
     for has_aged in (False, False, True):
         leader.wait()
         leader.wait(0.4)
@@ -233,10 +233,10 @@ def test_a_quiet_log_ages_across_restarts(setting):
             horizon.first_id_revision if setting == "duplicate_window_days" else horizon.first_revision
         ) == 1 + has_aged
         leader.restart()
-        leader.hear(StartCampaign(ballot))
+        leader.receive(StartCampaign(ballot))
         ballot = ballot.above("p1")
         for acceptor in ("a1", "a2"):
-            leader.hear(Promise(ballot, leader.replica.next_slot, END_SLOT, ()), acceptor)
+            leader.receive(Promise(ballot, leader.replica.next_slot, END_SLOT, ()), acceptor)
 
 
 def test_a_quiet_log_in_which_nothing_ages_gets_no_slots():
