@@ -93,7 +93,7 @@ class Side(FastPathStage):
     def expire(self, name):
         """Expire the named timer. If it is not running, expire a timer that no role knows."""
         if name not in self.timer_names:
-            self.tell(Expired("unknown"))
+            self.send_local(Expired("unknown"))
             return
         expire = next(callback for _, callback in reversed(self.timers.waiting) if callback.args[0][1] == name)
         expire()
@@ -181,8 +181,8 @@ class Pair:
     def offer(self, source, target, message):
         return self.step(lambda side: side.offer(source, target, message), message)
 
-    def tell(self, message):
-        return self.step(lambda side: side.tell(message), message)
+    def send_local(self, message):
+        return self.step(lambda side: side.send_local(message), message)
 
     def expire(self, name):
         return self.step(lambda side: side.expire(name), name)
@@ -262,7 +262,7 @@ class Surroundings:
         # Of the last proposal.
         self.ballot, self.slot = ZERO, 0
         self.session, self.number = 1, 0
-        self.answer(self.pair.tell(StartCampaign(ZERO)))
+        self.answer(self.pair.send_local(StartCampaign(ZERO)))
 
     def step(self):
         chance, pair = self.chance, self.pair
@@ -320,7 +320,7 @@ class Surroundings:
             lambda: pair.offer(CLIENT, LEARNER_CHANNEL, Submit((command,), number, incarnation)),
             lambda: pair.offer(CLIENT, LEARNER_CHANNEL, watch),
             lambda: pair.offer(CLIENT, LEARNER_CHANNEL, ReadLog(number, replica.next_revision, waits=True)),
-            lambda: pair.tell(Propose((trim,))),
+            lambda: pair.send_local(Propose((trim,))),
         ]
         return chance.choices(acts, (10, 10, 4, 2, 1))[0]()
 
@@ -348,7 +348,7 @@ class Surroundings:
         member = chance.choice(self.members)
         read = Read(self.number, KEY_VALUE, encode(Get("k")), linearizable=chance.random() < 0.5)
         acts = [
-            lambda: pair.tell(Suspected(member)),
+            lambda: pair.send_local(Suspected(member)),
             lambda: pair.offer(CLIENT, LEARNER_CHANNEL, read),
             lambda: pair.offer("n9", LEARNER_CHANNEL, Accepted(ballot, self.slot, self.slot)),
             lambda: pair.offer(member, LEARNER_CHANNEL, Accepted(Ballot(0, "n1"), self.slot, self.slot)),
@@ -365,7 +365,7 @@ class Surroundings:
     def depose(self):
         higher = self.ballot.above("n9")
         self.answer(self.pair.offer(self.members[-1], LEARNER_CHANNEL, Nack(self.ballot, higher)))
-        return self.pair.tell(StartCampaign(higher))
+        return self.pair.send_local(StartCampaign(higher))
 
     def answer(self, sent):
         """Generate the responses of the acceptors and the client to these messages."""
@@ -427,7 +427,7 @@ def compare_leaders(seeds, *, is_mixed):
         pair = surroundings.pair
         pair.expire(BROADCAST)
         # A message outside the steady state makes the fast path and the observers catch up.
-        pair.tell(Suspected("n9"))
+        pair.send_local(Suspected("n9"))
         assert pair.quick.decisions == pair.plain.decisions, seed
         assert pair.quick.state() == pair.plain.state(), seed
         counts["snapshot"] += bool(pair.quick.saved_parts)
