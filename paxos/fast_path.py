@@ -167,7 +167,7 @@ class LeaderFastPath:
             # The handler will not propose a duplicate of the call, the proposer will retry the proposal, and the
             # learner gets the value for which it is about to count votes.
             if type(self._call) is Call:
-                self._operations.note_proposed(self._call)
+                self._operations.record_proposed(self._call)
             self._learner.handle(self._node, self._proposer.put_in_flight(self._accept.value))
             for voter in self._voters:
                 self._roles.handle(voter, awaited)

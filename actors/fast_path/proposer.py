@@ -90,7 +90,7 @@ class ProposerFastPath(FastPath):
         self._timers.change(LOG, effects.timers)
         own_proposal = self._outbox.propose_now(effects.send)
         if not isinstance(call, Call):
-            self._timers.change(LOG, self._commands.note_proposed(source, call).timers)
+            self._timers.change(LOG, self._commands.record_proposed(source, call).timers)
         if own_proposal is None:
             return  # This process has no acceptor, or the proposal is not addressed to it.
         vote_inline = self._wiring.vote_inline

@@ -24,7 +24,7 @@ from tests.actors.stage import CHANNELS, CODEC, MEMBERS, Stage
 CLUSTER_ID = "0123456789abcdef"
 CLIENT = CLIENT_PREFIX + "a"
 LEARNER_CHANNEL = "n1" + LEARNER_SUFFIX
-AS_PARTNER = "n1" + THRIFTY_SUFFIX
+THRIFTY_TARGET = "n1" + THRIFTY_SUFFIX
 OWN, OTHER = Ballot(1, "n1"), Ballot(1, "n2")
 
 
@@ -140,7 +140,7 @@ def voting_acceptor():
     """Return the stage of an acceptor that has voted for n2 in slots 1 to 3, and knows n2 as a sender."""
     stage = FastPathStage(AcceptorCycle)
     for slot in (1, 2, 3):
-        stage.offer("n2", AS_PARTNER, Accept(OTHER, slot, b"v", slot))
+        stage.offer("n2", THRIFTY_TARGET, Accept(OTHER, slot, b"v", slot))
     stage.forget_acts()
     return stage
 

@@ -13,7 +13,15 @@ from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.local import Suspected
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskReport, Call, Nack, Prepare, Results
 from redpaxos.paxos.storage.records import Voted
-from tests.actors.fast_path_stage import AS_PARTNER, CLIENT, LEARNER_CHANNEL, OTHER, OWN, LeaderStage, voting_acceptor
+from tests.actors.fast_path_stage import (
+    CLIENT,
+    LEARNER_CHANNEL,
+    OTHER,
+    OWN,
+    THRIFTY_TARGET,
+    LeaderStage,
+    voting_acceptor,
+)
 from tests.actors.stage import CODEC
 
 NEXT = Accept(OTHER, 4, b"v", 4)
@@ -33,7 +41,7 @@ def expire_last_timer(stage):
 
 def test_the_acceptors_fast_path_syncs_the_vote_and_then_sends_it_with_the_new_write_position():
     stage = voting_acceptor()
-    assert stage.offer("n2", AS_PARTNER, NEXT)
+    assert stage.offer("n2", THRIFTY_TARGET, NEXT)
     assert (stage.acts, stage.storage.syncs[-1]) == (["write", "publish"], True)
     ((vote, marked),), ((_, envelope),) = stage.writes, stage.sent
     assert (vote, stage.said, marked.marks) == (Voted(LOG, 4, OTHER, b"v"), [Accepted(OTHER, 4, 4)], (envelope.mark,))
@@ -44,7 +52,7 @@ def test_a_failed_write_in_the_fast_path_sends_nothing_and_fails_the_actor():
     stage.storage.fails = True
     for _ in range(2):
         # The acceptor has the vote in memory now, and would repeat it without a write.
-        channel, envelope = stage.next_frame("n2", AS_PARTNER, NEXT)
+        channel, envelope = stage.next_frame("n2", THRIFTY_TARGET, NEXT)
         stage.actor.entrance.offer(channel, CODEC.encode(envelope))
         stage.storage.fails = False
     with pytest.raises(StorageError, match="no space"):
@@ -55,15 +63,17 @@ def test_a_failed_write_in_the_fast_path_sends_nothing_and_fails_the_actor():
 def test_a_failed_write_on_the_proposers_thread_gives_no_vote_and_fails_the_acceptor():
     stage = voting_acceptor()
     for slot in (4, 5, 6):
-        channel, envelope = stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), slot, b"v", slot))
+        channel, envelope = stage.next_frame("n1", THRIFTY_TARGET, Accept(Ballot(2, "n1"), slot, b"v", slot))
         stage.actor.entrance.hand_over(channel, CODEC.encode(envelope))
         stage.run_cycles()
-    _, vote = stage.actor.entrance.vote_inline(*stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), 7, b"v", 7)))
+    _, vote = stage.actor.entrance.vote_inline(
+        *stage.next_frame("n1", THRIFTY_TARGET, Accept(Ballot(2, "n1"), 7, b"v", 7))
+    )
     assert vote.messages == (GroupMessage(LOG, Accepted(Ballot(2, "n1"), 7, 7)),)
     stage.forget_acts()
     stage.storage.fails = True
     assert (
-        stage.actor.entrance.vote_inline(*stage.next_frame("n1", AS_PARTNER, Accept(Ballot(2, "n1"), 8, b"v", 8)))
+        stage.actor.entrance.vote_inline(*stage.next_frame("n1", THRIFTY_TARGET, Accept(Ballot(2, "n1"), 8, b"v", 8)))
         is None
     )
     with pytest.raises(StorageError, match="no space"):
@@ -75,7 +85,7 @@ def test_the_acceptors_fast_path_keeps_a_promise():
     stage = voting_acceptor()
     stage.offer("n2", "acceptors", Prepare(Ballot(2, "n2"), 4))
     stage.forget_acts()
-    assert stage.offer("n2", AS_PARTNER, NEXT)
+    assert stage.offer("n2", THRIFTY_TARGET, NEXT)
     assert (stage.writes, stage.said) == ([], [Nack(OTHER, Ballot(2, "n2"))])
 
 
@@ -98,7 +108,7 @@ def test_the_acceptors_fast_path_keeps_a_promise():
 )
 def test_a_frame_that_the_acceptors_fast_path_declines_changes_nothing(changes):
     stage = voting_acceptor()
-    channel, envelope = stage.next_frame("n2", AS_PARTNER, NEXT)
+    channel, envelope = stage.next_frame("n2", THRIFTY_TARGET, NEXT)
     before = stage.actor.report()
     assert not stage.actor.entrance.fast_path(channel, CODEC.encode(replace(envelope, **changes)))
     assert (stage.acts, stage.actor.report()) == ([], before)
@@ -109,7 +119,7 @@ def test_no_frame_overtakes_one_that_waits_in_the_mailbox():
     stage = voting_acceptor()
     channel, envelope = stage.next_frame("n2", "acceptors", Prepare(Ballot(2, "n2"), 4))
     stage.mailbox.deliver(channel, CODEC.encode(envelope))
-    assert not stage.offer("n2", AS_PARTNER, NEXT)
+    assert not stage.offer("n2", THRIFTY_TARGET, NEXT)
     assert stage.said[-1] == Nack(OTHER, Ballot(2, "n2"))
 
 

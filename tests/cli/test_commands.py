@@ -18,7 +18,7 @@ import redis
 from redpaxos import serve
 from redpaxos.admin.health import Health
 from redpaxos.admin.report import read_reports
-from redpaxos.cli.commands.log import patiently
+from redpaxos.cli.commands.log import follow_with_retries
 from redpaxos.client import Client
 from redpaxos.errors import CHECK_NAME_AND_SECRET, NotDoneError
 from tests.cli.conftest import CLUSTER, DEADLINE_SECONDS, MEMBERS, Redpaxos, lines_of, said
@@ -455,7 +455,7 @@ def test_following_the_log_survives_an_outage_and_misses_nothing(capsys: pytest.
             raise NotDoneError("no answer")
         yield from (first, first + 1)
 
-    found = patiently(read, 5, int)
+    found = follow_with_retries(read, 5, int)
     assert [next(found) for _ in range(6)] == [5, 6, 7, 8, 9, 10]
     assert asked == [5, 7, 7, 7, 9]
     assert capsys.readouterr().err == "redpaxos: no answer; trying again until a node answers\n"

@@ -8,7 +8,7 @@ import pytest
 
 import redpaxos
 from redpaxos.admin.health import Health
-from redpaxos.cli.commands.log import patiently
+from redpaxos.cli.commands.log import follow_with_retries
 from redpaxos.kv import Put
 from tests.integration.cluster import Cluster, eventually
 
@@ -67,7 +67,9 @@ def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(
                     (redpaxos.OtherClusterError, redpaxos.OutcomeUnknownError), match="only another cluster"
                 ):
                     old.kv.txn([guard], [Put("invoice", b"paid")], timeout=3)
-                followed = patiently(lambda first: old.log(first, follow=True), 2, lambda entry: entry.revision)
+                followed = follow_with_retries(
+                    lambda first: old.log(first, follow=True), 2, lambda entry: entry.revision
+                )
                 endless = (
                     old.log(2, follow=True, timeout=math.inf),
                     old.slots(follow=True, timeout=math.inf),

@@ -62,7 +62,7 @@ from redpaxos.paxos.releases import THRIFTY_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, OpenSession, Operations, Trim
-from tests.actors.fast_path_stage import AS_PARTNER, CLIENT, LEARNER_CHANNEL, FastPathStage, LeaderStage
+from tests.actors.fast_path_stage import CLIENT, LEARNER_CHANNEL, THRIFTY_TARGET, FastPathStage, LeaderStage
 from tests.actors.stage import CHANNELS, CODEC
 from tests.integration.test_own_machine import Sum
 from tests.unit.node_context import context, empty_store
@@ -513,12 +513,12 @@ def test_an_acceptor_with_its_fast_path_does_what_one_without_does():
             earlier = max(0, slot - chance.randrange(8))
             usual = [
                 (ballot.node, target, Accept(ballot, slot, b"v", slot))
-                for target in (AS_PARTNER, AS_PARTNER, OTHER_ACCEPTORS)
+                for target in (THRIFTY_TARGET, THRIFTY_TARGET, OTHER_ACCEPTORS)
             ]
             unusual = [
-                (ballot.node, AS_PARTNER, Accept(ballot, earlier, chance.choice((b"v", b"w")), earlier)),
+                (ballot.node, THRIFTY_TARGET, Accept(ballot, earlier, chance.choice((b"v", b"w")), earlier)),
                 (ballot.node, OTHER_ACCEPTORS, Accept(ballot, slot, b"v", earlier)),
-                ("n3", AS_PARTNER, Accept(ballot, slot, b"v", slot)),
+                ("n3", THRIFTY_TARGET, Accept(ballot, slot, b"v", slot)),
                 (ballot.node, ACCEPTORS, Prepare(ballot, earlier)),
                 (ballot.node, EVERYONE, Heartbeat(ballot, earlier)),
                 ("n3", ACCEPTORS, Probe(slot)),

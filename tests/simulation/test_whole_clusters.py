@@ -42,7 +42,7 @@ for seed, scheduler in (*walks, (3, "rounds"), (4, "rounds")):
 def summary_of(scheduler: str, run_count: int) -> Totals:
     """Run the first seeds on all cores."""
     campaign = Campaign(0, run_count, scheduler)
-    assert sum(1 for _ in campaign.go_on(core_count())) == -(-run_count // SEEDS_PER_PART)
+    assert sum(1 for _ in campaign.run_remaining(core_count())) == -(-run_count // SEEDS_PER_PART)
     return campaign.summary
 
 
@@ -161,13 +161,13 @@ def test_a_healthy_cluster_responds_immediately_and_in_one_order() -> None:
 def test_a_stopped_campaign_in_one_process_finds_the_same_as_a_whole_one_in_two(tmp_path: Path) -> None:
     """Forty clusters are simulated."""
     whole, halted = Campaign(0, 20), Campaign(0, 20)
-    for _ in whole.go_on(2):
+    for _ in whole.run_remaining(2):
         pass
-    next(halted.go_on(1))
+    next(halted.run_remaining(1))
     halted.save(tmp_path / "runs.json")
     resumed = Campaign.load(tmp_path / "runs.json")
     assert resumed.next_seed == SEEDS_PER_PART
-    for _ in resumed.go_on(1):
+    for _ in resumed.run_remaining(1):
         pass
     assert resumed.summary == whole.summary
 

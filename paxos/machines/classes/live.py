@@ -16,7 +16,7 @@ again (exact.py).
 
 An entry, item or field that this version cannot load gets a placeholder (unreadable.py), and its bytes are kept.
 
-A field's dict is a `NotingDict`, whose methods record each key as used by the user's method. This module therefore
+A field's dict is a `TrackingDict`, whose methods record each key as used by the user's method. This module therefore
 accesses it through the methods of `dict` itself.
 """
 
@@ -90,7 +90,7 @@ class LiveField:
         self._has_mismatched_key = False
         # The dict keys that could not be loaded. Loading a key again would create a different placeholder.
         self._unreadable_keys: dict[bytes, object] = {}
-        # Whether the value is a NotingDict, and its factory if it replaces a defaultdict.
+        # Whether the value is a TrackingDict, and its factory if it replaces a defaultdict.
         self._is_dict = False
         self._default_factory: object = None
         self.table: Table = {}
@@ -266,11 +266,11 @@ class LiveField:
             self._unknown.pop(id(part), None)
 
     def _adopt(self, value: Any, first_position: int) -> None:
-        """Adopt this value as the one that the table stores. A dict is replaced by a NotingDict."""
+        """Adopt this value as the one that the table stores. A dict is replaced by a TrackingDict."""
         for place in list(self._mutable):
             self._forget(place)
         if self._is_dict:
-            # The program may still hold the previous NotingDict, which is no longer the field.
+            # The program may still hold the previous TrackingDict, which is no longer the field.
             self.value.on_use = ignore
             self.value.on_removal = ignore
         self._used = {}
@@ -383,7 +383,7 @@ class LiveField:
     def _track_aliased_entries(self) -> None:
         """Mark each compared entry that has an alias as used, so that it is compared after the next call."""
         if len(self._mutable[_WHOLE]) > 1:
-            # The dict that the NotingDict replaced would look like an alias of every entry.
+            # The dict that the TrackingDict replaced would look like an alias of every entry.
             self._count_collection([self.value])
         if not self._compared:
             return

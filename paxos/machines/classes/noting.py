@@ -1,7 +1,7 @@
 """Tracks what a call touches, so that the runner need not encode the whole state afterwards.
 
 - A `FieldWatch` records which fields a method accesses.
-- A `NotingDict` records which keys a method uses.
+- A `TrackingDict` records which keys a method uses.
 - A `Fingerprint` detects whether a method mutated a value in place.
 - `Places` detects whether a method stored one object in two places.
 - `has_alias` detects whether the program could mutate an object without accessing its field.
@@ -112,7 +112,7 @@ def has_alias_of_vars(objects: list[Any]) -> bool:
     return has_alias(attributes, own_count=2)
 
 
-class NotingDict(dict[Any, Any]):
+class TrackingDict(dict[Any, Any]):
     """Replaces the dict in a field, and reports every key that is used."""
 
     on_use: KeyCallback = staticmethod(ignore)
@@ -214,7 +214,7 @@ class NotingDict(dict[Any, Any]):
         return self._plain()
 
 
-class TrackingDefaultDict(NotingDict, defaultdict[Any, Any]):  # type: ignore[misc]
+class TrackingDefaultDict(TrackingDict, defaultdict[Any, Any]):  # type: ignore[misc]
     """Replaces the defaultdict in a field."""
 
     @property  # type: ignore[misc]
@@ -228,11 +228,11 @@ class TrackingDefaultDict(NotingDict, defaultdict[Any, Any]):  # type: ignore[mi
         return defaultdict, (self.default_factory,), None, None, iter(self.items())
 
 
-def noting(mapping: dict[Any, Any]) -> NotingDict:
-    """Return a NotingDict with the entries of a dict or a defaultdict."""
+def noting(mapping: dict[Any, Any]) -> TrackingDict:
+    """Return a TrackingDict with the entries of a dict or a defaultdict."""
     if isinstance(mapping, defaultdict):
         return TrackingDefaultDict(mapping.default_factory, dict.items(mapping))
-    return NotingDict(dict.items(mapping))
+    return TrackingDict(dict.items(mapping))
 
 
 class Fingerprint:
@@ -284,7 +284,7 @@ def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
     if issubclass(kind, defaultdict):
         return lambda mapping: [mapping.default_factory, *dict.keys(mapping), *dict.values(mapping)]
     if issubclass(kind, dict):
-        # The methods of `dict` itself bypass the tracking of a NotingDict.
+        # The methods of `dict` itself bypass the tracking of a TrackingDict.
         return lambda mapping: [*dict.keys(mapping), *dict.values(mapping)]
     if issubclass(kind, tuple) and kind.__dictoffset__:
         return lambda items: [*items, *vars(items), *vars(items).values()]

@@ -176,7 +176,7 @@ def _members(part: object) -> Iterable[object]:
 
 
 def pairs_of(mapping: dict[Any, Any]) -> Iterable[tuple[Any, Any]]:
-    """Return the entries of a mapping in order, bypassing the tracking of a NotingDict."""
+    """Return the entries of a mapping in order, bypassing the tracking of a TrackingDict."""
     return mapping.items() if isinstance(mapping, OrderedDict) else dict.items(mapping)
 
 

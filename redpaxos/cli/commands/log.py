@@ -105,7 +105,7 @@ def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: flo
         )
         _say_if_beyond_end(client, first, node, timeout)
         read = partial(client.entries, follow=True, node=node, timeout=timeout)
-        follow = partial(patiently, read, place=lambda entry: entry.revision)
+        follow = partial(follow_with_retries, read, place=lambda entry: entry.revision)
         for entry in follow(first) if from_revision else skip_trimmed(follow, first):
             print_entry(LOG, entry, as_json=as_json)
 
@@ -148,7 +148,7 @@ def slots(
                 where = f" on {node}" if node else ""
                 say(f"the log ends before slot {end}{where}, so slot {from_slot} does not exist yet")
         read = partial(client.slots, follow=follow, node=node, needs_quorum=require_quorum, timeout=timeout)
-        found = patiently(read, from_slot, lambda logged: logged.slot) if follow else read(from_slot)
+        found = follow_with_retries(read, from_slot, lambda logged: logged.slot) if follow else read(from_slot)
         for logged in found:
             printer.show(logged)
 
@@ -217,7 +217,7 @@ def _say_if_beyond_end(
         say(f"the log ends at revision {end - 1}{where}, so revision {revision} does not exist yet")
 
 
-def patiently(read: Callable[[int], Iterator[T]], first: int, place: Callable[[T], int]) -> Iterator[T]:
+def follow_with_retries(read: Callable[[int], Iterator[T]], first: int, place: Callable[[T], int]) -> Iterator[T]:
     """Yield everything that `read` returns from position `first` on, forever.
 
     While no node responds, print one notice and keep retrying. `place` returns an item's position, so that no item is

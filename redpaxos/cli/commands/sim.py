@@ -86,7 +86,7 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
     is_interrupted = False
     try:
         with _progress(campaign) as advance:
-            for part in campaign.go_on(jobs or core_count()):
+            for part in campaign.run_remaining(jobs or core_count()):
                 advance(part)
                 if resume is not None:
                     campaign.save(resume)

@@ -73,7 +73,7 @@ class Campaign(Struct):
         """Return the seeds that have not run."""
         return range(self.next_seed, self.first_seed + self.run_count)
 
-    def go_on(self, jobs: int) -> Iterator[Totals]:
+    def run_remaining(self, jobs: int) -> Iterator[Totals]:
         """Run the remaining seeds in small chunks in `jobs` processes. Yield each chunk's totals after merging them."""
         seeds = self.seeds
         parts = (

@@ -11,7 +11,7 @@ from functools import partial
 from types import CellType, FunctionType, GeneratorType, ModuleType
 from typing import Any
 
-from redpaxos.paxos.machines.classes.noting import NotingDict
+from redpaxos.paxos.machines.classes.noting import TrackingDict
 
 _UNCHANGING = (type, ModuleType, Enum, str, bytes, int, float)
 
@@ -56,7 +56,7 @@ def _restorers(found: Any) -> Iterator[Callable[[], object]]:
 
     Attributes in a `__dict__` are restored with that dictionary.
     """
-    if isinstance(found, NotingDict):
+    if isinstance(found, TrackingDict):
         # This dict is a field of a replicated class, and its own methods would record each change as made by that
         # class.
         # So use the methods of `dict`.

@@ -3,7 +3,7 @@
 from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/consensus/test_acceptor.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
+SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -150,7 +150,7 @@ MUTANTS = (
         "first_slot <= slot",
         "first_slot < slot",
         "PMS 2.2, P2c",
-        UNIT + "test_p2c_a_promise_tells_the_latest_vote_of_every_slot_from_the_first_one_on",
+        UNIT + "test_p2c_a_promise_reports_the_latest_vote_of_every_slot_from_the_first_one_on",
     ),
     Mutant(
         "an acceptor does not look for old votes on its disk",
@@ -214,6 +214,6 @@ MUTANTS = (
         "first.last_slot + 1 != second.first_slot",
         "first.last_slot + 1 > second.first_slot",
         "PMS 2.2: a vote is for one proposal",
-        "tests/actors/test_framing.py::test_acknowledgements_are_not_merged_over_gaps_ballots_groups_and_other_letters",
+        "tests/actors/test_framing.py::test_acknowledgements_are_not_merged_across_gaps_ballots_groups_and_other_messages",
     ),
 )

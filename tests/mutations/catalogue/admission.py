@@ -12,7 +12,7 @@ MUTANTS = (
         "self._admission.is_admitted",
         "True",
         _FORGOTTEN,
-        "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through[an_empty_disk_is_not_admitted]",
+        "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script[an_empty_disk_is_not_admitted]",
         "agreement: slot 0 has two chosen values",
     ),
     Mutant(
@@ -37,7 +37,7 @@ MUTANTS = (
         "(PeerStore(name, known),)",
         "()",
         "PMS 2.5: an acceptor records what it answers before it sends the answer",
-        _ADMISSION + "test_a_store_is_registered_on_disk_before_it_is_told_so",
+        _ADMISSION + "test_a_registration_is_persisted_before_it_is_confirmed",
     ),
     Mutant(
         "an acquaintance with a store that was lost counts for the next one",

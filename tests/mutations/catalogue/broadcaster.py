@@ -59,6 +59,6 @@ MUTANTS = (
         "not is_decree(group)",
         "True",
         "progress: of a decree nothing follows",
-        UNIT + "test_the_outcome_of_a_decree_is_sent_at_once",
+        UNIT + "test_the_outcome_of_a_decree_is_sent_immediately",
     ),
 )

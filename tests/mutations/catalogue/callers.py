@@ -16,7 +16,7 @@ MUTANTS = (
     ),
     Mutant(
         "a turn is kept for a caller that stands still",
-        "Holding._take_back",
+        "Holding._revoke",
         "self.take(self._handover)",
         "False",
         "every limit holds without its caller running",
@@ -32,7 +32,7 @@ MUTANTS = (
     ),
     Mutant(
         "a turn is taken back that its caller has picked up",
-        "Holding._take_back",
+        "Holding._revoke",
         "self.take(self._handover)",
         "True",
         "a live client keeps what it holds",
@@ -64,7 +64,7 @@ MUTANTS = (
     ),
     Mutant(
         "a later acquisition of an object hides an earlier one that is still held",
-        "Lock._acquire_anew",
+        "Lock._acquire_new",
         "flow.keep_for(self._last, caller)",
         "flow.keep_for(self._last)",
         "a holder is known until it releases",

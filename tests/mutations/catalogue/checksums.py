@@ -34,7 +34,7 @@ MUTANTS = (
     Mutant(
         "a log that differs is taken for a state that does",
         "Digests.check",
-        "self.is_of_other_log(majority)",
+        "self.shows_log_mismatch(majority)",
         "False",
         "a node whose log differs is not restarted with a new snapshot",
         LOG_DIFFERS + "[revision]",
@@ -45,7 +45,7 @@ MUTANTS = (
         "if checksum:",
         "if False:",
         "damage in memory is found in an idle cluster",
-        STATE + "test_an_idle_replica_finds_damage_in_its_next_pass[value]",
+        STATE + "test_an_idle_replica_finds_damage_in_its_next_scan[value]",
     ),
     Mutant(
         "a snapshot goes on after its check has failed",

@@ -27,7 +27,7 @@ MUTANTS = (
         "not self._acceptor_store_id or self._is_newcomer()",
         "True",
         "an id names one history",
-        _TESTS + "test_a_founder_takes_neither_the_id_nor_the_stores_of_a_former_cluster",
+        _TESTS + "test_a_bootstrapping_node_adopts_neither_the_id_nor_the_stores_of_a_former_cluster",
     ),
     Mutant(
         "a founder takes the id of a proposer that it remembers",
@@ -35,7 +35,7 @@ MUTANTS = (
         "is_remembered and has_first_hand_id",
         "is_remembered",
         "an id names one history",
-        _TESTS + "test_a_founder_takes_no_id_from_a_proposer_that_it_remembers",
+        _TESTS + "test_a_bootstrapping_node_adopts_no_id_from_a_proposer_that_it_remembers",
     ),
     Mutant(
         "founders do not listen first",
@@ -43,7 +43,7 @@ MUTANTS = (
         "self._has_listened",
         "True",
         "no cluster begins beside a founded one",
-        _TESTS + "test_founders_listen_first",
+        _TESTS + "test_a_store_listens_before_it_bootstraps",
     ),
     Mutant(
         "founders ignore a founded cluster",
@@ -51,7 +51,7 @@ MUTANTS = (
         "not self.awaits_foreign_cluster",
         "True",
         "no cluster begins beside a founded one",
-        _TESTS + "test_a_store_that_has_heard_a_founded_cluster_founds_none_however_long_that_is_silent",
+        _TESTS + "test_a_store_that_has_seen_a_cluster_never_bootstraps_however_long_that_cluster_is_silent",
     ),
     Mutant(
         "empty disks found a cluster with a former one's id",
@@ -59,7 +59,7 @@ MUTANTS = (
         "not has_id",
         "True",
         "an id names one history",
-        _TESTS + "test_a_store_with_an_id_founds_no_cluster_and_joins_a_founded_one",
+        _TESTS + "test_a_store_with_an_id_joins_an_existing_cluster_and_never_bootstraps",
     ),
     Mutant(
         "a founder overlooks an older node",
@@ -67,7 +67,7 @@ MUTANTS = (
         "self._lowest_offer() < ID_RELEASE",
         "False",
         "a cluster turns only when no older node answers",
-        _TESTS + "test_four_of_five_members_draw_the_id_unless_an_older_node_answers_in_time",
+        _TESTS + "test_four_of_five_members_generate_the_id_unless_an_older_node_answers_in_time",
     ),
     Mutant(
         "the log of a new cluster stays at release 1",
@@ -75,6 +75,6 @@ MUTANTS = (
         "upgrade_for_next_batch(self._context)",
         "()",
         "commands are executed as the release that clients were told of",
-        _TESTS + "test_the_log_of_a_cluster_that_has_turned_by_its_id_turns_before_its_first_command",
+        _TESTS + "test_the_log_of_a_cluster_upgraded_by_its_id_is_upgraded_before_its_first_command",
     ),
 )

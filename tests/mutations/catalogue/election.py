@@ -12,12 +12,12 @@ MUTANTS = (
         "max(self.highest, self._acceptor.promised)",
         "self.highest",
         "PMS 2.2: a proposal number is used once",
-        RESPONDER + "test_a_candidate_is_told_the_promised_ballot_whichever_leader_is_heard",
+        RESPONDER + "test_a_pre_vote_reply_reports_the_promised_ballot_regardless_of_the_leader",
     ),
     Mutant(
         "a transferee campaigns before it knows what was promised",
         "Candidate._take_leadership",
-        "not self._quorum.prepared(self._acceptors_heard)",
+        "not self._quorum.prepared(self._acceptors_replied)",
         "False",
         "PMS 2.2: a proposal number is used once",
         UNIT + "test_a_transferee_campaigns_only_after_a_quorum_has_answered_this_incarnation",
@@ -52,7 +52,7 @@ MUTANTS = (
         "self._quorum.prepared(phase.leaderless)",
         "phase.leaderless",
         "OP 2: who is only cut off disturbs nobody",
-        UNIT + "test_a_campaign_needs_a_quorum_that_hears_no_leader",
+        UNIT + "test_a_campaign_needs_a_quorum_that_sees_no_leader",
     ),
     Mutant(
         "a candidate takes answers to an earlier probe",
@@ -84,7 +84,7 @@ MUTANTS = (
         "StartCampaign(self.highest)",
         "StartCampaign(ZERO)",
         "PMS 2.4: progress",
-        UNIT + "test_a_campaign_goes_above_every_ballot_heard_of",
+        UNIT + "test_a_campaign_exceeds_every_ballot_seen",
     ),
     Mutant(
         "a candidate that is behind stands back for ever",
@@ -116,7 +116,7 @@ MUTANTS = (
         "(StartTimer(HEARTBEAT, self._settings.heartbeat_seconds),)",
         "()",
         "progress: a live leader is heard",
-        UNIT + "test_an_elected_leader_sends_a_heartbeat_at_once",
+        UNIT + "test_an_elected_leader_sends_a_heartbeat_immediately",
     ),
     Mutant(
         "a deposed leader never tries again",
@@ -137,7 +137,7 @@ MUTANTS = (
     Mutant(
         "a responder never forgets a leader",
         "ElectionResponder._expired",
-        "self._hears_leader = False",
+        "self._has_leader = False",
         "pass",
         "progress: a dead leader is replaced",
         RESPONDER + "test_a_silent_leader_is_considered_dead",
@@ -180,7 +180,7 @@ MUTANTS = (
         "self.accept_count",
         "self.accept_count - 1",
         "PMS 2.2: chosen by a majority",
-        "tests/unit/consensus/test_learner.py::test_a_learner_never_believes_one_acceptor",
+        "tests/unit/consensus/test_learner.py::test_a_learner_never_trusts_a_single_acceptor",
     ),
     Mutant(
         "an attempt to lead never waits longer than the one before",
@@ -196,7 +196,7 @@ MUTANTS = (
         "phase.leaderless.discard(source)",
         "pass",
         "OP 2: who is only cut off disturbs nobody",
-        UNIT + "test_an_acceptor_that_hears_a_leader_again_does_not_count",
+        UNIT + "test_an_acceptor_that_sees_a_leader_again_does_not_count",
     ),
     Mutant(
         "a leader resigns before anybody can have answered it",
@@ -212,7 +212,7 @@ MUTANTS = (
         "self._next_slot > phase.next_slot",
         "False",
         "progress: who is far behind leads in the end",
-        UNIT + "test_a_campaign_goes_on_while_it_makes_progress",
+        UNIT + "test_a_campaign_continues_while_it_makes_progress",
     ),
     Mutant(
         "a transferee lets go of its campaign when the leader that asked for it speaks",

@@ -61,7 +61,7 @@ MUTANTS = (
         "self._renewed_at.update(dict.fromkeys(self._just_renewed, now))",
         "pass",
         "a live client keeps what it holds",
-        LEASES + "test_a_renewed_session_lasts_its_whole_time_from_then_on",
+        LEASES + "test_a_renewed_session_lasts_its_full_timeout_from_the_renewal",
     ),
     Mutant(
         "a new leader ends the sessions that only the last one heard of",

@@ -11,7 +11,7 @@ MUTANTS = (
         "features_after(FIRST_RELEASE)",
         "features_after(FIRST_RELEASE + 1)",
         "replicas of two releases never differ",
-        STORE + "test_new_commands_mean_nothing_before_the_turn",
+        STORE + "test_new_commands_are_rejected_before_finalization",
     ),
     Mutant(
         "a time to live counts from the beginning of the log",
@@ -19,7 +19,7 @@ MUTANTS = (
         "clock + lifetime.milliseconds",
         "lifetime.milliseconds",
         "no key ends early",
-        STORE + "test_a_time_runs_from_the_tick_that_names_its_write",
+        STORE + "test_a_ttl_starts_at_the_tick_that_covers_its_write",
     ),
     Mutant(
         "a key that is written again keeps its old end",
@@ -27,7 +27,7 @@ MUTANTS = (
         "self.lifetimes.by_key",
         "self.lifetimes.by_key and command.previous",
         "a write that was acknowledged is not lost",
-        STORE + "test_the_last_write_decides_whether_a_key_ends",
+        STORE + "test_the_last_write_decides_whether_a_key_expires",
     ),
     Mutant(
         "a snapshot loses the times to live",
@@ -35,7 +35,7 @@ MUTANTS = (
         "Lifetimes(state.lifetimes, state.write_count)",
         "Lifetimes()",
         "a restored replica goes on as the one that was saved",
-        STORE + "test_a_snapshot_has_the_times",
+        STORE + "test_a_snapshot_includes_the_ttls",
     ),
     Mutant(
         "a write that is to keep its key's time starts it again",
@@ -43,7 +43,7 @@ MUTANTS = (
         "self.lifetimes.add(kept)",
         "self.lifetimes.add(replace(kept, ends_at=0))",
         "a key's time left is true",
-        STORE + "test_a_write_may_keep_the_time_of_its_key",
+        STORE + "test_a_write_may_keep_the_ttl_of_its_key",
     ),
     Mutant(
         "a new key keeps the time of one that was removed by prefix",
@@ -51,14 +51,14 @@ MUTANTS = (
         "self._items.find(write.key)",
         "write.key",
         "a write that was acknowledged is not lost",
-        STORE + "test_a_key_that_is_missing_or_does_not_end_has_no_time_to_keep",
+        STORE + "test_a_missing_or_permanent_key_has_no_ttl_to_keep",
     ),
     Mutant(
         "an idle leader tells the time left as of its last slot",
-        "QueryHandler._present_clock",
+        "QueryHandler._current_clock",
         "self._proposer.advance_clock()",
         "self._executor.sessions.clock",
         "a key's time left is true",
-        "tests/unit/requests/test_key_expiry.py::test_an_idle_leader_tells_the_time_left_by_its_running_clock",
+        "tests/unit/requests/test_key_expiry.py::test_an_idle_leader_reports_the_remaining_ttl_by_its_running_clock",
     ),
 )

@@ -4,7 +4,7 @@ from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/consensus/test_first_ballots.py::"
 PROPERTY = "tests/properties/test_decree_fast_path.py::test_the_fast_path_does_what_all_roles_would_do"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
+SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(

@@ -15,10 +15,10 @@ MUTANTS = (
     Mutant(
         "a pipelined command is computed without the write before it",
         "Drafting.run",
-        "not written.isdisjoint(order.keys)",
+        "not written.isdisjoint(unit.keys)",
         "False",
         "a connection's commands take effect in order",
-        "tests/gateway/test_pipelines.py::test_a_command_sees_the_value_time_and_token_of_those_before_it",
+        "tests/gateway/test_pipelines.py::test_a_command_sees_the_value_ttl_and_token_of_those_before_it",
     ),
     Mutant(
         "a gateway commits without its condition",
@@ -59,7 +59,7 @@ MUTANTS = (
         "any((change.key == key for change in page.changes))",
         "False",
         "EXEC does nothing after a watched key has changed",
-        DATA + "test_watch_sees_a_missing_key_that_was_made_and_removed_again",
+        DATA + "test_watch_sees_a_missing_key_that_was_created_and_deleted",
     ),
     Mutant(
         "the gateway empties a key instead of removing it",
@@ -76,7 +76,7 @@ MUTANTS = (
         "KeepTtl(put)",
         "put",
         "a command leaves a key's time as Redis does",
-        DATA + "test_a_write_keeps_sets_or_ends_the_time_as_redis_does",
+        DATA + "test_a_write_keeps_sets_or_clears_the_ttl_as_redis_does",
     ),
     Mutant(
         "the gateway stores a string that looks like a set as it is",
@@ -137,10 +137,10 @@ MUTANTS = (
     Mutant(
         "a gateway extends a lock from a time that it guessed before an election",
         "Commits._settle",
-        "guess.has_old_time",
+        "guess.has_stale_expiry",
         "False",
         "a key never ends early",
-        DATA + "test_a_time_that_stood_still_while_no_node_led_is_neither_told_nor_extended_too_short",
+        DATA + "test_a_ttl_that_paused_without_a_leader_is_reported_and_extended_in_full",
     ),
     Mutant(
         "the gateway's parser takes a word before its end has come",

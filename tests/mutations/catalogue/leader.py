@@ -6,7 +6,7 @@ UNIT = "tests/unit/consensus/test_proposer.py::"
 DECREE = "tests/unit/consensus/test_proposer_decree.py::"
 WINDOW = "tests/unit/consensus/test_proposer_window.py::"
 CLOCK = "tests/unit/replica/test_log_clock.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
+SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -50,7 +50,7 @@ MUTANTS = (
         "isinstance(self.phase, Preparing)",
         "False",
         "linearizability: undecided is true when it is said",
-        DECREE + "test_a_question_is_never_answered_by_promises_older_than_itself",
+        DECREE + "test_a_query_is_never_answered_by_promises_older_than_itself",
     ),
     Mutant(
         "a proposer never sends again",
@@ -82,7 +82,7 @@ MUTANTS = (
         "self._replace((*again, *self.actions))",
         "pass",
         "progress: whoever waits is answered",
-        DECREE + "test_a_value_refused_in_phase_two_is_proposed_again_after_the_back_off",
+        DECREE + "test_a_value_refused_in_phase_two_is_proposed_again_after_the_backoff",
     ),
     Mutant(
         "a proposer takes its own clock for the log's",
@@ -106,6 +106,6 @@ MUTANTS = (
         "self._is_backing_off = True",
         "pass",
         "PMS 2.4: progress",
-        DECREE + "test_more_work_does_not_cut_a_back_off_short",
+        DECREE + "test_more_work_does_not_cut_a_backoff_short",
     ),
 )

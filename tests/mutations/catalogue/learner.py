@@ -4,7 +4,7 @@ from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/consensus/test_learner.py::"
 CATCH_UP = "tests/unit/consensus/test_learner_catch_up.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
+SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -57,7 +57,7 @@ MUTANTS = (
         "message.ballot.node == source",
         "True",
         "PMS 2.3: the distinguished learner has counted for itself",
-        UNIT + "test_only_its_owner_is_believed_about_a_ballot",
+        UNIT + "test_a_decision_from_a_node_that_does_not_own_the_ballot_is_ignored",
     ),
     Mutant(
         "a learner takes what was decided at one ballot for a value of another",
@@ -99,7 +99,7 @@ MUTANTS = (
         "acceptor not in self._quorum.members",
         "False",
         "PMS 2.3: a majority of acceptors",
-        UNIT + "test_a_vote_of_a_node_that_is_no_acceptor_does_not_count",
+        UNIT + "test_a_vote_of_a_node_that_is_not_an_acceptor_does_not_count",
     ),
     Mutant(
         "a learner skips slots that it is told of later",
@@ -131,6 +131,6 @@ MUTANTS = (
         "store_reader.learned_end(group)[0]",
         "0",
         "PMMC 2: a slot is executed once",
-        UNIT + "test_a_learner_rebuilt_from_its_store_goes_on_where_it_was",
+        UNIT + "test_a_learner_rebuilt_from_its_store_continues_where_it_was",
     ),
 )

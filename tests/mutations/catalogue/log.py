@@ -7,7 +7,7 @@ CONSISTENCY = "tests/unit/replica/test_consistency_check.py::"
 EXECUTOR = "tests/unit/replica/test_executor.py::"
 SESSIONS = "tests/unit/replica/test_sessions.py::"
 LEASES = "tests/unit/replica/test_session_leases.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
+SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -202,7 +202,7 @@ MUTANTS = (
         "left <= 0",
         "False",
         "memory is bounded: sessions end",
-        LEASES + "test_a_session_expires_when_neither_the_leader_nor_the_log_has_heard_of_it",
+        LEASES + "test_a_session_expires_without_keep_alives_or_logged_operations",
     ),
     Mutant(
         "what a client has not settled is forgotten",

@@ -38,7 +38,7 @@ MUTANTS = (
         "not vote.inherited",
         "True",
         "a learner counts who voted",
-        _TRANSFER + "test_an_inherited_vote_is_told_to_proposers_and_never_to_learners",
+        _TRANSFER + "test_an_inherited_vote_is_reported_to_proposers_and_never_to_learners",
     ),
     Mutant(
         "a newcomer says that it voted and has only heard of it",
@@ -62,7 +62,7 @@ MUTANTS = (
         "not is_members_store",
         "False",
         "PMS 2.5: a forgotten promise breaks Paxos",
-        _MEMBERS + "test_after_a_change_only_the_named_store_can_become_a_members",
+        _MEMBERS + "test_after_a_change_only_the_named_store_can_join_as_a_member",
     ),
     Mutant(
         "whoever counts former members is heard",
@@ -126,15 +126,15 @@ MUTANTS = (
         "name in self.former",
         "False",
         "PMS 2.2: two proposals never have one number",
-        _MEMBERS + "test_a_returned_name_campaigns_above_every_round_of_its_old_disk",
+        _MEMBERS + "test_a_rejoined_name_campaigns_above_every_round_of_its_old_disk",
     ),
     Mutant(
         "an old disk takes the new seat of its name",
         "objection_to_voting",
-        "is_admitted and has_former_seat",
+        "is_admitted and has_former_member_id",
         "False",
         "PMS 2.5: a forgotten promise breaks Paxos",
-        _MEMBERS + "test_a_store_that_has_voted_takes_no_later_seat_of_its_name",
+        _MEMBERS + "test_a_store_that_has_voted_does_not_take_a_later_member_id_of_its_name",
     ),
     Mutant(
         "a node proposes members that skip a change",
@@ -150,6 +150,6 @@ MUTANTS = (
         "not has_taken_part",
         "not is_used",
         "protocol.md#bootstrap-and-lost-disks: an emptied disk is never admitted",
-        _MEMBERS + "test_first_members_are_corrected_again_and_again_until_the_node_is_admitted",
+        _MEMBERS + "test_the_initial_members_can_be_corrected_repeatedly_until_the_node_is_admitted",
     ),
 )

@@ -24,7 +24,7 @@ PAIRS = (
     _pair(
         "a repeated frame is heard twice",
         "a learner counts votes and not acceptors",
-        "tests/actors/test_shell.py::test_a_vote_that_is_delivered_twice_convinces_nobody",
+        "tests/actors/test_shell.py::test_a_vote_that_is_delivered_twice_does_not_make_a_quorum",
         "a frame that was delivered twice is dropped by its number, and votes are sets of acceptors",
     ),
     _pair(

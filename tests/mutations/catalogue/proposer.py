@@ -4,7 +4,7 @@ from tests.mutations.mutant import Mutant
 
 UNIT = "tests/unit/consensus/test_proposer.py::"
 WINDOW = "tests/unit/consensus/test_proposer_window.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
+SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -72,7 +72,7 @@ MUTANTS = (
         "quorum.prepared(reporters)",
         "True",
         "PMS 2.2, P2c",
-        UNIT + "test_slots_that_a_quorum_has_reported_are_proposed_again_at_once",
+        UNIT + "test_slots_that_a_quorum_has_reported_are_proposed_again_immediately",
     ),
     Mutant(
         "votes for what is learned already are kept for ever",
@@ -80,7 +80,7 @@ MUTANTS = (
         "vote.slot < self.leading.next_slot",
         "False",
         "progress: there is room for what is not known",
-        UNIT + "test_votes_for_learned_slots_take_no_room",
+        UNIT + "test_votes_for_learned_slots_use_no_window_space",
     ),
     Mutant(
         "who is far behind waits until all votes are told",
@@ -88,7 +88,7 @@ MUTANTS = (
         "leading.next_slot < promised_end",
         "False",
         "progress: a quorum of acceptors and a proposer are enough",
-        UNIT + "test_slots_that_a_quorum_has_reported_are_proposed_again_at_once",
+        UNIT + "test_slots_that_a_quorum_has_reported_are_proposed_again_immediately",
     ),
     Mutant(
         "a proposer is content with any promise",

@@ -11,7 +11,7 @@ MUTANTS = (
         "not self.items.leftover_count",
         "True",
         "all replicas reject the same writes",
-        STORE + "test_a_write_frees_only_the_leftovers_that_it_needs",
+        STORE + "test_a_write_frees_only_as_much_garbage_as_it_needs",
     ),
     Mutant(
         "a snapshot loses the quota",
@@ -35,6 +35,6 @@ MUTANTS = (
         "self._compacted = None",
         "pass",
         "a watch misses no change",
-        "tests/unit/replica/test_compaction.py::test_a_watch_does_not_leap_from_compacted_changes_over_dropped_ones",
+        "tests/unit/replica/test_compaction.py::test_a_watch_does_not_skip_dropped_changes_after_compacted_ones",
     ),
 )

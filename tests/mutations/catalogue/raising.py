@@ -36,7 +36,7 @@ MUTANTS = (
         "release >= RAISED_RELEASE",
         "True",
         "commands change their meaning only at the slot of the turn",
-        RAISING + "test_before_the_turn_an_exception_stops_the_node_even_in_the_slot_of_the_turn",
+        RAISING + "test_before_finalization_an_exception_stops_the_node_even_in_the_slot_of_the_upgrade",
     ),
     Mutant(
         "a lack of memory is the result of a command",
@@ -56,7 +56,7 @@ MUTANTS = (
     ),
     Mutant(
         "the leader tells of an exception before any check",
-        "OperationHandler._tell",
+        "OperationHandler._queue_result",
         "raised_in(result) is None",
         "result",
         "a caller is told no exception that the other replicas deny",
@@ -73,10 +73,10 @@ MUTANTS = (
     Mutant(
         "lost reports confirm an exception",
         "ConsistencyCheck._end_check",
-        "not have_all_others_fallen_silent",
+        "not have_others_stopped_responding",
         "True",
         "a caller is told no exception that the other replicas deny",
-        CHECK + "test_one_check_whose_reports_are_lost_tells_nothing",
+        CHECK + "test_a_check_whose_reports_are_lost_sends_no_reply",
     ),
     Mutant(
         "a follower that raised waits for a regular check",
@@ -84,6 +84,6 @@ MUTANTS = (
         "self.digests.raised_slot = self.end_slot",
         "self.digests.raised_slot = None",
         "a replica that alone raises stops",
-        RAISING + "test_an_exception_is_in_doubt_until_the_log_confirms_a_digest_that_has_it",
+        RAISING + "test_an_exception_is_unconfirmed_until_the_log_confirms_a_digest_that_covers_it",
     ),
 )

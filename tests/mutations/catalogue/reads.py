@@ -7,7 +7,7 @@ OPERATIONS = "tests/unit/requests/test_operations.py::"
 FRESH = "tests/unit/requests/test_fresh_reads.py::"
 WATCHES = "tests/unit/kv/test_watches.py::"
 END = "tests/integration/test_end_of_the_log.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
+SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -93,7 +93,7 @@ MUTANTS = (
     ),
     Mutant(
         "questions are kept however many there are",
-        "QueryHandler._make_room",
+        "QueryHandler._shed_load",
         "self._pending_bytes <= limit_bytes",
         "True",
         "memory is bounded: overload answers not done",
@@ -105,7 +105,7 @@ MUTANTS = (
         "in forwarded if",
         "in () if",
         "memory is bounded: what nobody answers has an end",
-        READER + "test_a_read_without_the_leaders_reply_is_refused_in_the_end",
+        READER + "test_a_read_without_the_leaders_reply_is_eventually_refused",
     ),
     Mutant(
         "an answered question takes room for ever",
@@ -149,7 +149,7 @@ MUTANTS = (
     ),
     Mutant(
         "a session that is opened elsewhere is called ended",
-        "OperationHandler._take",
+        "OperationHandler._handle_call",
         "action.session > sessions.opened_count",
         "action.session < 0",
         "not done is said only of what was never executed",
@@ -157,7 +157,7 @@ MUTANTS = (
     ),
     Mutant(
         "a client ends the session of another",
-        "OperationHandler._take",
+        "OperationHandler._handle_call",
         "session is not None and session.client == source",
         "session is not None",
         "a session is its client's",
@@ -189,11 +189,11 @@ MUTANTS = (
     ),
     Mutant(
         "dropped changes count only if their span encloses the prefix",
-        "DroppedKeys.may_concern",
+        "DroppedKeys.may_affect",
         "span.first.startswith(prefix)",
         "False",
         "a watch misses nothing, or says so",
-        "tests/unit/kv/test_dropped.py::test_a_busy_consumer_goes_on_after_many_writes_to_other_keys",
+        "tests/unit/kv/test_dropped.py::test_a_busy_consumer_continues_after_many_writes_to_other_keys",
     ),
     Mutant(
         "nobody hears of changes that are forgotten before anybody has looked",
@@ -201,7 +201,7 @@ MUTANTS = (
         "first < self._history.start",
         "False",
         "a watch misses nothing, or says so",
-        WATCHES + "test_a_watch_that_may_have_missed_dropped_changes_is_told_so",
+        WATCHES + "test_a_watch_that_may_have_missed_dropped_changes_reports_the_loss",
     ),
     Mutant(
         "a leader tells the end of the log without a quorum",

@@ -2,15 +2,15 @@
 
 from tests.mutations.mutant import Mutant
 
-TEST = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_while_its_users_are_in_trouble"
-BEFORE_FINALIZATION = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_before_the_turn"
+TEST = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_under_the_faults_of_its_users"
+BEFORE_FINALIZATION = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_before_finalization"
 CLAIMS = "tests/unit/kv/test_claims.py::"
 BROKEN = "(of the recipe)"
 
 MUTANTS = (
     Mutant(
         "a caller whose wait is over takes the lock",
-        "ClaimRequests.queue_up",
+        "ClaimRequests.enqueue",
         "return None",
         "return claim",
         "never two holders",
@@ -122,7 +122,7 @@ MUTANTS = (
         "Put(key, command.holder, ephemeral=True)",
         "Put(key, command.holder)",
         "the item of a worker that died comes back",
-        CLAIMS + "test_a_claim_counts_in_the_version_and_brings_the_attachment",
+        CLAIMS + "test_a_claim_increments_the_version_and_returns_the_attachment",
     ),
     Mutant(
         "a free key wakes every worker",

@@ -14,7 +14,7 @@ MUTANTS = (
         "] = envelope.offer",
         f"] = {RELEASE}",
         "a cluster turns when every member has the release",
-        "tests/actors/test_releases.py::test_an_actor_notes_what_each_node_offers",
+        "tests/actors/test_releases.py::test_an_actor_records_what_each_node_offers",
     ),
     Mutant(
         "a leader counts offers from long ago",
@@ -22,7 +22,7 @@ MUTANTS = (
         "self._releases.offered.clear()",
         "pass",
         "a cluster turns when every member has the release",
-        UPGRADE + "test_an_offer_from_before_the_question_does_not_count",
+        UPGRADE + "test_an_offer_from_before_the_request_does_not_count",
     ),
     Mutant(
         "a trimmed entry loses its id at once",

@@ -57,7 +57,7 @@ MUTANTS = (
         "self._wiring.storage.write([*records, marked], sync=True)",
         "self._wiring.storage.write(records, sync=True)\nself._wiring.storage.write([marked], sync=False)",
         _HEALTHY,
-        _ACTOR + "test_a_promise_and_its_mark_share_one_sync_and_the_answer_carries_that_mark",
+        _ACTOR + "test_a_promise_and_its_write_position_share_one_sync_and_the_reply_carries_that_position",
     ),
     Mutant(
         "an actor does not sync a write with a mark",
@@ -65,7 +65,7 @@ MUTANTS = (
         "self._wiring.storage.write([*records, marked], sync=True)",
         "self._wiring.storage.write([*records, marked], sync=False)",
         "durable before visible",
-        _ACTOR + "test_a_promise_and_its_mark_share_one_sync_and_the_answer_carries_that_mark",
+        _ACTOR + "test_a_promise_and_its_write_position_share_one_sync_and_the_reply_carries_that_position",
     ),
     Mutant(
         "a frame with an earlier mark passes as a late one",
@@ -78,10 +78,10 @@ MUTANTS = (
     Mutant(
         "a frame passes while its store has marks to confirm",
         "Witness.lets_pass",
-        "return not self.doubts",
+        "return not self.suspicions",
         "return True",
         _COUNTS,
-        _UNIT + "test_a_vote_is_taken_back_before_that_of_a_member_that_knows_better_counts",
+        _UNIT + "test_a_vote_is_discarded_before_the_vote_of_a_member_that_knows_a_later_position_counts",
     ),
     Mutant(
         "a frame passes before what its sender has recorded",
@@ -89,7 +89,7 @@ MUTANTS = (
         "envelope.record_count == self.record_count",
         "True",
         _QUORUM,
-        _UNIT + "test_a_vote_is_taken_back_before_that_of_a_member_that_knows_better_counts",
+        _UNIT + "test_a_vote_is_discarded_before_the_vote_of_a_member_that_knows_a_later_position_counts",
     ),
     Mutant(
         "a copy from before the turn needs no mark",
@@ -97,7 +97,7 @@ MUTANTS = (
         "not has_known_marks",
         "True",
         _COUNTS,
-        _UNIT + "test_frames_without_a_mark_pass_until_a_life_of_their_store_is_known",
+        _UNIT + "test_frames_without_a_position_pass_until_an_incarnation_of_their_store_is_known",
     ),
     Mutant(
         "a check releases the frames of another life",
@@ -113,7 +113,7 @@ MUTANTS = (
         "Effects(persist=changed)",
         "NOTHING",
         _COUNTS,
-        _UNIT + "test_members_pass_on_what_they_have_recorded",
+        _UNIT + "test_members_relay_the_positions_that_they_have_recorded",
     ),
     Mutant(
         "members do not take what others pass on",
@@ -121,7 +121,7 @@ MUTANTS = (
         "row.store != self._own_name",
         "not reporter",
         _QUORUM,
-        _UNIT + "test_members_pass_on_what_they_have_recorded",
+        _UNIT + "test_members_relay_the_positions_that_they_have_recorded",
     ),
     Mutant(
         "a reverted leader is believed before its acceptor is",
@@ -129,7 +129,7 @@ MUTANTS = (
         "acceptor is None",
         "True",
         _COUNTS,
-        _UNIT + "test_a_log_store_confirms_nothing_before_the_acceptor_beside_it_has",
+        _UNIT + "test_a_log_store_confirms_nothing_before_the_local_acceptor_has",
     ),
     Mutant(
         "a reverted machine goes on with its ballot",
@@ -137,7 +137,7 @@ MUTANTS = (
         "heard.sequence > self._outbox.sequence_counter.last(heard.channel)",
         "False",
         "a ballot has one value in each slot",
-        _ACTOR + "test_a_node_restarts_if_another_has_heard_more_than_it_has_sent",
+        _ACTOR + "test_a_node_restarts_if_a_peer_has_received_more_than_it_has_sent",
     ),
     Mutant(
         "open decrees hear of no doubt",
@@ -145,15 +145,15 @@ MUTANTS = (
         "{LOG, *self._timers.groups()}",
         "{LOG}",
         _QUORUM,
-        _ACTOR + "test_an_open_decree_takes_back_the_promise_of_a_store_of_which_another_member_has_news",
+        _ACTOR + "test_an_open_decree_discards_the_promise_of_a_store_that_another_member_knows_more_about",
     ),
     Mutant(
         "a learner keeps a doubted vote",
-        "Learner._take_back_votes",
+        "Learner._discard_votes",
         "voters.discard(acceptor)",
         "pass",
         _QUORUM,
-        _SUSPICIONS + "test_a_learner_takes_back_a_vote",
+        _SUSPICIONS + "test_a_learner_discards_a_vote",
     ),
     Mutant(
         "a proposer keeps a doubted promise",
@@ -161,15 +161,15 @@ MUTANTS = (
         "del phase.votes_known_to[acceptor]",
         "pass",
         _QUORUM,
-        _SUSPICIONS + "test_a_proposer_takes_back_a_promise_and_asks_again",
+        _SUSPICIONS + "test_a_proposer_discards_a_promise_and_asks_again",
     ),
     Mutant(
         "a leader keeps a doubted confirmation",
-        "QueryHandler._take_back_confirmation",
+        "QueryHandler._discard_confirmation",
         "self._round.confirmed.remove(acceptor)",
         "pass",
         _QUORUM,
-        _SUSPICIONS + "test_a_leader_takes_back_the_confirmation_of_a_read",
+        _SUSPICIONS + "test_a_leader_discards_the_confirmation_of_a_read",
     ),
     Mutant(
         "the fast path keeps a doubted vote",
@@ -177,15 +177,16 @@ MUTANTS = (
         "self._votes.pop(message.member, None)",
         "pass",
         _QUORUM,
-        _SUSPICIONS + "test_the_fast_path_of_a_decree_takes_back_a_vote",
+        _SUSPICIONS + "test_the_fast_path_of_a_decree_discards_a_vote",
     ),
     Mutant(
         "a new member keeps a doubted state",
         "StateTransfer._take",
-        "self._take_back_doubted()",
+        "self._refetch_suspected()",
         "pass",
         _QUORUM,
-        _SUSPICIONS + "test_a_new_member_asks_again_for_the_last_page_of_a_doubted_store_and_ends_though_doubts_go_on",
+        _SUSPICIONS
+        + "test_a_new_member_refetches_the_last_page_of_a_suspected_store_and_finishes_despite_further_suspicions",
     ),
     Mutant(
         "a start looks for no twin",
@@ -193,7 +194,7 @@ MUTANTS = (
         "not self._may_have_clone",
         "True",
         _ALONE,
-        _UNIT + "test_a_clone_stops_alone_and_is_behind_for_good",
+        _UNIT + "test_only_the_clone_stops_and_it_stays_behind_permanently",
     ),
     Mutant(
         "an original does not outrun its clone",
@@ -201,15 +202,15 @@ MUTANTS = (
         "self._own_store.note_clone(sender)",
         "False",
         _ALONE,
-        _UNIT + "test_a_clone_stops_alone_and_is_behind_for_good",
+        _UNIT + "test_only_the_clone_stops_and_it_stays_behind_permanently",
     ),
     Mutant(
         "twins that start together both go on",
-        "CloneSearch.hear",
+        "CloneSearch.receive_query",
         "incarnation > self._incarnation",
         "False",
         _ALONE,
-        _UNIT + "test_of_two_that_start_together_one_goes_on",
+        _UNIT + "test_of_two_clones_that_start_together_one_continues",
     ),
     Mutant(
         "an original believes its clone's other store",
@@ -217,7 +218,7 @@ MUTANTS = (
         "reporter.is_in_incarnation(reporter_incarnation)",
         "True",
         _ALONE,
-        _UNIT + "test_a_clone_that_has_missed_its_twin_does_not_make_it_look_old",
+        _UNIT + "test_a_clone_that_has_missed_its_original_does_not_make_it_look_stale",
     ),
     Mutant(
         "a clone's roles are heard while it looks",
@@ -225,6 +226,6 @@ MUTANTS = (
         "detector.search is not None",
         "False",
         _ALONE,
-        _ACTOR + "test_the_roles_of_an_actor_that_may_be_a_clone_are_not_heard",
+        _ACTOR + "test_the_roles_of_an_actor_that_may_be_a_clone_send_nothing",
     ),
 )

@@ -4,7 +4,7 @@ from tests.mutations.mutant import Mutant
 
 EXECUTOR = "tests/unit/replica/test_executor.py::"
 READER = "tests/unit/requests/test_queries.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_get_through["
+SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -18,7 +18,7 @@ MUTANTS = (
     ),
     Mutant(
         "operations are numbered as nobody can decode",
-        "OperationHandler._take",
+        "OperationHandler._handle_call",
         "action.end_number > END_SLOT",
         "False",
         "nothing that a client sends stops a node",
@@ -46,7 +46,7 @@ MUTANTS = (
         "not session.has_room",
         "False",
         "no client makes a node grow",
-        EXECUTOR + "test_an_operation_is_refused_for_good_if_too_many_bytes_are_unsettled",
+        EXECUTOR + "test_an_operation_is_refused_permanently_if_too_many_bytes_are_unsettled",
     ),
     Mutant(
         "a snapshot leaves the sessions out",
@@ -67,8 +67,8 @@ MUTANTS = (
     Mutant(
         "a learner that is behind keeps every value that it hears",
         "Learner._note_value",
-        "self._noted_bytes + len(value) <= self._settings.window_bytes",
-        "self._noted_bytes >= 0",
+        "self._tally_bytes + len(value) <= self._settings.window_bytes",
+        "self._tally_bytes >= 0",
         "memory is bounded by what is in flight",
         "tests/unit/consensus/test_learner_catch_up.py::test_values_of_later_slots_are_bounded_and_requested_again_later",
     ),

@@ -49,7 +49,7 @@ MUTANTS = (
         "known is not None and known != envelope.store_id",
         "False",
         "PMS 2.5: a forgotten promise breaks Paxos",
-        PEERS + "test_a_node_that_lost_its_disk_is_rejected_and_told",
+        PEERS + "test_a_node_that_lost_its_disk_is_rejected_and_notified",
     ),
     Mutant(
         "an actor hears nodes that count other members",
@@ -102,7 +102,7 @@ MUTANTS = (
     Mutant(
         "a repeated frame is heard twice",
         "DuplicateFilter.is_fresh",
-        "seen.may_have_come(number)",
+        "seen.may_be_duplicate(number)",
         "False",
         "a repeated frame is a duplicate",
         SEQUENCES + "test_each_number_is_fresh_once",
@@ -110,7 +110,7 @@ MUTANTS = (
     Mutant(
         "a frame that comes late is taken for a duplicate",
         "DuplicateFilter.is_fresh",
-        "seen.may_have_come(number)",
+        "seen.may_be_duplicate(number)",
         "number <= seen.highest",
         "progress: reordering loses nothing",
         SEQUENCES + "test_frames_out_of_order_are_fresh_and_close_their_gap",
@@ -129,7 +129,7 @@ MUTANTS = (
         "self._wake()",
         "pass",
         "progress: what waits is taken",
-        MAILBOX + "test_the_actor_is_woken_again_for_what_is_over_the_limit",
+        MAILBOX + "test_the_actor_is_woken_again_for_items_over_the_limit",
     ),
     Mutant(
         "the tag of a frame is not looked at",
@@ -217,7 +217,7 @@ MUTANTS = (
         "self._last.get(channel, self._forgotten_end)",
         "self._last.get(channel, 0)",
         "a fresh frame is no duplicate",
-        SEQUENCES + "test_no_number_is_given_twice_on_a_channel_that_was_forgotten_meanwhile",
+        SEQUENCES + "test_no_number_is_reused_on_a_channel_that_was_evicted",
     ),
     Mutant(
         "the name of a channel takes no room",

@@ -10,7 +10,7 @@ MUTANTS = (
     Mutant(
         "a role reads a store that lacks the last slots",
         "Cycle._dispatch",
-        "self._outbox.put_off",
+        "self._outbox.deferred",
         "False",
         _CATCHES_UP,
         _ACTORS + "test_slots_are_written_before_a_role_may_read_them",
@@ -37,7 +37,7 @@ MUTANTS = (
         "self.watchers.find_affected()",
         "False",
         "progress: a watch is answered with its slot",
-        _ROLES + "test_what_waits_is_answered_in_the_cycle_of_its_slot[watch]",
+        _ROLES + "test_a_pending_request_is_answered_in_the_cycle_of_its_slot[watch]",
     ),
     Mutant(
         "an acceptor goes on after an inline call has failed",

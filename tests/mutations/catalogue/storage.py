@@ -25,7 +25,7 @@ MUTANTS = (
         "not self._totals.end_pass(table)",
         "not self._totals.end_pass(table) and False",
         "what is damaged is refused",
-        CHECKS + "test_a_lost_place_of_a_retained_slot_is_found_when_it_is_needed",
+        CHECKS + "test_a_lost_revision_row_of_a_retained_slot_is_found_when_it_is_needed",
     ),
     Mutant(
         "a read skips a lost slot of the retained log",
@@ -41,7 +41,7 @@ MUTANTS = (
         "row[4] <= revision",
         "False",
         "what is damaged is refused",
-        CHECKS + "test_a_lost_place_of_a_retained_slot_is_found_when_it_is_needed",
+        CHECKS + "test_a_lost_revision_row_of_a_retained_slot_is_found_when_it_is_needed",
     ),
     Mutant(
         "a damaged vote in an open slot passes for a chosen one",
@@ -81,7 +81,7 @@ MUTANTS = (
         "elif record is None",
         "elif record is None and owner.boot_count < 0",
         "PMS 2.5: a forgotten promise breaks Paxos",
-        DAMAGE + "test_a_file_that_is_gone_is_found",
+        DAMAGE + "test_a_missing_file_is_detected",
     ),
     Mutant(
         "the store of another node is taken",
@@ -105,7 +105,7 @@ MUTANTS = (
         "self._files.check()",
         "pass",
         "PMS 2.5: what was promised outlives a failure",
-        "tests/storage/test_displaced_files.py::test_no_synced_write_succeeds_once_a_file_has_lost_its_name",
+        "tests/storage/test_displaced_files.py::test_no_synced_write_succeeds_after_a_file_is_moved_or_deleted",
     ),
     Mutant(
         "a frame of the journal is not checked",
@@ -113,7 +113,7 @@ MUTANTS = (
         "checksum == zlib.crc32(payload, zlib.crc32(header))",
         "checksum is not None",
         "what is damaged is refused",
-        JOURNAL + "test_a_frame_with_a_changed_byte_is_not_believed",
+        JOURNAL + "test_a_frame_with_a_changed_byte_is_ignored",
     ),
     Mutant(
         "the journal forgets what the database does not have",
@@ -129,7 +129,7 @@ MUTANTS = (
         "content.startswith(nonce, offset)",
         "True",
         "an old frame is never believed",
-        JOURNAL + "test_a_frame_of_an_earlier_incarnation_is_not_believed",
+        JOURNAL + "test_a_frame_of_an_earlier_incarnation_is_ignored",
     ),
     Mutant(
         "frames of a journal need not follow on each other",
@@ -161,7 +161,7 @@ MUTANTS = (
         "number if sync else 0",
         "number",
         "PMS 2.5: what was promised outlives a failure",
-        MOVES + "test_only_what_was_synced_is_called_durable",
+        MOVES + "test_only_synced_writes_are_reported_as_durable",
     ),
     Mutant(
         "a transaction that SQLite does not sync is taken for synced",

@@ -49,7 +49,7 @@ MUTANTS = (
         "source != self._acceptor.promised.node",
         "False",
         _KNOWN,
-        _STANDALONE + "test_votes_stay_on_a_learners_word_before_the_upgrade_and_beside_a_replica",
+        _STANDALONE + "test_votes_are_kept_after_a_learners_report_before_the_upgrade_and_next_to_a_replica",
     ),
     Mutant(
         "a member relies on a visiting learner though another member has a replica",
@@ -165,11 +165,11 @@ MUTANTS = (
     ),
     Mutant(
         "a snapshot is copied that is older than the log",
-        "SnapshotTransfer._may_take",
+        "SnapshotTransfer._may_accept",
         "page.slot < self._from_slot",
         "False",
         "progress: a node that comes back follows again",
-        _TRANSFER + "test_a_snapshot_that_became_too_old_is_given_up",
+        _TRANSFER + "test_a_snapshot_that_became_too_old_is_abandoned",
     ),
     Mutant(
         "a newcomer is admitted whose replica lacks the state",

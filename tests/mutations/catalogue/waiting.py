@@ -7,9 +7,7 @@ _FOREIGN_CLUSTERS = "tests/actors/test_foreign_clusters.py::"
 _JOINER = "tests/integration/test_joiner.py::"
 _NO_SECOND_BOOTSTRAP = "a node that has heard a founded cluster never founds another"
 _DOES_NOT_JOIN = "a node that has seen its name in use does not take that seat unasked"
-_AFTER_RESTART = (
-    "test_after_a_restart_such_a_store_neither_founds_nor_helps_others_to_but_follows_an_invitation[fedcba9876543210]"
-)
+_AFTER_RESTART = "test_after_a_restart_such_a_store_neither_bootstraps_nor_helps_others_to_but_accepts_an_invitation[fedcba9876543210]"
 
 MUTANTS = (
     Mutant(
@@ -35,15 +33,15 @@ MUTANTS = (
         "False",
         _NO_SECOND_BOOTSTRAP,
         _FOREIGN_CLUSTERS
-        + "test_a_new_acceptor_that_is_refused_at_once_writes_that_down_before_it_stops[0123456789abcdef]",
+        + "test_a_new_acceptor_that_is_rejected_immediately_records_that_before_it_stops[0123456789abcdef]",
     ),
     Mutant(
         "a spare does not write down the founded cluster",
         "Joiner._ask",
         "self._remember_cluster(cluster_id)",
-        "self._has_heard_cluster = True",
+        "self._has_seen_cluster = True",
         _NO_SECOND_BOOTSTRAP,
-        _JOINER + "test_a_spare_founds_no_cluster_when_the_one_that_it_heard_falls_silent[0123456789abcdef]",
+        _JOINER + "test_a_spare_does_not_bootstrap_when_the_cluster_that_it_saw_falls_silent[0123456789abcdef]",
     ),
     Mutant(
         "a member stops at the word of a cluster that is being founded",
@@ -55,11 +53,11 @@ MUTANTS = (
     ),
     Mutant(
         "a namesake takes the seat of a member that restarts",
-        "Namesake.note_silence",
-        "asked_at - self._first_heard_at <= _MOMENT_SECONDS",
+        "DuplicateNode.note_silence",
+        "asked_at - self._first_seen_at <= _MOMENT_SECONDS",
         "True",
         _DOES_NOT_JOIN,
-        _JOINER + "test_a_namesake_leaves_the_seat_of_a_silent_member_alone[heard for long]",
+        _JOINER + "test_a_duplicate_node_does_not_replace_a_silent_member[heard for long]",
     ),
     Mutant(
         "a namesake forgets the member at its own restart",
@@ -67,7 +65,7 @@ MUTANTS = (
         "facts.has_seen_duplicate_name",
         "False",
         _DOES_NOT_JOIN,
-        _JOINER + "test_a_namesake_remembers_the_member_after_a_restart_and_takes_the_seat_when_it_is_asked",
+        _JOINER + "test_a_duplicate_node_remembers_the_member_after_a_restart_and_replaces_it_on_request",
     ),
     Mutant(
         "a clone forgets its original by setting its stores aside",
@@ -75,15 +73,15 @@ MUTANTS = (
         "facts.has_seen_duplicate_name",
         "False",
         _DOES_NOT_JOIN,
-        _JOINER + "test_a_copy_that_has_met_the_running_member_is_not_set_aside[n1 n2 n3-False-refusal0]",
+        _JOINER + "test_a_copy_that_has_seen_the_running_member_is_not_set_aside[n1 n2 n3-False-refusal0]",
     ),
     Mutant(
         "a node takes its former process for a running member",
-        "Namesake.note_silence",
+        "DuplicateNode.note_silence",
         "self.has_member_id = False",
         "pass",
         "a node that has lost its disk returns by itself",
         _JOINER
-        + "test_a_node_that_lost_its_disk_returns_by_itself_even_if_its_former_process_was_heard_for_a_moment[before1]",
+        + "test_a_node_that_lost_its_disk_rejoins_automatically_even_if_its_former_process_was_briefly_seen[before1]",
     ),
 )

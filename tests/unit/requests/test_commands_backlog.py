@@ -136,14 +136,14 @@ def test_a_proposal_on_the_fast_path_gets_its_reply():
     handler = leading()
     request = JsonCommands((BLUE,), ("me",))
     assert handler.fits_fast_path(request)
-    handler.note_proposed("p1", request)
+    handler.record_proposed("p1", request)
     assert channels(execute(handler, BLUE)) == ["reply:me"]
 
 
 def test_a_client_on_the_fast_path_gets_its_outcome():
     handler = leading()
     assert handler.fits_fast_path(submit(BLUE))
-    handler.note_proposed("c1", submit(BLUE))
+    handler.record_proposed("c1", submit(BLUE))
     assert not handler.fits_fast_path(submit(RED))
     assert [send.target for send in execute(handler, BLUE).send] == ["c1"]
 
