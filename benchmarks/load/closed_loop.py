@@ -7,6 +7,7 @@ command has an id, so a retried command is executed only once.
 import itertools
 import secrets
 from collections import Counter
+from operator import attrgetter
 
 from benchmarks.load.base import Window
 from benchmarks.measuring import Job, Sample, histogram
@@ -14,9 +15,15 @@ from redpaxos.channels.names import Channels
 from redpaxos.paxos.consensus.first_ballots import first_ballot_owner
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
+from redpaxos.paxos.messages import codec
+from redpaxos.paxos.messages.codec import Codec, Envelope
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit, WireMessage
 from redpaxos.paxos.values import Command
+
+# The loads also run on the baseline wheels, where this class and the envelope's field have other names.
+_GroupMessage = vars(codec).get("GroupMessage") or vars(codec)["Letter"]
+_messages_of = attrgetter("letters" if "letters" in Envelope.__struct_fields__ else "messages")
+
 
 Frame = tuple[str, bytes]
 """A channel, and the payload to publish on it."""
@@ -54,14 +61,15 @@ class Participant:
 
     def encode(self, channel: str, number: int, group: str, message: WireMessage) -> bytes:
         """Encode a frame with this sequence number."""
-        messages = (GroupMessage(group, message),)
+        messages = (_GroupMessage(group, message),)
         return self._codec.encode(
             Envelope(self._cluster, self.name, "", "", self._incarnation, number, messages), channel
         )
 
-    def open(self, channel: str, payload: bytes) -> Envelope:
-        """Decode a frame."""
-        return self._codec.decode(payload, channel)
+    def open(self, channel: str, payload: bytes) -> tuple[str, list[WireMessage]]:
+        """Decode a frame, and return its sender and its messages."""
+        envelope = self._codec.decode(payload, channel)
+        return envelope.source, [item.message for item in _messages_of(envelope)]
 
 
 class ClosedLoop:
@@ -94,14 +102,14 @@ class ClosedLoop:
 
     def receive(self, channel: str, payload: bytes, now: float) -> None:
         """Handle a received frame."""
-        envelope = self._participant.open(channel, payload)
-        for group_message in envelope.messages:
-            if isinstance(group_message.message, Outcome):
-                self._answered(group_message.message, now)
-            elif isinstance(group_message.message, LeaderInfo):
-                self._incarnations[envelope.source] = group_message.message.incarnation
-                self._members = group_message.message.members
-                self._leader = group_message.message.leader or self._leader
+        source, messages = self._participant.open(channel, payload)
+        for message in messages:
+            if isinstance(message, Outcome):
+                self._answered(message, now)
+            elif isinstance(message, LeaderInfo):
+                self._incarnations[source] = message.incarnation
+                self._members = message.members
+                self._leader = message.leader or self._leader
 
     def refill(self, now: float) -> list[Frame]:
         """Return one new command for each completed one, until the job ends."""

@@ -60,9 +60,9 @@ class SessionLoop:
 
     def receive(self, channel: str, payload: bytes, now: float) -> None:
         """Handle a received frame."""
-        envelope = self._participant.open(channel, payload)
-        for group_message in envelope.messages:
-            match group_message.message:
+        source, messages = self._participant.open(channel, payload)
+        for message in messages:
+            match message:
                 case Results(results):
                     for result in results:
                         if result.kind is ResultKind.OPENED:
@@ -78,7 +78,7 @@ class SessionLoop:
                     else:
                         self._to_repeat.append(number)
                 case LeaderInfo(leader=leader, incarnation=incarnation):
-                    self._incarnations[envelope.source] = incarnation
+                    self._incarnations[source] = incarnation
                     self._leader = leader or self._leader
                 case CallDeclined(leader=leader):
                     self._leader = leader or self._leader

@@ -69,7 +69,7 @@ def test_a_frame_whose_write_position_does_not_continue_the_last_gets_all_checks
 
 def test_no_frame_from_a_suspected_store_passes():
     receiver = Receiver()
-    receiver.witness.doubt("n3", (mark_after(30),))
+    receiver.witness.suspect("n3", (mark_after(30),))
     assert not receiver.lets_pass(NEXT)
 
 

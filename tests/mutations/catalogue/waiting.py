@@ -7,7 +7,10 @@ _FOREIGN_CLUSTERS = "tests/actors/test_foreign_clusters.py::"
 _JOINER = "tests/integration/test_joiner.py::"
 _NO_SECOND_BOOTSTRAP = "a node that has heard a founded cluster never founds another"
 _DOES_NOT_JOIN = "a node that has seen its name in use does not take that seat unasked"
-_AFTER_RESTART = "test_after_a_restart_such_a_store_neither_bootstraps_nor_helps_others_to_but_accepts_an_invitation[fedcba9876543210]"
+_AFTER_RESTART = (
+    "test_after_a_restart_such_a_store_neither_bootstraps_nor_helps_others_to_but_accepts_an_invitation"
+    "[fedcba9876543210]"
+)
 
 MUTANTS = (
     Mutant(

@@ -1,4 +1,4 @@
-"""Run comparisons in a process of an earlier release."""
+"""Run comparisons in a process of release 5."""
 
 import subprocess
 import sys
@@ -9,13 +9,26 @@ from msgspec.msgpack import decode, encode
 from redpaxos.paxos.storage.formats import RELEASE
 from tests.properties.classes.comparing import Comparison, DifferenceError, NeedlessRejectionError, draw
 
+# The modules that the comparison imports, and their names in release 5.
+_MOVED = {
+    "redpaxos.paxos.machines.classes.replicated": "redpaxos.paxos.machines.replicated",
+    "redpaxos.paxos.machines.classes.runner": "redpaxos.paxos.machines.runner",
+    "redpaxos.paxos.storage.formats": "redpaxos.paxos.storage.releases",
+}
+# The repository comes last in the path, so it supplies the tests but not the product.
+_PROGRAM = f"""
+import importlib, sys
+sys.path.append({str(Path(__file__).parents[3])!r})
+sys.modules.update({{new: importlib.import_module(old) for new, old in {_MOVED!r}.items()}})
+importlib.import_module({__name__!r}).main()
+"""
+
 
 def run_in(release, tasks):
     """Run each seed's steps on its saved comparison. Return each seed's new saved comparison or error name."""
-    # The repository comes last in the path, so it supplies the tests but not the product.
-    code = f"import sys; sys.path.append({str(Path(__file__).parents[3])!r}); from {__name__} import main; main()"
+
     request = encode((release.number, tasks))
-    return decode(subprocess.check_output([*release.prefix, sys.executable, "-c", code], input=request))
+    return decode(subprocess.check_output([*release.prefix, sys.executable, "-c", _PROGRAM], input=request))
 
 
 def main():

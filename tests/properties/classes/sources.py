@@ -178,7 +178,7 @@ from enum import Enum
 from typing import Any, Final, NamedTuple, NotRequired, TypedDict
 import msgspec
 from msgspec import Struct
-from redpaxos.paxos.machines.classes.replicated import read
+from redpaxos.machine import read
 
 BUILDING = []
 
