@@ -108,6 +108,6 @@ def test_memory_is_restored_in_place():
 def test_a_higher_write_position_of_a_reverted_machine_does_not_replace_that_of_its_later_incarnation():
     later_incarnation, overtaking = Mark(1, 17, b"ab"), Mark(1, 51, b"cd")
     witness = Witness("n2/acceptor/id")
-    witness.doubt("n4", (later_incarnation,))
-    witness.doubt("n4", (overtaking,))
+    witness.suspect("n4", (later_incarnation,))
+    witness.suspect("n4", (overtaking,))
     assert witness.latest == (later_incarnation, overtaking)
