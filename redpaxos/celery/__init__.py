@@ -5,8 +5,8 @@ database_scheduler  the same for the tables of django-celery-beat
 once_task           a task that is executed once, however often it is delivered
 agenda              decides which task beat sends next
 failures            keeps the error of one task from stopping the others, and logs it once
-notes               keeps beat's records in the cluster, such as when the tasks of `beat_schedule` were sent
-row_notes           remembers when the rows of the tables were sent
+records             keeps beat's records in the cluster, such as when the tasks of `beat_schedule` were sent
+row_records         remembers when the rows of the tables were sent
 tables              reads and updates the tables; the only module that imports Django
 timetables          compares and evaluates timetables
 

@@ -15,8 +15,8 @@ from typing import Any
 
 from celery.schedules import crontab
 
-from redpaxos.celery.notes import Notes
-from redpaxos.celery.row_notes import Reading, RowEntry, RowNotes
+from redpaxos.celery.records import Notes
+from redpaxos.celery.row_records import Reading, RowEntry, RowNotes
 from redpaxos.celery.scheduler import Scheduler
 from redpaxos.rpc.futures import FOREVER_SECONDS
 

@@ -29,7 +29,7 @@ from redpaxos.once.decorator import client_for_jobs
 from redpaxos.once.exact import ExactJson, has_fields
 from redpaxos.once.job import IfDied, Job, ResultNotStoredError, Rules, WorkerDiedError
 from redpaxos.once.keys import Key, key_function, key_of_all_arguments
-from redpaxos.once.note import JobRecord
+from redpaxos.once.record import JobRecord
 from redpaxos.once.results import ResultCodec, result_classes
 from redpaxos.rpc.futures import FOREVER_SECONDS
 from redpaxos.support.durations import to_seconds

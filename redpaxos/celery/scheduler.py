@@ -33,7 +33,7 @@ from celery.signals import after_task_publish
 import redpaxos
 from redpaxos.celery.agenda import Agenda
 from redpaxos.celery.failures import Failures
-from redpaxos.celery.notes import Notes, TaskNotes
+from redpaxos.celery.records import Notes, TaskNotes
 from redpaxos.celery.timetables import CLOCK_ERROR
 from redpaxos.client import Client
 

@@ -26,7 +26,7 @@ from django_celery_beat.models import PeriodicTask, PeriodicTasks
 from django_celery_beat.schedulers import ModelEntry
 
 from redpaxos.celery.failures import Failures
-from redpaxos.celery.row_notes import Row
+from redpaxos.celery.row_records import Row
 from redpaxos.celery.timetables import aware, one_line
 
 _NEVER = datetime(1970, 1, 1, tzinfo=UTC)

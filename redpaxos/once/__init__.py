@@ -3,7 +3,7 @@
 decorator  `once`, for functions and coroutine functions
 keys       the key of a call, which is the same in every process
 job        one call of a job: get the stored result, or do the work and store it
-note       the job's record in the cluster, written under the job's lock
+record     the job's record in the cluster, written under the job's lock
 pruning    deletes old results
 results    which results can be stored, and their form in the record
 exact      the form of a result that plain JSON would change

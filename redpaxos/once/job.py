@@ -27,7 +27,7 @@ from redpaxos.client import Client
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.once.exact import UnstorableError
 from redpaxos.once.keys import Key
-from redpaxos.once.note import JobRecord, LockedRecord, now_ms
+from redpaxos.once.record import JobRecord, LockedRecord, now_ms
 from redpaxos.once.results import WHY_AT_QUOTA, ResultCodec
 from redpaxos.paxos.machines.kv.messages import LONGEST_TTL_SECONDS
 from redpaxos.paxos.machines.kv.quota import NO_ROOM

@@ -14,7 +14,7 @@ from redpaxos.client.shared import Cluster, checked_cluster
 from redpaxos.errors import RejectedError
 from redpaxos.kv import Branch, Condition, Delete, Item, KeyValueStore, Subject, Transaction
 from redpaxos.once.decorator import client_for_jobs
-from redpaxos.once.note import RECORD_PREFIX, decode_record, now_ms
+from redpaxos.once.record import RECORD_PREFIX, decode_record, now_ms
 from redpaxos.paxos.machines.kv.items import counted_bytes
 from redpaxos.paxos.machines.kv.messages import OPERATION_COUNT
 from redpaxos.rpc.arguments import check_type

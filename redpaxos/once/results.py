@@ -20,7 +20,7 @@ from msgspec.structs import astuple, replace
 
 from redpaxos.errors import RejectedError
 from redpaxos.once.exact import COLLECTIONS, ExactJson, UnstorableError, drop_cache, is_model
-from redpaxos.once.note import JobRecord
+from redpaxos.once.record import JobRecord
 from redpaxos.support.signatures import annotations_of
 
 WHY_AT_QUOTA = "the cluster has reached its quota"

@@ -14,9 +14,9 @@ from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.commits import Commits
 from redpaxos.gateway.data.drafts import AtomicUnit
+from redpaxos.gateway.data.key_locks import KeyLock
 from redpaxos.gateway.data.ordering import OrderedStore
 from redpaxos.gateway.data.store import LoopStore
-from redpaxos.gateway.data.turns import KeyLock
 from tests.gateway.gateways import encoded
 from tests.integration.cluster import eventually
 

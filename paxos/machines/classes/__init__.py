@@ -10,7 +10,7 @@ stored      the state machine of a class, which holds its fields as bytes
 changes     the log entries of that machine, and its versions
 runner      calls the methods of the class, outside the replica
 live        detects the changes that a method made to one field
-noting      tracks which fields and keys a method uses, and which objects it mutates, shares or retains
+tracking    tracks which fields and keys a method uses, and which objects it mutates, shares or retains
 exact       encodes values so that they round-trip exactly
 values      lists and compares the parts of values
 plain       decodes a value part by part, so that no hook runs and no attribute is dropped

@@ -31,8 +31,8 @@ from msgspec.msgpack import decode, encode
 
 from redpaxos.paxos.machines.classes.changes import Edit, Table, edit_between
 from redpaxos.paxos.machines.classes.exact import ValueCodec
-from redpaxos.paxos.machines.classes.noting import Fingerprint, Places, has_alias, has_alias_of_vars, ignore, noting
 from redpaxos.paxos.machines.classes.records import Unknown, remove_attribute, set_attribute
+from redpaxos.paxos.machines.classes.tracking import Fingerprint, Places, has_alias, has_alias_of_vars, ignore, noting
 from redpaxos.paxos.machines.classes.unreadable import Unreadable, reason_of, reject_use
 from redpaxos.paxos.machines.classes.values import (
     WITHOUT_PARTS,

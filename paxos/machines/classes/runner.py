@@ -29,7 +29,6 @@ from redpaxos.paxos.machines.classes.exact import ValueCodec
 from redpaxos.paxos.machines.classes.exceptions import details_of
 from redpaxos.paxos.machines.classes.live import LiveField, Shared
 from redpaxos.paxos.machines.classes.mismatches import hiding_unstored, why_unstored
-from redpaxos.paxos.machines.classes.noting import FieldWatch, Places
 from redpaxos.paxos.machines.classes.records import Mismatch, set_attribute
 from redpaxos.paxos.machines.classes.repeats import tracking_writes
 from redpaxos.paxos.machines.classes.replicated import (
@@ -43,6 +42,7 @@ from redpaxos.paxos.machines.classes.replicated import (
     why_missing,
     with_warnings,
 )
+from redpaxos.paxos.machines.classes.tracking import FieldWatch, Places
 from redpaxos.paxos.machines.classes.unreadable import Unreadable
 from redpaxos.paxos.machines.classes.values import is_same
 from redpaxos.paxos.machines.classes.zones import has_zones

@@ -3,7 +3,7 @@
 commits      runs a group of computed commands: guesses, computes, and commits or confirms
 drafts       computes what a group would reply and write
 guesses      the cache of each key's last known state
-turns        lets one command at a time write a key
+key_locks    lets one command at a time write a key
 scripts      finds scripts by their SHA-1
 listing      SCAN, KEYS, FLUSHDB and FLUSHALL
 messages     watches the store for messages, and hands them to subscribers

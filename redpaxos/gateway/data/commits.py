@@ -22,8 +22,8 @@ from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.drafts import AtomicUnit, Draft, Drafting, WatchedKey, after_write, counted_keys
 from redpaxos.gateway.data.guesses import ABSENT, Guesses, KeyGuess, guess_from
+from redpaxos.gateway.data.key_locks import KeyLock, KeyLockQueues
 from redpaxos.gateway.data.store import LoopStore
-from redpaxos.gateway.data.turns import KeyLock, KeyLockQueues
 from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.kv import Condition, GetTtl, Subject, TimeLeft, Transaction
 from redpaxos.rpc.kv_messages import expect

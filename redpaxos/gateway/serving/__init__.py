@@ -8,7 +8,7 @@ monitoring     the probes and the metrics, over HTTP
 connection     the bytes of one connection, and its limits
 backlog        its unanswered requests, and which of them were sent together
 pipelines      what a waiting or failed command means for the commands behind it
-dialogue       answers one connection's commands
+dispatcher     answers one connection's commands
 greetings      the commands about the connection itself: HELLO, AUTH, SELECT, CLIENT, INFO
 transactions   the computed commands, alone or between MULTI and EXEC; SCRIPT
 subscriptions  SUBSCRIBE, PSUBSCRIBE and their inverses

@@ -9,7 +9,7 @@ from typing import cast
 
 from redpaxos.gateway import limits
 from redpaxos.gateway.serving.backlog import Backlog
-from redpaxos.gateway.serving.dialogue import Dispatcher
+from redpaxos.gateway.serving.dispatcher import Dispatcher
 from redpaxos.gateway.serving.pipelines import PipelineGuard
 from redpaxos.gateway.serving.shared import GatewayParts
 

@@ -13,7 +13,7 @@ import msgspec
 from celery.schedules import schedstate
 
 from redpaxos.celery.failures import Failures
-from redpaxos.celery.notes import Notes
+from redpaxos.celery.records import Notes
 from redpaxos.celery.scheduler import TaskEntry
 from redpaxos.celery.timetables import CLOCK_ERROR, digest, is_ahead, is_due, timetable_of, zone_of
 from redpaxos.rpc.futures import FOREVER_SECONDS
