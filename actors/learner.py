@@ -141,7 +141,7 @@ class LearnerCycle(Cycle):
         """Return the problems of replicated classes, and their warnings if there are any."""
         handlers = [role for role in self._log.roles if isinstance(role, ClassHandler)]
         warnings = handlers[0].warnings() if handlers else {}
-        report = {"classes": handlers[0].troubles() if handlers else {}}
+        report = {"classes": handlers[0].early_warnings() if handlers else {}}
         return report | {"class_warnings": warnings} if warnings else report
 
     def save(self, part: SnapshotPart) -> None:

@@ -154,7 +154,7 @@ class Scene:
             self.rows.append(Arrow(packet.source, targets, label(packet.message), is_lost))
 
     def _receive(self, name: str, source: str, message: Message) -> None:
-        effects: Effects = self._drivers[name].hear(source, message)
+        effects: Effects = self._drivers[name].receive(source, message)
         targets: dict[WireMessage, list[str]] = {}
         for send in effects.send:
             targets.setdefault(send.message, []).append(send.target)

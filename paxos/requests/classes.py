@@ -360,6 +360,6 @@ class ClassHandler(Flushing):
         """Return the warnings about unstored attributes, keyed by machine name."""
         return {name: warning for name, queue in self.queues.items() if (warning := queue.warning)}
 
-    def troubles(self) -> dict[str, str]:
+    def early_warnings(self) -> dict[str, str]:
         """Return the problem descriptions for operators, keyed by machine name."""
         return {name: problem for name, queue in self.queues.items() if (problem := queue.problem)}

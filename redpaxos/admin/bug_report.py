@@ -86,7 +86,7 @@ def cluster_status(answers: list[RawReport], waiting: Collection[str] = ()) -> d
     `waiting` names the nodes that are waiting to join.
     """
     health = Health(_harmless(answer) for answer in answers)
-    node_warnings = health.troubles() + waiting_warnings(health, waiting)
+    node_warnings = health.early_warnings() + waiting_warnings(health, waiting)
     warnings = [f"{warning.node}: {warning.text}" for warning in node_warnings]
     return {
         "healthy": health.healthy,

@@ -56,7 +56,7 @@ _SKEW_SECONDS = 5.0
 _CHANNEL_COUNT = 3
 
 
-class Trouble(NamedTuple):
+class NodeWarning(NamedTuple):
     """An early warning about a node."""
 
     node: str
@@ -407,17 +407,17 @@ class Health:
             if report.repaired_rows:
                 yield f"{report.node} repaired damaged rows since startup: {report.repaired_rows:,}; check its disk"
 
-    def troubles(self) -> list[Trouble]:
+    def early_warnings(self) -> list[NodeWarning]:
         """Return the early warnings: at most one of each kind for each node."""
         median_time = median([report.time for report in self.reports if report.time is not None] or [0.0])
         of_nodes = [
-            Trouble(report.node, kind, text)
+            NodeWarning(report.node, kind, text)
             for report in self.reports
             for kind, text in _node_warnings(report, median_time)
         ]
         return of_nodes + self._quota_warnings()
 
-    def _quota_warnings(self) -> list[Trouble]:
+    def _quota_warnings(self) -> list[NodeWarning]:
         """Return the quota warnings. All nodes have the same state, so one report is enough."""
         usage = self._usage
         if usage is None:
@@ -425,13 +425,13 @@ class Health:
         texts = {"quota_near": usage.warning}
         if usage.is_full:
             texts["quota_full"] = f"the cluster is full: {usage.full_warning}"
-        return [Trouble(usage.node, kind, text) for kind, text in texts.items() if text]
+        return [NodeWarning(usage.node, kind, text) for kind, text in texts.items() if text]
 
 
-def without_superseded(troubles: list[Trouble]) -> list[Trouble]:
+def without_superseded(warnings: list[NodeWarning]) -> list[NodeWarning]:
     """Return the warnings to display, omitting "nearly full" if the cluster is already full."""
-    is_full = any(warning.kind == "quota_full" for warning in troubles)
-    return [warning for warning in troubles if not (is_full and warning.kind == "quota_near")]
+    is_full = any(warning.kind == "quota_full" for warning in warnings)
+    return [warning for warning in warnings if not (is_full and warning.kind == "quota_near")]
 
 
 def _log_conflict(reports: list[Report]) -> str:

@@ -85,7 +85,7 @@ class Observer:
         health = Health(client.reports(timeout=timeout))
         names = sorted({*health.members, *health.nodes})
         waiting = waiting_stores(client, _WAITING_SECONDS)
-        warnings = health.troubles() + waiting_warnings(health, waiting) + replica_warnings(health)
+        warnings = health.early_warnings() + waiting_warnings(health, waiting) + replica_warnings(health)
         figures: dict[str, float] = {}
         locks = _table("Locks", "Locks cannot be listed while the cluster is unavailable.", columns=(), rows=[])
         if health.healthy:

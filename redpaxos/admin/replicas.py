@@ -1,9 +1,9 @@
 """Warn when acceptors have deleted votes, and too few of the nodes that keep that data are running."""
 
-from redpaxos.admin.health import Health, Trouble
+from redpaxos.admin.health import Health, NodeWarning
 
 
-def replica_warnings(health: Health) -> list[Trouble]:
+def replica_warnings(health: Health) -> list[NodeWarning]:
     """Return at most one warning. `health` needs the reports of all nodes, including non-members."""
     relying = [report.node for report in health.reports if report.relies_on_replicas]
     member_count = len(health.members)
@@ -16,4 +16,4 @@ def replica_warnings(health: Health) -> list[Trouble]:
         f"it has deleted old votes, and only {len(replicas)} of the {needed_count} needed nodes with that data are "
         f"running ({', '.join(replicas) or 'none'}): start a proposer or learner on a lasting disk"
     )
-    return [Trouble(relying[0], "replicas_few", text)]
+    return [NodeWarning(relying[0], "replicas_few", text)]

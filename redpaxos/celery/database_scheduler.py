@@ -15,8 +15,8 @@ from typing import Any
 
 from celery.schedules import crontab
 
-from redpaxos.celery.records import Notes
-from redpaxos.celery.row_records import Reading, RowEntry, RowNotes
+from redpaxos.celery.records import Records
+from redpaxos.celery.row_records import Reading, RowEntry, RowRecords
 from redpaxos.celery.scheduler import Scheduler
 from redpaxos.rpc.futures import FOREVER_SECONDS
 
@@ -83,12 +83,12 @@ class DatabaseScheduler(Scheduler):
             with self._tables.logging_errors():
                 self._tables.count_run(entry.row, sent_at)
 
-    def _open(self, notes: Notes) -> None:
+    def _open(self, notes: Records) -> None:
         """Prepare the tables and the row records. The import is deferred until Django is set up."""
         from redpaxos.celery import tables
 
         self._tables = tables
-        self._row_notes = RowNotes(notes, self._failures)
+        self._row_notes = RowRecords(notes, self._failures)
         # This is read before the tasks of the settings are written, because that writing counts as an edit.
         self._edited_at = tables.last_edit()
 

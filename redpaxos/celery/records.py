@@ -34,7 +34,7 @@ _Timetables = dict[str, datetime | None]
 _decode_timetables = msgspec.json.Decoder(_Timetables).decode
 
 
-class Notes:
+class Records:
     """The records shared by the beat processes that use one lock."""
 
     def __init__(self, store: KeyValueStore, guard: Condition, lock: str) -> None:
@@ -65,10 +65,10 @@ class Notes:
                 continue
 
 
-class TaskNotes:
+class TaskRecords:
     """The records of the tasks in `beat_schedule`. They are written only while the lock is held."""
 
-    def __init__(self, notes: Notes, failures: Failures) -> None:
+    def __init__(self, notes: Records, failures: Failures) -> None:
         self._notes = notes
         self._failures = failures
         self._prefix = notes.prefix

@@ -13,7 +13,7 @@ import msgspec
 from celery.schedules import schedstate
 
 from redpaxos.celery.failures import Failures
-from redpaxos.celery.records import Notes
+from redpaxos.celery.records import Records
 from redpaxos.celery.scheduler import TaskEntry
 from redpaxos.celery.timetables import CLOCK_ERROR, digest, is_ahead, is_due, timetable_of, zone_of
 from redpaxos.rpc.futures import FOREVER_SECONDS
@@ -71,10 +71,10 @@ class _RowRecord(msgspec.Struct, frozen=True):
     is_spent: bool = False  # Whether the row is one-off and was sent, so that beat only needs to disable it.
 
 
-class RowNotes:
+class RowRecords:
     """The records of all rows. They are read only once, because only the lock holder writes them."""
 
-    def __init__(self, notes: Notes, failures: Failures) -> None:
+    def __init__(self, notes: Records, failures: Failures) -> None:
         self._notes = notes
         self._failures = failures
         self._prefix = f"{notes.prefix}#row/"

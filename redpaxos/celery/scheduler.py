@@ -33,7 +33,7 @@ from celery.signals import after_task_publish
 import redpaxos
 from redpaxos.celery.agenda import Agenda
 from redpaxos.celery.failures import Failures
-from redpaxos.celery.records import Notes, TaskNotes
+from redpaxos.celery.records import Records, TaskRecords
 from redpaxos.celery.timetables import CLOCK_ERROR
 from redpaxos.client import Client
 
@@ -103,7 +103,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         after_task_publish.connect(self._record_published, dispatch_uid=id(self))
         try:
             guard = self._cluster.guard(lock, int(token))  # Lets a write succeed only while the lock is held.
-            self._open(Notes(self._cluster.kv, guard, lock))
+            self._open(Records(self._cluster.kv, guard, lock))
             # Schedule Celery's own tasks, and then those of the settings.
             self.install_default_entries(self.schedule)
             self.update_from_dict(self.app.conf.beat_schedule)
@@ -184,9 +184,9 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         """Record that the broker accepted a task. This handles Celery's `after_task_publish` signal."""
         self._is_published = True
 
-    def _open(self, notes: Notes) -> None:
+    def _open(self, notes: Records) -> None:
         """Set up this scheduler's records once beat is connected to the cluster."""
-        self._task_notes = TaskNotes(notes, self._failures)
+        self._task_notes = TaskRecords(notes, self._failures)
 
     def _record_sent(self, entry: Any) -> bool:
         """Record that the task is being sent. Returns False if the lock was lost."""

@@ -85,7 +85,7 @@ def count_run(row: Row, sent_at: datetime) -> None:
 def disable_spent(row: Row, sent_at: datetime | None) -> bool:
     """Disable a one-off row that was sent. Returns False, and changes nothing, if the row was edited meanwhile."""
     unchanged = PeriodicTask.objects.filter(pk=row.id, **row.version)  # `version` has columns as they were read.
-    # RowNotes recognises a row that beat has disabled by this count and this time.
+    # RowRecords recognises a row that beat has disabled by this count and this time.
     return bool(unchanged.update(enabled=False, total_run_count=0, last_run_at=sent_at and _for_column(sent_at)))
 
 

@@ -179,7 +179,7 @@ class Holding(Event):
         # A claim with its own TTL has the session 0.
         if claim is None or not claim.session:
             return math.inf
-        return self._session.heard_at(claim.session) + SURE_PART * self._ttl
+        return self._session.renewed_at(claim.session) + SURE_PART * self._ttl
 
     def is_set(self) -> bool:
         """Return whether the claim is lost.
@@ -355,7 +355,7 @@ class Holding(Event):
             forget = partial(self._thread.locks.kept.pop, self, None)
             self._timers += (loop.at(loop.now + claim_ttl, forget),)
             return replace(claim, revision=written.revision, session=0)  # 0 means no session.
-        if loop.now > self._session.heard_at(claim.session) + _FRESH_PART * self._ttl:
+        if loop.now > self._session.renewed_at(claim.session) + _FRESH_PART * self._ttl:
             # The response was delayed. Without a keep-alive, the claim might count as lost from the start.
             with suppress(NotDoneError):
                 await execute(PendingOperation(), deadline)

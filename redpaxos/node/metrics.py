@@ -104,7 +104,7 @@ class NodeMetrics(Collector):
         of_all = {server.address: server.round_trip_seconds for server in report.servers}
         trips = {address: seconds for address, seconds in of_all.items() if seconds is not None}
         yield _family("redis_round_trip_seconds", trips)
-        kinds = {trouble.kind for trouble in self._monitor.troubles(health)}
+        kinds = {warning.kind for warning in self._monitor.early_warnings(health)}
         warnings = {kind: kind in kinds for kind in WARNING_KINDS}
         yield _family("warning", warnings)
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Protocol
 
-from redpaxos.admin.health import Health, Trouble, why_disconnected
+from redpaxos.admin.health import Health, NodeWarning, why_disconnected
 from redpaxos.admin.overview import Observer
 from redpaxos.admin.report import RawReport
 from redpaxos.client import Client
@@ -77,7 +77,7 @@ class Monitor:
         self._client: Client | None = None
         self._overview: dict[str, Any] = {}
         self._overview_at = -math.inf
-        self._clock_warnings: list[Trouble] = []
+        self._clock_warnings: list[NodeWarning] = []
         self._unstored_text = ""
         self._compared_offset_seconds = _clock_offset_seconds()  # As of the last clock comparison.
         self._was_healthy = False  # Whether the last check of the other nodes found no problem.
@@ -107,9 +107,9 @@ class Monitor:
         """
         return Health(self.node.reports(_ANSWER_SECONDS) if self.node else ())
 
-    def troubles(self, health: Health) -> list[Trouble]:
+    def early_warnings(self, health: Health) -> list[NodeWarning]:
         """Return the warnings about this node."""
-        return health.troubles() + self._clock_warnings
+        return health.early_warnings() + self._clock_warnings
 
     def why_not_ready(self, health: Health) -> str:
         """Return why the node is not ready, or an empty string if it is."""
@@ -135,7 +135,7 @@ class Monitor:
         health = self.health()
         if not health.reports:
             return  # The node is starting, which does not show that a warning has ended.
-        texts = {trouble.kind: trouble.text for trouble in self.troubles(health)}
+        texts = {warning.kind: warning.text for warning in self.early_warnings(health)}
         # This warning persists, and its text grows with each further attribute.
         if texts.get("class_change_unstored", self._unstored_text) != self._unstored_text:
             self._unstored_text = texts["class_change_unstored"]
@@ -155,7 +155,7 @@ class Monitor:
             health = Health((self._borrow() or self._connected()).reports())
         self._compared_offset_seconds = _clock_offset_seconds()
         self._clock_warnings = [
-            trouble for trouble in health.troubles() if (trouble.node, trouble.kind) == (self.name, "clock_apart")
+            warning for warning in health.early_warnings() if (warning.node, warning.kind) == (self.name, "clock_apart")
         ]
         found = health.without_acceptor()
         if found and found != self._without_acceptor:

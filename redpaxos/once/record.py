@@ -200,7 +200,7 @@ class LockedRecord:
         """Raise OutcomeUnknownError if waiting for the cluster cannot succeed."""
         connection = self._store.session.thread.engine.connection
         if connection.other_cluster is not None:  # Only another cluster of the same name answers.
-            raise connection.doubt(f"the state of job {self.key!r} is unknown")
+            raise connection.unknown_outcome(f"the state of job {self.key!r} is unknown")
         if not can_wait():
             raise OutcomeUnknownError(
                 f"the state of job {self.key!r} is unknown, because no answer can arrive here", request_id=""

@@ -253,7 +253,7 @@ class Commands:
             if command is not None and attempts.open:
                 when = "before the client was closed" if str(error) == CLOSED else f"within {timeout} s"
                 advice = f"the value may be chosen, now or later; retry with id {request_id}"
-                raise self._connection.doubt(f"no answer {when}: {advice}", request_id) from None
+                raise self._connection.unknown_outcome(f"no answer {when}: {advice}", request_id) from None
             if command is not None:
                 self._check_other_calls(key, error)
             raise

@@ -78,7 +78,7 @@ class ForeignCluster(NamedTuple):
 
 
 class Connection:
-    """A client's connection to the cluster. The transport's owner passes the payloads of `channel` to hear()."""
+    """A client's connection to the cluster. The transport's owner passes the payloads of `channel` to receive()."""
 
     def __init__(
         self, loop: Loop, transport: Transport, cluster: str, name: str, *, codec: Codec, random: Random
@@ -210,7 +210,7 @@ class Connection:
         advice = "make fewer concurrent large calls, or increase the timeout"
         return self.silence(f"it waited {timeout} s behind this client's other calls ({advice})")
 
-    def doubt(self, what: str, request_id: str = "") -> OutcomeUnknownError:
+    def unknown_outcome(self, what: str, request_id: str = "") -> OutcomeUnknownError:
         """Return the error for a call that may have reached the cluster but got no response."""
         problem = what if self.other_cluster is None else f"{what}; {self.why_silent()}"
         return OutcomeUnknownError(f"{problem} ({self.where})", request_id)
@@ -225,7 +225,7 @@ class Connection:
         if not self._listeners[topic]:
             del self._listeners[topic]
 
-    def hear(self, channel: str, payload: bytes) -> None:
+    def receive(self, channel: str, payload: bytes) -> None:
         """Dispatch the responses in a frame, unless it is malformed, a duplicate, or from a foreign cluster."""
         try:
             envelope = self._codec.decode(payload, channel)

@@ -82,7 +82,7 @@ class LeaderFinder:
         self._asked_at = -math.inf
         self._request_count = 0  # Numbers the requests, so that a search can skip older responses.
         self._responses: dict[str, _LastResponse] = {}  # By node, in the order of arrival.
-        connection.listen(LEADERS, self._hear)
+        connection.listen(LEADERS, self._receive)
 
     async def search(self, wanted: Wanted, until: float, *otherwise: Wanted) -> ProposerId | None:
         """Query the proposers, and return the first one that matches `wanted`.
@@ -102,7 +102,7 @@ class LeaderFinder:
                     return answer.proposer
             return None
 
-        # _hear() is registered before ask()'s listener, so each response is in `_responses` before `accept` is called.
+        # _receive() is registered before ask()'s listener, so a response is in `_responses` before `accept` runs.
         if first_that(wanted) is None:
             target = PROPOSERS if is_asking else ""  # Without a target, ask() only listens.
             await self._connection.ask(target, FindLeader(), until, accept=lambda *_: first_that(wanted))
@@ -208,7 +208,7 @@ class LeaderFinder:
                 return answer.kind is OutcomeKind.DONE  # Otherwise the node no longer leads, so search again.
         return False
 
-    def _hear(self, source: str, message: WireMessage) -> None:
+    def _receive(self, source: str, message: WireMessage) -> None:
         """Record the leader that a proposer reports. A new leader also announces itself to its clients unasked."""
         if not isinstance(message, LeaderInfo):
             return

@@ -111,7 +111,7 @@ class ProducerQueue:
                 first = self._committed_count + 1
                 problem = f"no answer for values {first} to {first + len(texts) - 1}, which may be appended"
                 advice = f"to resume, send all values again through a producer with id {self._id}"
-                raise self._engine.connection.doubt(f"{problem}: {advice}", batch_id) from error
+                raise self._engine.connection.unknown_outcome(f"{problem}: {advice}", batch_id) from error
             except RejectedError as error:
                 is_gated = self._engine.connection.release < APPEND_RELEASE
                 if len(texts) == 1 or is_gated or isinstance(error, ConflictError):

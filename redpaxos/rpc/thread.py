@@ -353,7 +353,7 @@ class ClientThread:
 
     def _deliver(self, channel: str, payload: bytes) -> None:
         """Queue a payload from the transport for the engine's next iteration."""
-        receive = self.engine.connection.hear
+        receive = self.engine.connection.receive
         if self._is_guest:
             self.inbox.append((receive, (channel, payload), None))  # The host runs the loop after a delivery.
         else:

@@ -191,7 +191,7 @@ def test_a_wrong_size_is_a_usage_error(redpaxos, text):
 def test_the_node_that_has_learned_the_most_warns_from_80_percent(state_bytes, quota_bytes, is_warned):
     behind = answer("n1", slots=1, state_bytes=900, quota_bytes=1000)
     ahead = answer("n2", slots=2, state_bytes=state_bytes, quota_bytes=quota_bytes)
-    warnings = Health([behind, ahead, answer("n3")]).troubles()
+    warnings = Health([behind, ahead, answer("n3")]).early_warnings()
     assert [warning[:2] for warning in warnings] == [("n2", "quota_near")] * is_warned
 
 

@@ -126,7 +126,7 @@ class ClientTarget:
         """Deliver the case to the connection. Return what it did wrong, or an empty string."""
         refused = Counter(self._connection.refused)
         try:
-            self._connection.hear(case.channel, case.payload)
+            self._connection.receive(case.channel, case.payload)
         except Exception as error:
             return f"it crashed: {type(error).__name__}: {error}"
         counted = self._connection.refused - refused

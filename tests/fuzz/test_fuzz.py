@@ -68,9 +68,9 @@ class _LenientDecoder:
             return Envelope("demo", "n2", "log", "store-of-n2-log", 1, 2**40, ())
 
 
-def _receive_uncounted(connection: Connection, channel: str, payload: bytes, hear=Connection.hear) -> None:
+def _receive_uncounted(connection: Connection, channel: str, payload: bytes, receive=Connection.receive) -> None:
     with patch.object(connection, "refused", connection.refused.copy()):
-        hear(connection, channel, payload)
+        receive(connection, channel, payload)
 
 
 class _CrashingDecoder:
@@ -104,7 +104,7 @@ MUTANTS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
         "redpaxos.paxos.messages.codec._decoder", _CrashingDecoder()
     ),
     "a signature is not looked at": lambda: patch.object(Codec, "decode", _decode_signed),
-    "a client does not count": lambda: patch.object(Connection, "hear", _receive_uncounted),
+    "a client does not count": lambda: patch.object(Connection, "receive", _receive_uncounted),
     "the JSON channel takes any depth": lambda: patch.object(json_channels, "_DEPTH", 10**9),
     "the JSON channel takes any id": lambda: patch.object(json_channels, "_ID_CHARACTERS", 10**9),
 }

@@ -57,7 +57,7 @@ def cluster():
 
 
 def warnings(client):
-    return [warning.text for warning in Health(client.status()).troubles() if warning.kind == "class_impaired"]
+    return [warning.text for warning in Health(client.status()).early_warnings() if warning.kind == "class_impaired"]
 
 
 @pytest.mark.slow
@@ -199,7 +199,7 @@ def test_a_change_that_is_not_stored_is_reported_to_the_caller_and_in_the_status
         assert "Billing.charge() made a change" in caplog.text
 
         def is_named():
-            troubles = Health(client.status()).troubles()
-            return any(one.kind == "class_change_unstored" and "'FEES'" in one.text for one in troubles)
+            warnings = Health(client.status()).early_warnings()
+            return any(one.kind == "class_change_unstored" and "'FEES'" in one.text for one in warnings)
 
         eventually(is_named)

@@ -127,6 +127,6 @@ def test_a_copy_that_has_seen_the_running_member_is_not_set_aside(spare, monkeyp
 )
 def test_status_names_a_node_that_waits_for_a_running_member_or_for_a_silent_cluster(running, kinds, missing):
     health = Health(answers(running))
-    assert [trouble[:2] for trouble in waiting_warnings(health, ["n1"])] == [("n1", kind) for kind in kinds]
+    assert [warning[:2] for warning in waiting_warnings(health, ["n1"])] == [("n1", kind) for kind in kinds]
     assert list(health.missing(["n1"])) == missing
     assert not any("member add" in line for line in health.absences(["n1"]))

@@ -425,7 +425,7 @@ def test_a_new_one_off_row_counts_from_the_last_run_that_it_was_given(beat, add)
 def test_a_one_off_row_is_sent_again_though_beat_died_before_it_deleted_the_record(shop, add, monkeypatch):
     row = add("reminder", at="12:00")
     with monkeypatch.context() as dying:
-        dying.setattr("redpaxos.celery.row_records.RowNotes.forget", lambda *_: crash())
+        dying.setattr("redpaxos.celery.row_records.RowRecords.forget", lambda *_: crash())
         with pytest.raises(Crash):
             shop.beat("12:00")
     edit(row, enabled=True)

@@ -30,14 +30,14 @@ def test_nodes_at_different_slots_of_one_log_agree(revisions):
 
 @pytest.mark.parametrize(("release", "advice"), [(6, "finalize the upgrade"), (7, "start the other nodes")])
 def test_damaged_rows_are_a_warning(release, advice):
-    (warning,) = health_with(damaged_rows=2, cluster_release=release).troubles()
+    (warning,) = health_with(damaged_rows=2, cluster_release=release).early_warnings()
     assert (warning.node, warning.kind) == ("n2", "store_damaged")
     assert advice in warning.text
 
 
 def test_an_overdue_check_is_a_warning_and_a_repair_is_noted():
     health = health_with(is_scrub_overdue=True, repaired_rows=1)
-    assert [warning.kind for warning in health.troubles()] == ["scrub_overdue"]
+    assert [warning.kind for warning in health.early_warnings()] == ["scrub_overdue"]
     assert list(health.load_notes()) == ["n2 repaired damaged rows since startup: 1; check its disk"]
 
 

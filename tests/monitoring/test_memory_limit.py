@@ -121,7 +121,7 @@ def test_status_and_metrics_warn_from_80_percent(machine, monkeypatch, used, war
         monkeypatch.setattr(module, "nearest_limit", partial(nearest_limit, machine.process))
     report = answer(**vitals.Vitals(MemoryStorage("demo", "n1"))(None))
     assert ("memory_limit_bytes" in report) == warns
-    warnings = [(warning.kind, "400 of 500 MB" in warning.text) for warning in Health([report]).troubles()]
+    warnings = [(warning.kind, "400 of 500 MB" in warning.text) for warning in Health([report]).early_warnings()]
     assert warnings == [("memory_low", True)] * warns
     monitor = Monitor("n1", "demo", connect=None)
     monitor.node = SimpleNamespace(reports=lambda timeout: [report], is_ready=True)

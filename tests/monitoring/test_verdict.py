@@ -159,6 +159,6 @@ def test_a_cluster_without_space_for_any_key_is_full_before_the_first_rejection(
 def test_failing_trial_connections_of_one_actor_are_a_warning():
     acceptor, proposer = answers("n1", servers=[{"address": "a:1"}])
     health = Health([acceptor | {"servers": [{"address": "a:1", "connect_problem": "expired"}]}, proposer])
-    (warning,) = health.troubles()
+    (warning,) = health.early_warnings()
     assert (warning.kind, warning.text.endswith("a:1: expired")) == ("redis_connect_failing", True)
     assert not health.why_not_ready("n1")

@@ -36,11 +36,11 @@ def monitor_of(report):
 )
 def test_only_the_affected_node_is_named(vitals, kinds):
     reports = [answer("n1", **vitals), answer("n2", time=0), answer("n3", time=1)]
-    assert [warning[:2] for warning in Health(reports).troubles()] == [("n1", kind) for kind in kinds]
+    assert [warning[:2] for warning in Health(reports).early_warnings()] == [("n1", kind) for kind in kinds]
 
 
 def test_a_lost_connection_is_reported_with_its_own_cause():
-    [warning] = Health([answer(reconnected_lately=True, loss="its login\x1b expired")]).troubles()
+    [warning] = Health([answer(reconnected_lately=True, loss="its login\x1b expired")]).early_warnings()
     assert warning.text == r"it recently lost a connection to Redis: its login\x1b expired"
 
 

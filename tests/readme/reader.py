@@ -144,7 +144,7 @@ class Reader:
                 case "python", _:
                     yield self._run_python(block, following)
             if listening is not None:
-                yield self._hear(listening, following)
+                yield self._received(listening, following)
                 listening = None
 
     def chronicle(self) -> Chronicle:
@@ -231,7 +231,7 @@ class Reader:
         channel_count = len(command.partition("SUBSCRIBE")[2].split()) or 1
         self._heard = _lines(self._listeners[-1], _SUBSCRIBED_LINES * channel_count)
 
-    def _hear(self, block: Block, following: Block | None) -> tuple[Block, str, str]:
+    def _received(self, block: Block, following: Block | None) -> tuple[Block, str, str]:
         """What the listener has heard by now: as much as it should hear."""
         ((_, expected),) = block.commands()
         if following is not None and following.mark == "heard":

@@ -91,5 +91,5 @@ def test_a_state_that_cannot_be_stored_continues_as_before_and_is_reported(clust
         eventually(twins.share, 60)
         upgrade(cluster, client, options())
         assert [twins.add(1), twins.add(2)] == [1, 2]
-        (warning,) = (one.text for one in Health(client.status()).troubles() if one.kind == "class_impaired")
+        (warning,) = (one.text for one in Health(client.status()).early_warnings() if one.kind == "class_impaired")
         assert warning.startswith("its class 'twins' still runs on every node")

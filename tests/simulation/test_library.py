@@ -46,7 +46,7 @@ def test_a_session_read_that_misses_an_own_write_is_found(monkeypatch: pytest.Mo
 @pytest.mark.parametrize("simulate", [run, run_plan], ids=["on virtual threads", "as the simulator's own"])
 @pytest.mark.slow
 def test_an_exception_that_a_client_would_only_log_fails_the_run(simulate, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(LeaderFinder, "_hear", lambda *_: 1 / 0)
+    monkeypatch.setattr(LeaderFinder, "_receive", lambda *_: 1 / 0)
     violation = simulate(7).violation
     assert violation.invariant == "no client fails by itself"
     assert "ZeroDivisionError" in violation.text

@@ -261,9 +261,9 @@ def test_a_source_that_fails_later_leaves_its_last_credentials_in_use_and_is_log
 
 
 @pytest.mark.parametrize(
-    "trouble", ["it fails", "its answers are refused", "publishing is refused", "the server is away"]
+    "fault", ["it fails", "its answers are refused", "publishing is refused", "the server is away"]
 )
-def test_attempts_that_fail_do_not_make_a_source_run_for_each(trouble, server, monkeypatch):
+def test_attempts_that_fail_do_not_make_a_source_run_for_each(fault, server, monkeypatch):
     monkeypatch.setattr(credentials, "_RETRY_SECONDS", 3600)
     monkeypatch.setattr(credentials, "_REST_SECONDS", 3600)
     calls, attempts = [], []
@@ -272,16 +272,16 @@ def test_attempts_that_fail_do_not_make_a_source_run_for_each(trouble, server, m
     class Vault(redis.CredentialProvider):
         def get_credentials(self):
             calls.append(0)
-            if trouble == "it fails":
+            if fault == "it fails":
                 raise OSError
-            return "app", "wrong" if trouble == "its answers are refused" else "right"
+            return "app", "wrong" if fault == "its answers are refused" else "right"
 
     server.cli("ACL", "SETUSER", "app", "on", ">right")
-    if trouble == "the server is away":
+    if fault == "the server is away":
         server.kill()
     with closing(open_transport(redis.Redis("127.0.0.1", server.port, credential_provider=Vault()))):
         wait_until(lambda: len(attempts) > 20, "it tries again and again", LONG_SECONDS)
-    assert len(calls) == (2 if trouble == "its answers are refused" else 1)
+    assert len(calls) == (2 if fault == "its answers are refused" else 1)
 
 
 @pytest.mark.parametrize(

@@ -32,7 +32,14 @@ from msgspec.msgpack import decode, encode
 from redpaxos.paxos.machines.classes.changes import Edit, Table, edit_between
 from redpaxos.paxos.machines.classes.exact import ValueCodec
 from redpaxos.paxos.machines.classes.records import Unknown, remove_attribute, set_attribute
-from redpaxos.paxos.machines.classes.tracking import Fingerprint, Places, has_alias, has_alias_of_vars, ignore, noting
+from redpaxos.paxos.machines.classes.tracking import (
+    Fingerprint,
+    Places,
+    has_alias,
+    has_alias_of_vars,
+    ignore,
+    with_tracking,
+)
 from redpaxos.paxos.machines.classes.unreadable import Unreadable, reason_of, reject_use
 from redpaxos.paxos.machines.classes.values import (
     WITHOUT_PARTS,
@@ -289,7 +296,7 @@ class LiveField:
             for position, item in enumerate(value, first_position):
                 self._remember(position, item)
         else:
-            self.value = noting(value)
+            self.value = with_tracking(value)
             self._is_dict = True
             self._default_factory = getattr(value, "default_factory", None)
             self.value.on_use = self._track_entry

@@ -228,7 +228,7 @@ class TrackingDefaultDict(TrackingDict, defaultdict[Any, Any]):  # type: ignore[
         return defaultdict, (self.default_factory,), None, None, iter(self.items())
 
 
-def noting(mapping: dict[Any, Any]) -> TrackingDict:
+def with_tracking(mapping: dict[Any, Any]) -> TrackingDict:
     """Return a TrackingDict with the entries of a dict or a defaultdict."""
     if isinstance(mapping, defaultdict):
         return TrackingDefaultDict(mapping.default_factory, dict.items(mapping))

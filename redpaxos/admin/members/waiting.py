@@ -10,7 +10,7 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from redpaxos.actors.storage.base import StoreIdentity
-from redpaxos.admin.health import Health, Trouble
+from redpaxos.admin.health import Health, NodeWarning
 from redpaxos.channels.names import Channels
 from redpaxos.client import Client, thread_of
 from redpaxos.paxos.errors import RESET_ADVICE, MalformedError
@@ -66,15 +66,15 @@ def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str
     return dict(sorted(found.items()))
 
 
-def waiting_warnings(health: Health, waiting: Collection[str]) -> list[Trouble]:
+def waiting_warnings(health: Health, waiting: Collection[str]) -> list[NodeWarning]:
     """Warn about waiting nodes that have a running member's name, or for which no bootstrapped cluster responds."""
     running = [report.node for report in health.reports if report.has_acceptor]
     duplicate = (
         "another node is waiting under its name, and takes its place only after member replace: stop that node, or "
         "give it another --cluster"
     )
-    warnings = [Trouble(name, "namesake_waits", duplicate) for name in waiting if name in running]
+    warnings = [NodeWarning(name, "namesake_waits", duplicate) for name in waiting if name in running]
     if not any(report.admitted for report in health.reports):
         stranded = f"it is waiting for an unresponsive cluster, and will not bootstrap another: {RESET_ADVICE}"
-        warnings += [Trouble(name, "cluster_awaited", stranded) for name in waiting if name not in running]
+        warnings += [NodeWarning(name, "cluster_awaited", stranded) for name in waiting if name not in running]
     return warnings

@@ -15,7 +15,7 @@ from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 
 if TYPE_CHECKING:
-    from redpaxos.admin.health import Health, Trouble
+    from redpaxos.admin.health import Health, NodeWarning
     from redpaxos.admin.status import ClusterStatus
 
 # How long --check waits for the node itself.
@@ -108,7 +108,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             "silent": [name for name in health.members if name not in health.nodes],
             "missing": health.missing(waiting),
             "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
-            "warnings": [warning._asdict() for warning in health.troubles() + of_cluster],
+            "warnings": [warning._asdict() for warning in health.early_warnings() + of_cluster],
             "advice": advice,
             "release": health.release if health.has_begun else None,
             "nodes": [report.as_json() for report in health.reports],
@@ -179,7 +179,7 @@ def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
     return ExitCode.NOT_DONE if problem else ExitCode.DONE
 
 
-def _print_warnings(warnings: "list[Trouble]") -> None:
+def _print_warnings(warnings: "list[NodeWarning]") -> None:
     from redpaxos.admin.health import without_superseded
 
     for warning in without_superseded(warnings):
@@ -223,7 +223,7 @@ def _print_table(health: "Health", names: list[str]) -> None:
             print_line(f"{report.node} refused: {counts}")
     for note in health.load_notes():
         print_line(note)
-    _print_warnings(health.troubles())
+    _print_warnings(health.early_warnings())
     # Show server states only if a node has several servers. With a single server, the report proves that it works.
     if any(len(report.servers) > 1 for report in health.reports):
         for report in health.reports:

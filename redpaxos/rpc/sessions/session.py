@@ -98,7 +98,7 @@ class ClientSession:
         """Whether close() would leave no session behind in the cluster: either none is open, or the leader is known."""
         return not self.number or self._leader is not None
 
-    def heard_at(self, session: int) -> float:
+    def renewed_at(self, session: int) -> float:
         """Return a time from which this session lasts at least its `ttl`, or minus infinity if it has ended.
 
         Any thread may call this. The time is read before the number, so that it never belongs to a later session.
@@ -414,7 +414,7 @@ class ClientSession:
         for pending in list(self._backlog.unanswered.values()):
             # A keep-alive is of no use to the next session, and has no caller that would see the error.
             if pending.is_internal or not _is_certainly_not_done(pending, expired):
-                self._end(pending, self._connection.doubt(_UNKNOWN))
+                self._end(pending, self._connection.unknown_outcome(_UNKNOWN))
         self._backlog.start_over()  # The operations that are left wait for the next session.
         self._ephemeral_keys.note_expiry()
 
@@ -424,7 +424,7 @@ class ClientSession:
             self._is_flush_due = True
             self._loop.soon(self._flush)
         if pending.attempts:
-            self._end(pending, self._connection.doubt(_UNKNOWN))
+            self._end(pending, self._connection.unknown_outcome(_UNKNOWN))
         elif self._backlog.is_window_full and not (self._refusal or self._sessions.is_closed):
             self._end(pending, self._connection.window_timeout_error(pending.timeout))
         else:

@@ -126,7 +126,7 @@ class SimulatedClient:
             self._endpoint.died_at = -math.inf
 
     def _deliver(self, channel: str, payload: bytes) -> None:
-        self._run_iteration(partial(self.engine.connection.hear, channel, payload))
+        self._run_iteration(partial(self.engine.connection.receive, channel, payload))
 
     def _run_iteration(self, *acts: Callable[[], object]) -> None:
         """Run one iteration of the engine's loop and schedule the next. Close the engine when all callers are done."""

@@ -215,7 +215,7 @@ class _History:
             self.is_out_of_bounds = True
             return
         try:
-            effects = self._driver.hear(event.source, message)
+            effects = self._driver.receive(event.source, message)
         except InvariantViolation as violation:
             self._has_stopped = self._has_forgotten and isinstance(violation, StaleStoreError)
             self._violation = "" if self._has_stopped else f"the code stops itself: {violation}"

@@ -51,7 +51,7 @@ class RoleDriver:
         self.incarnation = 1
         self._load()
 
-    def hear(self, source: str, message: Message) -> Effects:
+    def receive(self, source: str, message: Message) -> Effects:
         """Let the roles handle a message, write their records, and return the effects."""
         effects = self.role_group.handle(source, message) + self.role_group.flush()
         self._write(effects.persist)

@@ -273,7 +273,7 @@ class ScriptedCluster:
 
     def _receive(self, actor: str, source: str, message: Message) -> None:
         try:
-            effects = self._drivers[actor].hear(source, message)
+            effects = self._drivers[actor].receive(source, message)
         except InvariantViolation as violation:
             raise self._violation(f"{actor} stops itself: {violation}") from violation
         self._checkers[actor].observe(message, effects)

@@ -58,7 +58,7 @@ class Rig:
         envelope = Envelope(
             "test", node, "", "", 1, next(self._numbers), (GroupMessage(group, message),), offer=RELEASE
         )
-        self.run_pass(lambda: self.engine.connection.hear(channel, CODEC.encode(envelope, channel)))
+        self.run_pass(lambda: self.engine.connection.receive(channel, CODEC.encode(envelope, channel)))
 
     def names(self, node, leader, incarnation=1, members=()):
         """Let a node report which node it considers the leader."""

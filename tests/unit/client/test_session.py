@@ -427,7 +427,7 @@ def test_operations_wait_for_the_confirmation_of_a_session_that_was_silent_for_l
 
 def test_a_session_counts_as_renewed_when_its_latest_answered_operation_was_first_sent():
     rig = opened(first_resend_seconds=100.0)
-    began, renewed_at = rig.now, rig.session.heard_at
+    began, renewed_at = rig.now, rig.session.renewed_at
     for ticket in (2, 3):
         rig.after(5.0)
         rig.submit(ticket)

@@ -204,4 +204,4 @@ def test_a_refused_keep_alive_has_renewed_the_session():
     rig = idle()
     rig.submit(2, body=b"", machines=[""])
     refuse(rig, 2)
-    assert (rig.outcomes(), rig.session.heard_at(SESSION)) == ([(2, DONE)], rig.now)
+    assert (rig.outcomes(), rig.session.renewed_at(SESSION)) == ([(2, DONE)], rig.now)

@@ -223,9 +223,9 @@ def test_an_answer_names_the_slot_of_the_state_that_it_shows():
 def test_a_class_that_hangs_is_reported_and_fills_only_its_own_queue():
     node = Node(settings=Settings(waiting_bytes=100)).lead()
     node.call(*(add(1, number) for number in range(1, 5)))
-    assert node.classes.troubles() == {}
+    assert node.classes.early_warnings() == {}
     node.context.time.milliseconds += 3000
-    assert node.classes.troubles()["sum"].startswith("has been busy for 3 s")
+    assert node.classes.early_warnings()["sum"].startswith("has been busy for 3 s")
     node.call(add(1, 5))
     node.ask()
     assert (node.sent[-2], node.answers) == (CallDeclined(1, OVERLOADED, ""), [None])
@@ -238,7 +238,7 @@ def test_a_new_leader_finds_without_a_call_that_its_class_cannot_load_the_state(
     node = Node(Texts)
     node.execute(*changes_of(add(1, 1)))
     node.lead().run()
-    assert "field 'total' cannot be loaded" in node.classes.troubles()["sum"]
+    assert "field 'total' cannot be loaded" in node.classes.early_warnings()["sum"]
 
 
 def test_before_finalization_the_log_has_the_calls_and_then_the_leader_converts_the_state():
@@ -273,7 +273,7 @@ def test_a_state_that_cannot_be_stored_at_finalization_keeps_working_and_is_repo
     node.execute(add(1, 1))
     node.ask()
     assert (node.results, node.answers) == ([(1, 1)], [1])
-    assert "field 'lists' cannot be stored" in node.classes.troubles()["sum"]
+    assert "field 'lists' cannot be stored" in node.classes.early_warnings()["sum"]
 
 
 def test_a_conversion_runs_outside_the_actor_and_begins_again_if_a_call_or_an_election_comes_between():
@@ -297,7 +297,7 @@ def test_a_conversion_that_exits_leaves_the_old_state_and_is_reported(monkeypatc
     monkeypatch.setattr(node.executor.classes["sum"].blueprint, "whole_state", lambda _: sys.exit())
     node.execute(add(1, 1), Upgrade(5))
     assert node.run() == []
-    assert node.classes.troubles()["sum"].endswith("because SystemExit")
+    assert node.classes.early_warnings()["sum"].endswith("because SystemExit")
 
 
 def test_a_session_does_not_expire_while_its_client_repeats_a_slow_call():
@@ -342,7 +342,7 @@ def test_a_read_behind_a_slow_job_is_notified_once_and_keeps_its_place(milliseco
 
 def test_a_node_without_the_class_applies_its_changes_and_rejects_its_calls():
     node = Node(missing_class("it is gone"))
-    assert node.classes.troubles() == {"sum": "rejects its calls, because it is gone"}
+    assert node.classes.early_warnings() == {"sum": "rejects its calls, because it is gone"}
     whole = Node()
     for one in (node, whole):
         one.execute(*changes_of(add(5, 1)))
@@ -367,4 +367,4 @@ def test_a_change_to_a_class_level_table_is_a_warning_and_not_a_problem():
     node.call(add(1, 1))
     node.run()
     assert "'DOUBLES'" in node.classes.warnings()["sum"]
-    assert node.classes.troubles() == {}
+    assert node.classes.early_warnings() == {}
